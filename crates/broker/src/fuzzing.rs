@@ -11,12 +11,12 @@
 //! Only built for tests and with the feature `fuzzing`.
 
 pub mod amplification;
+mod execution;
 mod requests;
-mod world;
 
 use ottla_protocol::fuzzing::{Random, Target};
 
-use world::World;
+use execution::Execution;
 
 /// The targets of this crate.
 pub const TARGETS: &[Target] = &[Target { name: "dispatch", run, seed, memory_max }];
@@ -37,7 +37,7 @@ enum Opcode {
     /// Jobs are run.
     RunJobs,
     /// Time passes; the bytes say how much.
-    Pass,
+    Advance,
     /// Something happens; the bytes say what.
     Event,
 }
@@ -48,7 +48,7 @@ impl Opcode {
             0..=9 => Self::Frame(byte >> 6),
             10 => Self::EndRound,
             11 | 12 => Self::RunJobs,
-            13 => Self::Pass,
+            13 => Self::Advance,
             _ => Self::Event,
         }
     }
@@ -56,21 +56,21 @@ impl Opcode {
 
 /// Runs a script. Whether every request of it was answered. Panics if a rule is broken.
 fn run(script: &[u8]) -> bool {
-    let mut world = World::new();
+    let mut execution = Execution::new();
     let mut rest = script;
     while let Some(([opcode, high, low], after)) = rest.split_first_chunk() {
         let size = usize::from(u16::from_be_bytes([*high, *low])).min(after.len());
         let (bytes, after) = after.split_at(size);
         match Opcode::of(*opcode) {
-            Opcode::Frame(connection) => world.request(connection.into(), bytes),
-            Opcode::EndRound => world.end_round(),
-            Opcode::RunJobs => world.run_jobs(),
-            Opcode::Pass => world.pass(bytes),
-            Opcode::Event => world.event(bytes),
+            Opcode::Frame(connection) => execution.request(connection.into(), bytes),
+            Opcode::EndRound => execution.end_round(),
+            Opcode::RunJobs => execution.run_jobs(),
+            Opcode::Advance => execution.advance(bytes),
+            Opcode::Event => execution.event(bytes),
         }
         rest = after;
     }
-    world.finish()
+    execution.finish()
 }
 
 /// A script of a few requests, most of them about what exists.

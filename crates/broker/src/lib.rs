@@ -20,6 +20,8 @@ pub mod quota;
 pub mod request;
 pub mod security;
 pub mod shard;
+#[cfg(any(test, feature = "testkit"))]
+pub mod testkit;
 
 pub use ottla_metadata::image;
 pub use shard::is_served;

@@ -3,4 +3,4 @@
 #[path = "data_plane/main.rs"]
 mod data_plane;
 
-use data_plane::harness;
+use data_plane::setup;

@@ -2,32 +2,27 @@
 //!
 //! The state is large enough that a response which repeats it for every element of a request exceeds the estimate.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use ottla_metadata::config::{Listener, StaticConfig};
-use ottla_metadata::image::SecurityProtocol;
 use ottla_protocol::api::{self, ApiKey};
 use ottla_protocol::frame;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::*;
-use ottla_protocol::wire::Writer;
 use ottla_storage::io::simulated::SimulatedDisk;
 
-use super::world::{NOW, TOPICS, World};
-use crate::message::{NodeMessage, NodeRequest};
-use crate::node::{AutoFormat, Node, NodeEffect, NodeInput, NodeSetup};
-use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
+use super::execution::{Execution, TOPICS};
+use crate::node::{Node, NodeEffect};
+use crate::request::{ConnectionId, RequestId, ShardId};
 use crate::shard::api::request_memory;
+pub use crate::testkit::node::CLUSTER_ID;
+use crate::testkit::node::{self, NodeHost};
+use crate::testkit::{START, wire};
 
 /// Name of an existing topic. Its id is 1.
-pub const TOPIC: &str = TOPICS[0].0;
+pub const TOPIC: &str = TOPICS[0].name;
 /// Ids of the existing classic, consumer, share and streams group.
 pub const GROUPS: [&str; 4] = ["classic", "consumer", "share", "streams"];
 /// Id of the one member of each group except the classic one, and the existing transactional id.
 pub const MEMBER: &str = "m";
-/// Cluster id of the controller.
-pub const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 
 /// The measured cost of a request, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,14 +39,8 @@ pub struct Cost {
 pub struct Fixture(Plane);
 
 enum Plane {
-    Data(Box<World>),
-    Control(Box<Controller>),
-}
-
-struct Controller {
-    node: Node,
-    disk: SimulatedDisk,
-    response_bytes: usize,
+    Data(Box<Execution>),
+    Control(Box<NodeHost>),
 }
 
 impl Fixture {
@@ -60,13 +49,13 @@ impl Fixture {
     pub fn new(api: ApiKey) -> Self {
         let is_control = api != ApiKey::Fetch && Node::serves(api, api::Listener::Controller);
         let mut fixture = Self(if is_control {
-            Plane::Control(Box::new(Controller::new()))
+            Plane::Control(Box::new(start_controller()))
         } else {
-            let mut world = World::new();
-            world.enable_all_group_types();
-            world.pass(&[1]);
-            world.run_jobs();
-            Plane::Data(Box::new(world))
+            let mut execution = Execution::new();
+            execution.enable_all_group_types();
+            execution.advance(&[1]);
+            execution.run_jobs();
+            Plane::Data(Box::new(execution))
         });
         for frame in if is_control { controller_state() } else { coordinator_state() } {
             fixture.send(&frame);
@@ -79,96 +68,54 @@ impl Fixture {
         let head = frame::decode_request_head(frame).expect("the header is valid");
         let body = &frame[head.body_start..];
         let estimate = request_memory::estimate(head.api_key, head.api_version, body).unwrap_or(0);
-        let before = self.totals();
-        match &mut self.0 {
-            Plane::Data(world) => {
-                world.request(0, frame);
+        let before = self.disk_bytes();
+        let response = match &mut self.0 {
+            Plane::Data(execution) => {
+                execution.response_bytes = 0;
+                execution.request(0, frame);
                 for _ in 0..4 {
-                    world.run_jobs();
-                    world.pass(&[1]);
+                    execution.run_jobs();
+                    execution.advance(&[1]);
                 }
+                execution.response_bytes
             }
-            Plane::Control(controller) => {
-                let context = RequestContext {
-                    api_key: head.api_key,
-                    api_version: head.api_version,
-                    correlation_id: head.correlation_id,
-                    client_id: None,
-                    client_address: [127, 0, 0, 1].into(),
-                    listener: "CONTROLLER".into(),
-                };
-                let request = RequestId { connection: ConnectionId(0), sequence: 0 };
-                let body = Bytes::copy_from_slice(body);
-                let request = NodeRequest { shard: ShardId(0), request, context, body, envelope: None };
-                controller.handle(NodeInput::FromShard(NodeMessage::Request(request)));
+            Plane::Control(host) => {
+                let id = RequestId { connection: ConnectionId(0), sequence: 0 };
+                let (api, body) = ((head.api_key, head.api_version), Bytes::copy_from_slice(body));
+                host.handle(node::request_input(ShardId(0), id, api, "CONTROLLER", body));
+                host.run();
+                let sizes = host.effects.drain(..).map(|effect| match effect {
+                    NodeEffect::Respond(response) => response.frame.map_or(0, |frame| frame.len()),
+                    NodeEffect::Fatal(failure) => panic!("the node failed: {failure}"),
+                    _ => 0,
+                });
+                sizes.sum()
             }
-        }
-        let after = self.totals();
-        let written = usize::try_from(after.1.saturating_sub(before.1)).unwrap_or(usize::MAX);
-        Cost { estimate, response: after.0 - before.0, written }
+        };
+        let written = usize::try_from(self.disk_bytes().saturating_sub(before)).unwrap_or(usize::MAX);
+        Cost { estimate, response, written }
     }
 
-    /// Bytes of all responses and of all files.
-    fn totals(&self) -> (usize, u64) {
+    fn disk_bytes(&self) -> u64 {
         match &self.0 {
-            Plane::Data(world) => (world.response_bytes, world.disk_bytes()),
-            Plane::Control(controller) => (controller.response_bytes, controller.disk.space_used()),
+            Plane::Data(execution) => execution.host.disk.space_used(),
+            Plane::Control(host) => host.disk.space_used(),
         }
     }
 }
 
-impl Controller {
-    fn new() -> Self {
-        let config = StaticConfig::from_iter([
-            ("process.roles", "broker,controller"),
-            ("node.id", "1"),
-            ("controller.listener.names", "CONTROLLER"),
-            ("log.dirs", "/data"),
-            ("listeners", "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093"),
-            ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
-            ("ottla.allow.unenforced.security", "true"),
-        ]);
-        let listener = |name: &str, port| Listener {
-            name: name.into(),
-            security_protocol: SecurityProtocol::PLAINTEXT,
-            host: "localhost".into(),
-            port,
-        };
-        let setup = NodeSetup {
-            static_config: Arc::new(config),
-            advertised_listeners: vec![listener("PLAINTEXT", 9092)],
-            controller_listeners: vec![listener("CONTROLLER", 9093)],
-            shard_count: 1,
-            process_memory: Default::default(),
-            auto_format: AutoFormat::Always { cluster_id: Some(CLUSTER_ID.into()) },
-        };
-        let disk = SimulatedDisk::new(1);
-        let node = Node::boot(disk.shared(), &setup, NOW, 1).expect("the configs are valid").node;
-        let mut controller = Self { node, disk, response_bytes: 0 };
-        controller.handle(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) }));
-        controller
-    }
-
-    fn handle(&mut self, input: NodeInput) {
-        self.node.handle(input, NOW);
-        while let Some(effect) = self.node.poll_effect() {
-            match effect {
-                NodeEffect::Run(job) => self.node.handle(NodeInput::JobDone(job.run()), NOW),
-                NodeEffect::Respond(response) => {
-                    self.response_bytes += response.frame.map_or(0, |it| it.len())
-                }
-                NodeEffect::Fatal(failure) => panic!("the node failed: {failure}"),
-                _ => {}
-            }
-        }
-    }
+fn start_controller() -> NodeHost {
+    let properties = "log.dirs=/data\nottla.allow.unenforced.security=true\n\
+                      authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
+    let setup = node::setup(1, "broker,controller", [9092, 9093], properties);
+    let mut host = NodeHost::boot(&SimulatedDisk::new(1), &setup, START, 1).expect("the configs are valid");
+    host.shards_ready();
+    host.run();
+    host
 }
 
 fn encode<R: Request>(version: i16, request: &R) -> Vec<u8> {
-    let mut writer = Writer::new();
-    let _ = frame::begin_request(&mut writer, R::API_KEY, version, 0, Some(&"c".repeat(4_000)));
-    request.encode(&mut writer, version);
-    writer.into_vec().split_off(frame::FRAME_LENGTH_SIZE)
+    wire::encode(&"c".repeat(4_000), version, request)
 }
 
 fn controller_state() -> Vec<Vec<u8>> {

@@ -11,7 +11,8 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{ProducerEpoch, ProducerId, Uuid};
 use ottla_protocol::wire::Writer;
 
-use super::world::{NOW, TOPICS};
+use super::execution::TOPICS;
+use crate::testkit::START;
 
 const NAMES: &[&str] = &["a", "", "b", "a-0"];
 
@@ -90,8 +91,8 @@ fn topic(random: &mut Random) -> (String, Uuid) {
     if random.one_in(8) {
         return (random.string(), random.uuid());
     }
-    let (name, id, _) = random.choose(TOPICS);
-    ((*name).to_owned(), id.0)
+    let topic = random.choose(TOPICS);
+    (topic.name.to_owned(), topic.id.0)
 }
 
 fn partition(random: &mut Random) -> i32 {
@@ -136,7 +137,7 @@ fn batch(random: &mut Random, is_transactional: bool) -> Bytes {
     };
     let mut builder = BatchBuilder::new(options);
     for _ in 0..=random.below(4) {
-        let timestamp = if random.one_in(8) { random.below(1 << 40) as i64 } else { NOW.wall.0 };
+        let timestamp = if random.one_in(8) { random.below(1 << 40) as i64 } else { START.wall.0 };
         let (key, value) = (random.bytes(), random.bytes());
         let key = random.bool().then_some(&key[..]);
         let headers = [RecordHeader { key: b"h", value: Some(b"v") }];
@@ -200,7 +201,7 @@ fn list_offsets(random: &mut Random) -> list_offsets_request::ListOffsetsRequest
             partitions: list(random, |random| list_offsets_request::ListOffsetsPartition {
                 partition_index: partition(random),
                 current_leader_epoch: *random.choose(&[-1, 0, 5]),
-                timestamp: *random.choose(&[-1, -2, -3, -4, -5, -6, -7, 0, NOW.wall.0, i64::MAX]),
+                timestamp: *random.choose(&[-1, -2, -3, -4, -5, -6, -7, 0, START.wall.0, i64::MAX]),
             }),
         }),
         timeout_ms: 1000,

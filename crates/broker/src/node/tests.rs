@@ -15,9 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_metadata::config::{Listener, StaticConfig};
 use ottla_metadata::delta::MetadataChanges;
-use ottla_metadata::image::{MetadataImage, Provenance, SecurityProtocol};
+use ottla_metadata::image::{MetadataImage, Provenance};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::Message;
@@ -30,55 +29,16 @@ use ottla_storage::io::simulated::SimulatedDisk;
 use super::*;
 use crate::message::{NodeMessage, NodeRequest, PartitionCheckpoint};
 use crate::request::{ConnectionId, RequestContext, RequestId};
-
-/// A node on a simulated disk, with a host that performs effects immediately.
-struct Harness {
-    disk: SimulatedDisk,
-    now: Now,
-    node: Node,
-    booted: BootInfo,
-    next_sequence: u64,
-    /// All emitted effects except jobs.
-    effects: Vec<NodeEffect>,
-    /// Jobs that the host has not run.
-    jobs: Vec<NodeJob>,
-}
-
-/// The fields of [`Booted`] other than the node.
-struct BootInfo {
-    image: Arc<MetadataImage>,
-    cluster_id: String,
-    broker_epoch: i64,
-    kraft_version: i16,
-    log_dirs: Vec<BootedLogDir>,
-}
+use crate::testkit;
+use crate::testkit::node::NodeHost as Harness;
 
 fn start_time() -> Now {
     Now { wall: Timestamp(1_795_513_884_161), mono: Monotonic(1_000_000_000) }
 }
 
-fn listener(name: &str, port: u16) -> Listener {
-    Listener {
-        name: name.into(),
-        security_protocol: SecurityProtocol::PLAINTEXT,
-        host: "localhost".into(),
-        port,
-    }
-}
-
 fn setup(extra: &str) -> NodeSetup {
-    let fixed = format!(
-        "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\nlog.dirs=/a,/b\n\
-         listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n{extra}"
-    );
-    NodeSetup {
-        static_config: Arc::new(StaticConfig::from_properties(&fixed).unwrap()),
-        advertised_listeners: vec![listener("PLAINTEXT", 9092)],
-        controller_listeners: vec![listener("CONTROLLER", 9093)],
-        shard_count: 2,
-        process_memory: Default::default(),
-        auto_format: AutoFormat::Always { cluster_id: Some("MkU3OEVBNTcwNTJENDM2Qg".into()) },
-    }
+    let properties = format!("log.dirs=/a,/b\n{extra}");
+    NodeSetup { shard_count: 2, ..testkit::node::setup(1, "broker,controller", [9092, 9093], &properties) }
 }
 
 fn boot_error(disk: &SimulatedDisk, setup: &NodeSetup) -> BootError {
@@ -91,23 +51,7 @@ fn boot_error(disk: &SimulatedDisk, setup: &NodeSetup) -> BootError {
 impl Harness {
     /// Boots a node, which does not serve yet.
     fn boot_with(disk: &SimulatedDisk, setup: &NodeSetup, seed: u64) -> Result<Self, BootError> {
-        let Booted { node, image, cluster_id, broker_epoch, kraft_version, log_dirs, .. } =
-            Node::boot(disk.shared(), setup, start_time(), seed)?;
-        Ok(Self {
-            disk: disk.clone(),
-            now: start_time(),
-            node,
-            booted: BootInfo {
-                image,
-                cluster_id,
-                broker_epoch,
-                kraft_version: kraft_version.get(),
-                log_dirs,
-            },
-            next_sequence: 0,
-            effects: Vec::new(),
-            jobs: Vec::new(),
-        })
+        Self::boot(disk, setup, start_time(), seed)
     }
 
     /// Boots a node and runs it until it is ready.
@@ -115,102 +59,8 @@ impl Harness {
         let mut harness = Self::boot_with(disk, setup, seed).unwrap();
         harness.shards_ready();
         harness.run();
-        assert!(harness.effects.iter().any(|effect| matches!(effect, NodeEffect::Ready)));
+        assert!(harness.is_ready);
         harness
-    }
-
-    fn shards_ready(&mut self) {
-        for shard in 0..2 {
-            self.handle(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(shard) }));
-        }
-    }
-
-    fn handle(&mut self, input: NodeInput) {
-        self.node.handle(input, self.now);
-    }
-
-    /// Collects the effects without running jobs.
-    fn poll(&mut self) {
-        while let Some(effect) = self.node.poll_effect() {
-            match effect {
-                NodeEffect::Run(job) => self.jobs.push(job),
-                effect => self.effects.push(effect),
-            }
-        }
-    }
-
-    /// Runs jobs until none is left.
-    fn run(&mut self) {
-        self.poll();
-        while !self.jobs.is_empty() {
-            let done = self.jobs.remove(0).run();
-            self.handle(NodeInput::JobDone(done));
-            self.poll();
-        }
-    }
-
-    /// Advances the clock, ticking at each of the node's deadlines.
-    fn pass(&mut self, duration: Duration) {
-        let end = self.now.mono + duration;
-        while self.node.poll_deadline() <= end {
-            let at = self.node.poll_deadline().max(self.now.mono);
-            self.set_time(at);
-            self.handle(NodeInput::Tick);
-            self.run();
-        }
-        self.set_time(end);
-    }
-
-    fn set_time(&mut self, mono: Monotonic) {
-        let passed = i64::try_from(mono.since(self.now.mono).as_millis()).unwrap();
-        self.now = Now { wall: Timestamp(self.now.wall.0 + passed), mono };
-    }
-
-    /// Sends a request. Its response appears in `effects`.
-    fn send<R: Request>(&mut self, request: &R, version: i16) -> RequestId {
-        let id = RequestId { connection: ConnectionId(7), sequence: self.next_sequence };
-        self.next_sequence += 1;
-        let context = RequestContext {
-            api_key: R::API_KEY,
-            api_version: version,
-            correlation_id: 99,
-            client_id: None,
-            client_address: [127, 0, 0, 1].into(),
-            listener: "PLAINTEXT".into(),
-        };
-        let body = Bytes::from(request.to_vec(version));
-        self.handle(NodeInput::FromShard(NodeMessage::Request(NodeRequest {
-            shard: ShardId(1),
-            request: id,
-            context,
-            body,
-            envelope: None,
-        })));
-        id
-    }
-
-    /// Returns the response to a request, if it has been sent.
-    fn response<R: Request>(&self, id: RequestId, version: i16) -> Option<R::Response> {
-        let frame = self.effects.iter().find_map(|effect| match effect {
-            NodeEffect::Respond(response) if response.request == id => Some(response.frame.as_ref()),
-            _ => None,
-        })?;
-        let frame = frame.expect("the connection is not closed");
-        let mut reader = Reader::new(&frame[4..]);
-        let correlation =
-            ottla_protocol::frame::decode_response_head(&mut reader, R::API_KEY, version).unwrap();
-        assert_eq!(
-            (correlation, frame.len()),
-            (99, 4 + i32::from_be_bytes(*frame.first_chunk().unwrap()) as usize)
-        );
-        Some(R::Response::decode(&mut reader, version).unwrap())
-    }
-
-    /// Sends a request and waits for its response.
-    fn call<R: Request>(&mut self, request: &R, version: i16) -> R::Response {
-        let id = self.send(request, version);
-        self.run();
-        self.response::<R>(id, version).expect("the request gets a response")
     }
 
     fn create_topic(&mut self, name: &str, partitions: i32) -> CreateTopicsResponse {

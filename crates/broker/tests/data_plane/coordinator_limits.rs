@@ -4,6 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_broker::shard::job::Job;
+use ottla_broker::testkit::metadata::{
+    self, OFFSETS, ORDERS, ORDERS_AGAIN, SHARE_STATES, TRANSACTIONS, Topic,
+};
+use ottla_broker::testkit::wire::{encode, newest};
+use ottla_broker::testkit::{BrokerHost, Options, Outcome};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
@@ -34,54 +39,52 @@ use ottla_protocol::messages::write_txn_markers_request::{
 };
 
 use super::groups::commit;
-use crate::harness::cluster::{self, OFFSETS, ORDERS, ORDERS_AGAIN, SHARE_STATES, TRANSACTIONS, Topic};
-use crate::harness::{Got, Harness, Options, encode, newest};
+use crate::setup;
 
 const WIDE: Topic = Topic { partitions: 60, ..ORDERS };
 const MEMORY_KEY: &str = "ottla.coordinator.memory.max.bytes";
 const UNAVAILABLE: i16 = ErrorCode::COORDINATOR_NOT_AVAILABLE.0;
 
-fn start(configs: &[(&'static str, &'static str)]) -> Harness {
+fn start(configs: &[(&'static str, &'static str)]) -> BrokerHost {
     let topics = vec![WIDE, OFFSETS, TRANSACTIONS, SHARE_STATES];
-    let mut client =
-        Harness::start(Options { topics, broker_configs: configs.to_vec(), ..Options::default() });
+    let mut client = setup::start(Options { topics, broker_configs: configs.to_vec(), ..Options::default() });
     let features = ["group.version", "streams.version", "share.version"];
-    client.publish(&features.map(|name| cluster::feature(name, 1)));
-    client.settle();
+    client.publish(&features.map(|name| metadata::feature(name, 1)));
+    client.run_until_idle();
     client
 }
 
 /// Sends a request, runs all jobs, and returns the response whether or not it was immediate.
-fn call<R: Request>(client: &mut Harness, version: i16, request: &R) -> R::Response
+fn call<R: Request>(client: &mut BrokerHost, version: i16, request: &R) -> R::Response
 where
     R::Response: std::fmt::Debug,
 {
     match client.send(version, request) {
-        Got::Waits(id) => {
-            client.settle();
+        Outcome::Pending(id) => {
+            client.run_until_idle();
             client.take_response::<R>(id, version).expect("a response")
         }
-        got => got.now(),
+        got => got.response(),
     }
 }
 
-fn commit_one(client: &mut Harness, group: &str, partition: i32) -> i16 {
+fn commit_one(client: &mut BrokerHost, group: &str, partition: i32) -> i16 {
     let request = OffsetCommitRequest {
         group_id: group.to_owned(),
         ..commit(&[(WIDE.name, WIDE.id, &[partition])], 7)
     };
-    client.ask_later(&request).topics[0].partitions[0].error_code
+    client.call_deferred(&request).topics[0].partitions[0].error_code
 }
 
 /// Commits every partition for a group with an id of `id_size` bytes, and returns the id.
-fn commit_all(client: &mut Harness, id_size: usize) -> String {
+fn commit_all(client: &mut BrokerHost, id_size: usize) -> String {
     let group = "g".repeat(id_size);
     (0..WIDE.partitions).for_each(|partition| assert_eq!(commit_one(client, &group, partition), 0));
     assert_eq!(offset_count(client, &group), 60);
     group
 }
 
-fn offset_count(client: &mut Harness, group: &str) -> usize {
+fn offset_count(client: &mut BrokerHost, group: &str) -> usize {
     let group = OffsetFetchRequestGroup { group_id: group.to_owned(), topics: None, ..Default::default() };
     // Version 9 identifies topics by name, so it also returns offsets of an earlier topic of that name.
     let response = call(client, 9, &OffsetFetchRequest { groups: vec![group], ..Default::default() });
@@ -140,7 +143,7 @@ fn streams_join(subtopology_count: usize, source_count: usize) -> StreamsGroupHe
     }
 }
 
-fn init_transaction(client: &mut Harness, id: &str) -> i16 {
+fn init_transaction(client: &mut BrokerHost, id: &str) -> i16 {
     let request = InitProducerIdRequest {
         transactional_id: Some(id.to_owned()),
         transaction_timeout_ms: 10_000,
@@ -149,7 +152,7 @@ fn init_transaction(client: &mut Harness, id: &str) -> i16 {
     call(client, 4, &request).error_code
 }
 
-fn grant_producer_ids(client: &mut Harness) {
+fn grant_producer_ids(client: &mut BrokerHost) {
     let block =
         || ottla_broker::message::ProducerIdBlock { first: ottla_protocol::types::ProducerId(0), count: 100 };
     client.handle_all(|| ottla_broker::shard::ShardInput::ProducerIds(Ok(block())));
@@ -159,9 +162,9 @@ fn grant_producer_ids(client: &mut Harness) {
 fn offsets_of_a_deleted_topic_are_deleted_when_their_tombstones_exceed_one_batch() {
     let mut client = start(&[]);
     let group = commit_all(&mut client, 20_000);
-    client.publish(&[cluster::delete(WIDE)]);
-    client.settle();
-    client.publish(&cluster::create(ORDERS_AGAIN));
+    client.publish(&[metadata::delete(WIDE)]);
+    client.run_until_idle();
+    client.publish(&metadata::create(ORDERS_AGAIN));
     assert_eq!(offset_count(&mut client, &group), 0);
 }
 
@@ -169,12 +172,12 @@ fn offsets_of_a_deleted_topic_are_deleted_when_their_tombstones_exceed_one_batch
 fn group_is_deleted_when_its_tombstones_exceed_one_batch() {
     let mut client = start(&[]);
     let group = commit_all(&mut client, 20_000);
-    let response = client.ask_later(&DeleteGroupsRequest { groups_names: vec![group.clone()] });
+    let response = client.call_deferred(&DeleteGroupsRequest { groups_names: vec![group.clone()] });
     assert_eq!(response.results[0].error_code, 0);
     client.restart();
-    client.settle();
+    client.run_until_idle();
     assert_eq!(offset_count(&mut client, &group), 0);
-    assert_eq!(client.ask_later(&ListGroupsRequest::default()).groups, []);
+    assert_eq!(client.call_deferred(&ListGroupsRequest::default()).groups, []);
 }
 
 #[test]
@@ -184,7 +187,8 @@ fn offset_delete_succeeds_when_its_tombstones_exceed_one_batch() {
     let partitions =
         (1..WIDE.partitions).map(|partition_index| OffsetDeleteRequestPartition { partition_index });
     let topic = OffsetDeleteRequestTopic { name: WIDE.name.to_owned(), partitions: partitions.collect() };
-    let response = client.ask_later(&OffsetDeleteRequest { group_id: group.clone(), topics: vec![topic] });
+    let response =
+        client.call_deferred(&OffsetDeleteRequest { group_id: group.clone(), topics: vec![topic] });
     assert_eq!(response.error_code, 0);
     assert_eq!(offset_count(&mut client, &group), 1);
 }
@@ -193,8 +197,8 @@ fn offset_delete_succeeds_when_its_tombstones_exceed_one_batch() {
 fn offsets_expire_when_their_tombstones_exceed_one_batch() {
     let mut client = start(&[("offsets.retention.minutes", "1")]);
     let group = commit_all(&mut client, 20_000);
-    client.pass(Duration::from_secs(601));
-    client.settle();
+    client.advance(Duration::from_secs(601));
+    client.run_until_idle();
     assert_eq!(offset_count(&mut client, &group), 0);
 }
 
@@ -202,8 +206,8 @@ fn offsets_expire_when_their_tombstones_exceed_one_batch() {
 fn tombstones_are_split_at_a_lowered_max_message_bytes() {
     let mut client = start(&[]);
     let group = commit_all(&mut client, 100);
-    client.publish(&[cluster::topic_config(OFFSETS.name, "max.message.bytes", Some("1000"))]);
-    let response = client.ask_later(&DeleteGroupsRequest { groups_names: vec![group] });
+    client.publish(&[metadata::topic_config(OFFSETS.name, "max.message.bytes", Some("1000"))]);
+    let response = client.call_deferred(&DeleteGroupsRequest { groups_names: vec![group] });
     assert_eq!(response.results[0].error_code, 0);
 }
 
@@ -212,9 +216,9 @@ fn subscription_regex_accepts_re2_syntax() {
     let mut client = start(&[]);
     for (index, regex) in [r"\w{1,249}", r"[\w-.]+", r"[a-z\d-_]+", r"(?i)\p{Lu}[\s\S]*"].iter().enumerate() {
         let group = format!("group-{index}");
-        assert_eq!(client.ask_later(&consumer_join(&group, regex)).error_code, 0, "{regex}");
+        assert_eq!(client.call_deferred(&consumer_join(&group, regex)).error_code, 0, "{regex}");
         let heartbeat = ConsumerGroupHeartbeatRequest { member_epoch: 1, ..consumer_join(&group, regex) };
-        let assigned = client.ask_later(&heartbeat).assignment.unwrap().topic_partitions;
+        let assigned = client.call_deferred(&heartbeat).assignment.unwrap().topic_partitions;
         assert!(assigned.iter().any(|topic| topic.topic_id == WIDE.id.0), "{regex}");
     }
 }
@@ -225,10 +229,10 @@ fn a_shard_runs_one_regex_job_at_a_time() {
     let groups = ["a", "b", "c"];
     groups.iter().for_each(|group| drop(client.send(1, &consumer_join(group, "ord.*"))));
     assert_eq!(client.jobs.iter().filter(|(_, job)| matches!(job, Job::ResolveRegexes { .. })).count(), 1);
-    client.settle();
+    client.run_until_idle();
     for group in groups {
         let heartbeat = ConsumerGroupHeartbeatRequest { member_epoch: 1, ..consumer_join(group, "ord.*") };
-        assert_eq!(client.ask_later(&heartbeat).assignment.unwrap().topic_partitions.len(), 1);
+        assert_eq!(client.call_deferred(&heartbeat).assignment.unwrap().topic_partitions.len(), 1);
     }
 }
 
@@ -241,12 +245,12 @@ fn transactional_id_pattern_has_re2_syntax_and_is_matched_by_a_job() {
         transactional_id_pattern: Some(pattern.to_owned()),
         ..Default::default()
     };
-    let id = client.send(2, &list(r"[\w-.]+")).later();
+    let id = client.send(2, &list(r"[\w-.]+")).pending();
     assert_eq!(client.take_response::<ListTransactionsRequest>(id, 2), None);
     client.run_jobs();
     let listed = client.take_response::<ListTransactionsRequest>(id, 2).unwrap().transaction_states;
     assert_eq!(listed.iter().map(|state| &*state.transactional_id).collect::<Vec<_>>(), ["tx-1.a"]);
-    assert_eq!(client.ask_later(&list("a)(b")).error_code, ErrorCode::INVALID_REGULAR_EXPRESSION.0);
+    assert_eq!(client.call_deferred(&list("a)(b")).error_code, ErrorCode::INVALID_REGULAR_EXPRESSION.0);
 }
 
 #[test]
@@ -263,34 +267,34 @@ fn full_memory_budget_rejects_new_state_and_keeps_existing_groups_working() {
     let mut client = start(&[]);
     grant_producer_ids(&mut client);
     assert_eq!(commit_one(&mut client, "simple", 0), 0);
-    assert_eq!(client.ask_later(&consumer_join("consumer", "none")).error_code, 0);
+    assert_eq!(client.call_deferred(&consumer_join("consumer", "none")).error_code, 0);
     assert_eq!(init_transaction(&mut client, "known"), 0);
-    client.publish(&[cluster::broker_config(MEMORY_KEY, Some("1"))]);
+    client.publish(&[metadata::broker_config(MEMORY_KEY, Some("1"))]);
 
     assert_eq!(commit_one(&mut client, "simple", 0), 0);
     let heartbeat = ConsumerGroupHeartbeatRequest { member_epoch: 1, ..consumer_join("consumer", "none") };
-    assert_eq!(client.ask_later(&heartbeat).error_code, 0);
+    assert_eq!(client.call_deferred(&heartbeat).error_code, 0);
     assert_eq!(init_transaction(&mut client, "known"), 0);
 
     let errors = [
         commit_one(&mut client, "new", 0),
         call(&mut client, 3, &classic_join("new", 1)).error_code,
-        client.ask_later(&consumer_join("new", "none")).error_code,
-        client.ask_later(&share_join("new")).error_code,
+        client.call_deferred(&consumer_join("new", "none")).error_code,
+        client.call_deferred(&share_join("new")).error_code,
         call(&mut client, 0, &streams_join(1, 1)).error_code,
         init_transaction(&mut client, "new"),
     ];
     assert_eq!(errors, [UNAVAILABLE; 6]);
-    assert_eq!(client.ask_later(&ListGroupsRequest::default()).groups.len(), 2);
+    assert_eq!(client.call_deferred(&ListGroupsRequest::default()).groups.len(), 2);
 }
 
 #[test]
 fn memory_of_expired_members_returns_to_the_budget() {
     let mut client = start(&[(MEMORY_KEY, "1000000")]);
-    let join = |client: &mut Harness, group| call(client, 3, &classic_join(group, 400_000)).error_code;
+    let join = |client: &mut BrokerHost, group| call(client, 3, &classic_join(group, 400_000)).error_code;
     assert_eq!(["a", "b", "c"].map(|group| join(&mut client, group)), [0, 0, UNAVAILABLE]);
-    client.pass(Duration::from_secs(11));
-    client.settle();
+    client.advance(Duration::from_secs(11));
+    client.run_until_idle();
     assert_eq!(join(&mut client, "c"), 0);
 }
 
@@ -304,29 +308,29 @@ fn concurrent_large_responses_are_limited() {
     let mut ids = Vec::new();
     for _ in 0..12 {
         client.connect();
-        ids.push(client.send_in_round(&encode("test", version, &request)).later());
+        ids.push(client.send_in_round(&encode("test", version, &request)).pending());
     }
     client.drain();
     let error = |id| client.take_response::<DescribeGroupsRequest>(id, version).unwrap().groups[0].error_code;
     let errors: Vec<i16> = ids.into_iter().map(error).collect();
     assert!(errors.contains(&0) && errors.contains(&UNAVAILABLE), "{errors:?}");
-    assert_eq!(client.ask_later(&request).groups[0].error_code, 0);
+    assert_eq!(client.call_deferred(&request).groups[0].error_code, 0);
 }
 
 #[test]
 fn share_group_with_a_long_id_is_initialized_and_described_once_however_often_it_is_named() {
     let mut client = start(&[]);
     let group = "s".repeat(30_000);
-    assert_eq!(client.ask_later(&share_join(&group)).error_code, 0);
+    assert_eq!(client.call_deferred(&share_join(&group)).error_code, 0);
     let named = DescribeShareGroupOffsetsRequestGroup { group_id: group, topics: None };
     let request = DescribeShareGroupOffsetsRequest { groups: vec![named; 3] };
-    assert_eq!(client.ask_later(&request).groups[0].topics, [], "the state is initialized in slices");
-    let next_slice = |client: &mut Harness| {
-        client.pass(Duration::from_millis(1));
-        client.settle();
+    assert_eq!(client.call_deferred(&request).groups[0].topics, [], "the state is initialized in slices");
+    let next_slice = |client: &mut BrokerHost| {
+        client.advance(Duration::from_millis(1));
+        client.run_until_idle();
     };
     next_slice(&mut client);
-    let id = client.send(1, &request).later();
+    let id = client.send(1, &request).pending();
     next_slice(&mut client);
     let response = client.take_response::<DescribeShareGroupOffsetsRequest>(id, 1).unwrap();
     let counts: Vec<usize> = response.groups.iter().map(|group| group.topics[0].partitions.len()).collect();
@@ -338,7 +342,8 @@ fn repeated_partition_in_a_share_state_request_is_rejected() {
     let mut client = start(&[]);
     let partitions = vec![PartitionData { partition: 0, leader_epoch: -1 }; 2];
     let topics = vec![ReadStateSummaryData { topic_id: WIDE.id.0, partitions }];
-    let response = client.ask_later(&ReadShareGroupStateSummaryRequest { group_id: "g".to_owned(), topics });
+    let response =
+        client.call_deferred(&ReadShareGroupStateSummaryRequest { group_id: "g".to_owned(), topics });
     let errors: Vec<i16> = response.results[0].partitions.iter().map(|result| result.error_code).collect();
     assert_eq!(errors, [0, ErrorCode::INVALID_REQUEST.0]);
 }
@@ -349,7 +354,7 @@ fn markers_beyond_the_limit_of_one_request_get_a_retriable_error() {
     let topics =
         vec![WritableTxnMarkerTopic { name: WIDE.name.to_owned(), partition_indexes: vec![0; 10_005] }];
     let marker = WritableTxnMarker { producer_id: 1, topics, ..Default::default() };
-    let response = client.ask_later(&WriteTxnMarkersRequest { markers: vec![marker] });
+    let response = client.call_deferred(&WriteTxnMarkersRequest { markers: vec![marker] });
     let results = &response.markers[0].topics[0].partitions;
     let count = |error: ErrorCode| results.iter().filter(|result| result.error_code == error.0).count();
     assert_eq!((count(ErrorCode::NONE), count(ErrorCode::REQUEST_TIMED_OUT)), (10_000, 5));

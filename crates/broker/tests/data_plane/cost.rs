@@ -3,20 +3,21 @@
 use std::time::Duration;
 
 use ottla_broker::message::NodeMessage;
+use ottla_broker::testkit::metadata::{self, ORDERS, ORDERS_AGAIN, PAYMENTS};
+use ottla_broker::testkit::{BrokerHost, Options};
 
-use crate::harness::cluster::{self, ORDERS, ORDERS_AGAIN, PAYMENTS};
-use crate::harness::{Harness, Options};
+use crate::setup;
 
-fn start(topic_configs: Vec<(&'static str, &'static str)>) -> Harness {
+fn start(topic_configs: Vec<(&'static str, &'static str)>) -> BrokerHost {
     let mut client =
-        Harness::start(Options { topics: vec![ORDERS, PAYMENTS], topic_configs, ..Options::default() });
-    client.settle();
+        setup::start(Options { topics: vec![ORDERS, PAYMENTS], topic_configs, ..Options::default() });
+    client.run_until_idle();
     client.to_node.clear();
     client
 }
 
 /// Takes the checkpoint reports, and returns the topics in them; `None` if there was no report.
-fn reported_topics(client: &mut Harness) -> Option<Vec<String>> {
+fn reported_topics(client: &mut BrokerHost) -> Option<Vec<String>> {
     let reports = client.to_node.drain(..).filter_map(|input| match input {
         NodeMessage::Checkpoints { entries, .. } => Some(entries),
         _ => None,
@@ -29,23 +30,23 @@ fn reported_topics(client: &mut Harness) -> Option<Vec<String>> {
 #[test]
 fn deleting_a_topic_leaves_the_checkpoints_to_the_periodic_report() {
     let mut client = start(Vec::new());
-    client.publish(&[cluster::delete(ORDERS)]);
+    client.publish(&[metadata::delete(ORDERS)]);
     assert_eq!(reported_topics(&mut client), None);
-    client.pass(Duration::from_secs(5));
+    client.advance(Duration::from_secs(5));
     assert_eq!(reported_topics(&mut client).unwrap(), ["payments"]);
 }
 
 #[test]
 fn checkpoints_of_a_deleted_topic_are_dropped_before_its_name_is_reused() {
     let mut client = start(Vec::new());
-    client.publish(&[cluster::delete(ORDERS)]);
-    client.publish(&cluster::create(ORDERS_AGAIN));
+    client.publish(&[metadata::delete(ORDERS)]);
+    client.publish(&metadata::create(ORDERS_AGAIN));
     assert!(!reported_topics(&mut client).unwrap().contains(&"orders".to_owned()));
 }
 
 #[test]
 fn checkpoints_of_a_deleted_topic_are_dropped_before_its_renamed_directory_is_removed() {
     let mut client = start(vec![("file.delete.delay.ms", "100")]);
-    client.publish(&[cluster::delete(ORDERS)]);
+    client.publish(&[metadata::delete(ORDERS)]);
     assert!(!reported_topics(&mut client).unwrap().contains(&"orders".to_owned()));
 }

@@ -5,6 +5,12 @@ use std::path::Path;
 use ottla_broker::message::NodeMessage;
 use ottla_broker::shard::ShardInput;
 use ottla_broker::shard::job::Job;
+use ottla_broker::testkit::metadata::{self, ORDERS, PAYMENTS};
+use ottla_broker::testkit::requests::{
+    batch, fetch, fetch_from, fetched, fetched_bytes, produce, produce_to, produced,
+};
+use ottla_broker::testkit::wire::newest;
+use ottla_broker::testkit::{BrokerHost, Options, Outcome};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use ottla_protocol::messages::fetch_request::FetchRequest;
@@ -13,22 +19,18 @@ use ottla_protocol::types::{Offset, TopicId, Uuid};
 use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 
-use crate::harness::cluster::{self, ORDERS, PAYMENTS};
-use crate::harness::requests::{
-    batch, fetch, fetch_from, fetched, fetched_bytes, produce, produce_to, produced,
-};
-use crate::harness::{Harness, Options, newest};
+use crate::setup;
 
 const STORAGE_ERROR: i16 = ErrorCode::KAFKA_STORAGE_ERROR.0;
-const PAYMENTS_ELSEWHERE: cluster::Topic = cluster::Topic { log_dir: 1, ..PAYMENTS };
+const PAYMENTS_ELSEWHERE: metadata::Topic = metadata::Topic { log_dir: 1, ..PAYMENTS };
 
 /// `orders` in one directory, `payments` in the other.
-fn with_two_dirs() -> Harness {
+fn with_two_dirs() -> BrokerHost {
     let topics = vec![ORDERS, PAYMENTS_ELSEWHERE];
-    Harness::start(Options { topics, log_dirs: 2, ..Options::default() })
+    setup::start(Options { topics, log_dirs: 2, ..Options::default() })
 }
 
-fn fail(client: &Harness, operation: Operation) {
+fn fail(client: &BrokerHost, operation: Operation) {
     client.disk.inject(Fault {
         operation: Some(operation),
         after: 0,
@@ -37,7 +39,7 @@ fn fail(client: &Harness, operation: Operation) {
     });
 }
 
-fn failed_dirs(client: &Harness) -> Vec<usize> {
+fn failed_dirs(client: &BrokerHost) -> Vec<usize> {
     let told = client.to_node.iter().filter_map(|input| match input {
         NodeMessage::LogDirFailed { log_dir } => Some(*log_dir),
         _ => None,
@@ -47,23 +49,23 @@ fn failed_dirs(client: &Harness) -> Vec<usize> {
 
 #[test]
 fn a_full_disk_refuses_writes_and_takes_them_again_when_there_is_room() {
-    let mut client = Harness::new();
-    client.ask(&produce(1, batch(client.now, &["a"])));
+    let mut client = setup::broker();
+    client.call(&produce(1, batch(client.now, &["a"])));
     client.disk.set_capacity(client.disk.space_used() + 10);
     for _ in 0..3 {
-        assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["b"])))), (STORAGE_ERROR, -1));
-        assert!(fetched_bytes(&client.send(12, &fetch(0, 0, 1)).now()) > 0, "reads go on");
+        assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))), (STORAGE_ERROR, -1));
+        assert!(fetched_bytes(&client.send(12, &fetch(0, 0, 1)).response()) > 0, "reads go on");
     }
     assert!(failed_dirs(&client).is_empty());
     client.disk.set_capacity(1 << 30);
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["c"])))), (0, 1));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["c"])))), (0, 1));
     client.restart();
-    assert_eq!(fetched(&client.send(12, &fetch(0, 0, 1)).now()).high_watermark, 2);
+    assert_eq!(fetched(&client.send(12, &fetch(0, 0, 1)).response()).high_watermark, 2);
 }
 
-fn with_reserve(bytes: &'static str) -> Harness {
+fn with_reserve(bytes: &'static str) -> BrokerHost {
     let broker_configs = vec![("ottla.disk.reserve.bytes", bytes)];
-    Harness::start(Options { broker_configs, ..Options::default() })
+    setup::start(Options { broker_configs, ..Options::default() })
 }
 
 #[test]
@@ -73,41 +75,41 @@ fn clients_records_leave_the_reserve_of_a_disk_alone() {
     client.disk.set_capacity(capacity);
     let value = "x".repeat(10_000);
     let mut count = 0;
-    while produced(&client.ask(&produce(1, batch(client.now, &[&value])))).0 == 0 {
+    while produced(&client.call(&produce(1, batch(client.now, &[&value])))).0 == 0 {
         count += 1;
         assert!(count < 200, "the disk never fills up");
     }
     // What is smaller may still fit.
-    while produced(&client.ask(&produce(1, batch(client.now, &["small"])))).0 == 0 {
+    while produced(&client.call(&produce(1, batch(client.now, &["small"])))).0 == 0 {
         count += 1;
         assert!(count < 1000, "the reserve is not left alone");
     }
     let free = capacity - client.disk.space_used();
     assert!((50_000..60_000).contains(&free), "{free} bytes are free");
-    assert!(fetched_bytes(&client.send(12, &fetch(0, 0, 1)).now()) > 0, "reads go on");
-    client.pass(std::time::Duration::from_secs(120));
+    assert!(fetched_bytes(&client.send(12, &fetch(0, 0, 1)).response()) > 0, "reads go on");
+    client.advance(std::time::Duration::from_secs(120));
     client.run_jobs();
     assert!(failed_dirs(&client).is_empty(), "checkpoints and syncs have the reserve");
     client.disk.set_capacity(2 * capacity);
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["b"])))), (0, count));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))), (0, count));
 }
 
 #[test]
 fn a_disk_without_a_byte_left_takes_nothing_offline() {
     let mut client = with_reserve("0");
-    client.ask(&produce(1, batch(client.now, &["a"])));
+    client.call(&produce(1, batch(client.now, &["a"])));
     client.disk.set_capacity(client.disk.space_used());
     let version = newest(ottla_protocol::api::ApiKey::Produce);
-    let refused = client.send(version, &produce(-1, batch(client.now, &["b"]))).now();
+    let refused = client.send(version, &produce(-1, batch(client.now, &["b"]))).response();
     assert_eq!(produced(&refused), (STORAGE_ERROR, -1));
     for _ in 0..10 {
-        client.pass(std::time::Duration::from_secs(60));
+        client.advance(std::time::Duration::from_secs(60));
         client.run_jobs();
     }
     assert!(failed_dirs(&client).is_empty());
-    assert!(fetched_bytes(&client.send(12, &fetch(0, 0, 1)).now()) > 0, "reads go on");
+    assert!(fetched_bytes(&client.send(12, &fetch(0, 0, 1)).response()) > 0, "reads go on");
     client.disk.set_capacity(1 << 30);
-    let waiting = client.send(version, &produce(-1, batch(client.now, &["c"]))).later();
+    let waiting = client.send(version, &produce(-1, batch(client.now, &["c"]))).pending();
     client.run_jobs();
     assert_eq!(produced(&client.take_response::<ProduceRequest>(waiting, version).unwrap()), (0, 1));
 }
@@ -115,22 +117,22 @@ fn a_disk_without_a_byte_left_takes_nothing_offline() {
 #[test]
 fn a_failed_write_takes_its_directory_offline_and_no_other() {
     let mut client = with_two_dirs();
-    client.ask(&produce(1, batch(client.now, &["a"])));
-    client.ask(&produce_to(PAYMENTS, 0, 1, batch(client.now, &["a"])));
+    client.call(&produce(1, batch(client.now, &["a"])));
+    client.call(&produce_to(PAYMENTS, 0, 1, batch(client.now, &["a"])));
     fail(&client, Operation::Write);
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["b"])))), (STORAGE_ERROR, -1));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))), (STORAGE_ERROR, -1));
     assert_eq!(failed_dirs(&client), [0], "the control plane is told");
-    assert_eq!(fetched(&client.send(12, &fetch(0, 0, 1)).now()).error_code, STORAGE_ERROR);
-    let old = client.send(5, &fetch(0, 0, 1)).now();
+    assert_eq!(fetched(&client.send(12, &fetch(0, 0, 1)).response()).error_code, STORAGE_ERROR);
+    let old = client.send(5, &fetch(0, 0, 1)).response();
     assert_eq!(
         fetched(&old).error_code,
         ErrorCode::NOT_LEADER_OR_FOLLOWER.0,
         "version 5 knows no storage error"
     );
-    assert_eq!(produced(&client.ask(&produce_to(ORDERS, 1, 1, batch(client.now, &["b"])))).0, STORAGE_ERROR);
-    assert_eq!(produced(&client.ask(&produce_to(PAYMENTS, 0, 1, batch(client.now, &["b"])))), (0, 1));
-    assert!(fetched_bytes(&client.send(12, &fetch_from(PAYMENTS, &[(0, 0)], 0, 1)).now()) > 0);
-    let dirs = client.ask(&DescribeLogDirsRequest { topics: None });
+    assert_eq!(produced(&client.call(&produce_to(ORDERS, 1, 1, batch(client.now, &["b"])))).0, STORAGE_ERROR);
+    assert_eq!(produced(&client.call(&produce_to(PAYMENTS, 0, 1, batch(client.now, &["b"])))), (0, 1));
+    assert!(fetched_bytes(&client.send(12, &fetch_from(PAYMENTS, &[(0, 0)], 0, 1)).response()) > 0);
+    let dirs = client.call(&DescribeLogDirsRequest { topics: None });
     let dirs: Vec<_> =
         dirs.results.iter().map(|dir| (&*dir.log_dir, dir.error_code, dir.topics.len())).collect();
     assert_eq!(dirs, [("/data", STORAGE_ERROR, 0), ("/more", 0, 1)]);
@@ -138,11 +140,11 @@ fn a_failed_write_takes_its_directory_offline_and_no_other() {
 
 #[test]
 fn who_waits_for_a_directory_that_fails_is_told_at_once() {
-    let mut client = Harness::new();
+    let mut client = setup::broker();
     let version = newest(ottla_protocol::api::ApiKey::Produce);
-    let reader = client.send(12, &fetch_from(ORDERS, &[(1, 0)], 500, 1)).later();
-    let first = client.send(version, &produce(-1, batch(client.now, &["a"]))).later();
-    let second = client.send(version, &produce(-1, batch(client.now, &["b"]))).later();
+    let reader = client.send(12, &fetch_from(ORDERS, &[(1, 0)], 500, 1)).pending();
+    let first = client.send(version, &produce(-1, batch(client.now, &["a"]))).pending();
+    let second = client.send(version, &produce(-1, batch(client.now, &["b"]))).pending();
     fail(&client, Operation::Sync);
     client.run_jobs_once();
     for id in [first, second] {
@@ -160,9 +162,9 @@ fn who_waits_for_a_directory_that_fails_is_told_at_once() {
 fn a_sync_that_hangs_holds_up_nobody_but_who_waits_for_it() {
     let mut client = with_two_dirs();
     let version = newest(ottla_protocol::api::ApiKey::Produce);
-    let send = |client: &mut Harness, topic| {
+    let send = |client: &mut BrokerHost, topic| {
         let request = produce_to(topic, 0, -1, batch(client.now, &["a"]));
-        client.send(version, &request).later()
+        client.send(version, &request).pending()
     };
     send(&mut client, ORDERS);
     let hanging = std::mem::take(&mut client.jobs);
@@ -173,7 +175,7 @@ fn a_sync_that_hangs_holds_up_nobody_but_who_waits_for_it() {
         let answer = client.take_response::<ProduceRequest>(served, version).unwrap();
         assert_eq!(produced(&answer), (0, offset), "the other directory serves");
         assert!(client.take_response::<ProduceRequest>(waiting, version).is_none(), "it is not on the disk");
-        client.pass(std::time::Duration::from_secs(5));
+        client.advance(std::time::Duration::from_secs(5));
         let answer = client.take_response::<ProduceRequest>(waiting, version).unwrap();
         assert_eq!(produced(&answer).0, ErrorCode::REQUEST_TIMED_OUT.0);
     }
@@ -190,10 +192,10 @@ fn a_sync_that_hangs_holds_up_nobody_but_who_waits_for_it() {
 fn log_dirs_tell_the_sizes_of_what_was_asked_for() {
     let mut client = with_two_dirs();
     let records = batch(client.now, &["a"]);
-    client.ask(&produce(1, records.clone()));
+    client.call(&produce(1, records.clone()));
     client.restart();
     let asked = DescribableLogDirTopic { topic: ORDERS.name.to_owned(), partitions: vec![0, 7] };
-    let answer = client.ask(&DescribeLogDirsRequest { topics: Some(vec![asked]) });
+    let answer = client.call(&DescribeLogDirsRequest { topics: Some(vec![asked]) });
     assert_eq!(answer.error_code, 0);
     let sizes = answer.results.iter().map(|dir| {
         let partitions = dir.topics.iter().flat_map(|topic| &topic.partitions);
@@ -210,8 +212,8 @@ fn log_dirs_tell_the_sizes_of_what_was_asked_for() {
 
 #[test]
 fn a_stop_waits_for_syncs_that_are_under_way_and_for_their_verdict() {
-    let mut client = Harness::new();
-    client.send(9, &produce(-1, batch(client.now, &["a"]))).later();
+    let mut client = setup::broker();
+    client.send(9, &produce(-1, batch(client.now, &["a"]))).pending();
     let flush = std::mem::take(&mut client.jobs);
     assert!(matches!(flush[..], [(_, Job::Flush { .. })]));
     client.handle_all(|| ShardInput::Stop);
@@ -228,36 +230,36 @@ fn a_stop_waits_for_syncs_that_are_under_way_and_for_their_verdict() {
 /// Seed 105 of three nodes.
 #[test]
 fn a_topic_that_cannot_be_deleted_takes_its_directory_offline() {
-    let mut client = Harness::new();
-    client.ask(&produce(1, batch(client.now, &["a"])));
+    let mut client = setup::broker();
+    client.call(&produce(1, batch(client.now, &["a"])));
     fail(&client, Operation::Rename);
-    client.publish(&[cluster::delete(ORDERS)]);
+    client.publish(&[metadata::delete(ORDERS)]);
     assert_eq!(failed_dirs(&client), [0], "a new topic of this name would find its folder");
 }
 
 /// Else records that were deleted are back after a clean stop.
 #[test]
 fn a_stop_that_takes_long_does_not_forget_where_logs_stand() {
-    let mut client = Harness::new();
-    client.ask(&produce(1, batch(client.now, &["a"])));
-    let reports = |client: &Harness| {
+    let mut client = setup::broker();
+    client.call(&produce(1, batch(client.now, &["a"])));
+    let reports = |client: &BrokerHost| {
         client.to_node.iter().filter(|input| matches!(input, NodeMessage::Checkpoints { .. })).count()
     };
     client.handle_all(|| ShardInput::Stop);
     let last = reports(&client);
-    client.pass(std::time::Duration::from_secs(60));
+    client.advance(std::time::Duration::from_secs(60));
     assert_eq!(reports(&client), last, "nothing is said of logs that are closed");
     assert!(client.poll_deadline() > client.now.mono, "it is woken for nothing, without end");
 }
 
 #[test]
 fn a_topic_that_is_deleted_during_a_stop_does_not_make_the_others_forgotten() {
-    let mut client = Harness::new();
-    client.ask(&produce(1, batch(client.now, &["a"])));
+    let mut client = setup::broker();
+    client.call(&produce(1, batch(client.now, &["a"])));
     client.handle_all(|| ShardInput::Stop);
-    let brief = cluster::Topic { name: "brief", id: TopicId(Uuid::from_u128(77)), ..ORDERS };
-    client.publish(&cluster::create(brief));
-    client.publish(&[cluster::delete(brief)]);
+    let brief = metadata::Topic { name: "brief", id: TopicId(Uuid::from_u128(77)), ..ORDERS };
+    client.publish(&metadata::create(brief));
+    client.publish(&[metadata::delete(brief)]);
     let reports = client.to_node.iter().filter_map(|input| match input {
         NodeMessage::Checkpoints { shard, entries } => Some((*shard, entries)),
         _ => None,
@@ -272,8 +274,8 @@ fn a_topic_that_is_deleted_during_a_stop_does_not_make_the_others_forgotten() {
 #[test]
 fn a_log_that_cannot_be_closed_makes_the_stop_unclean() {
     for operation in [Operation::Sync, Operation::SyncDir] {
-        let mut client = Harness::new();
-        client.ask(&produce(1, batch(client.now, &["a"])));
+        let mut client = setup::broker();
+        client.call(&produce(1, batch(client.now, &["a"])));
         fail(&client, operation);
         assert!(!client.stop(), "{operation:?}");
     }
@@ -281,58 +283,58 @@ fn a_log_that_cannot_be_closed_makes_the_stop_unclean() {
 
 #[test]
 fn a_damaged_log_is_offline_and_a_later_stop_does_not_vouch_for_it() {
-    let mut client = Harness::new();
+    let mut client = setup::broker();
     for _ in 0..3 {
-        client.send(9, &produce(-1, batch(client.now, &["a"]))).later();
+        client.send(9, &produce(-1, batch(client.now, &["a"]))).pending();
         client.run_jobs();
     }
-    client.pass(std::time::Duration::from_secs(60));
+    client.advance(std::time::Duration::from_secs(60));
     client.crash(CrashMode::ProcessKill);
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["b"])))), (0, 3));
-    client.send(9, &produce(-1, batch(client.now, &["a"]))).later();
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))), (0, 3));
+    client.send(9, &produce(-1, batch(client.now, &["a"]))).pending();
     client.run_jobs();
-    client.pass(std::time::Duration::from_secs(60));
+    client.advance(std::time::Duration::from_secs(60));
     client.disk.corrupt(Path::new("/data/orders-0/00000000000000000000.log"), |bytes| bytes[80] ^= 0xff);
     client.disk.corrupt(Path::new("/data/orders-0/partition.metadata"), Vec::clear);
     client.crash(CrashMode::ProcessKill);
-    let refused = produced(&client.ask(&produce(1, batch(client.now, &["c"])))).0;
+    let refused = produced(&client.call(&produce(1, batch(client.now, &["c"])))).0;
     assert_eq!(refused, STORAGE_ERROR);
-    assert_eq!(produced(&client.ask(&produce_to(ORDERS, 1, 1, batch(client.now, &["c"])))).0, 0);
+    assert_eq!(produced(&client.call(&produce_to(ORDERS, 1, 1, batch(client.now, &["c"])))).0, 0);
     assert!(!client.stop(), "a clean start would not look at the log again");
 }
 
 /// The natural remedy: the topic is deleted, and made again.
 #[test]
 fn a_topic_whose_log_is_damaged_can_be_deleted_and_created_anew() {
-    let mut client = Harness::new();
+    let mut client = setup::broker();
     for _ in 0..2 {
         for _ in 0..2 {
-            client.send(9, &produce(-1, batch(client.now, &["a"]))).later();
+            client.send(9, &produce(-1, batch(client.now, &["a"]))).pending();
             client.run_jobs();
         }
-        client.pass(std::time::Duration::from_secs(60));
+        client.advance(std::time::Duration::from_secs(60));
         client.crash(CrashMode::ProcessKill);
     }
-    client.ask(&produce(1, batch(client.now, &["b"])));
+    client.call(&produce(1, batch(client.now, &["b"])));
     client.disk.corrupt(Path::new("/data/orders-0/00000000000000000000.log"), |bytes| bytes[80] ^= 0xff);
     client.crash(CrashMode::ProcessKill);
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["b"])))).0, STORAGE_ERROR);
-    client.publish(&[cluster::delete(ORDERS)]);
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))).0, STORAGE_ERROR);
+    client.publish(&[metadata::delete(ORDERS)]);
     let id = ottla_protocol::types::TopicId(ottla_protocol::types::Uuid::from_u128(77));
-    let again = cluster::Topic { id, ..ORDERS };
-    client.publish(&cluster::create(again));
-    assert_eq!(produced(&client.ask(&produce_to(again, 0, 1, batch(client.now, &["c"])))), (0, 0));
+    let again = metadata::Topic { id, ..ORDERS };
+    client.publish(&metadata::create(again));
+    assert_eq!(produced(&client.call(&produce_to(again, 0, 1, batch(client.now, &["c"])))), (0, 0));
 }
 
 #[test]
 fn files_are_open_within_a_budget_however_many_partitions_are_used() {
-    let wide = cluster::Topic { partitions: 100, ..ORDERS };
-    let mut client = Harness::start(Options { topics: vec![wide], files_max: 8, ..Options::default() });
-    client.settle();
+    let wide = metadata::Topic { partitions: 100, ..ORDERS };
+    let mut client = setup::start(Options { topics: vec![wide], files_max: 8, ..Options::default() });
+    client.run_until_idle();
     let budget = 8;
     for round in 0..3 {
         for index in 0..100 {
-            let answer = client.ask(&produce_to(wide, index, 1, batch(client.now, &["a"])));
+            let answer = client.call(&produce_to(wide, index, 1, batch(client.now, &["a"])));
             assert_eq!(produced(&answer), (0, round));
             client.now.mono = client.now.mono + std::time::Duration::from_millis(1);
             assert!(client.disk.open_files() <= budget, "{} files are open", client.disk.open_files());
@@ -341,7 +343,7 @@ fn files_are_open_within_a_budget_however_many_partitions_are_used() {
     let all: Vec<_> = (0..100).map(|index| (index, 0)).collect();
     let mut request = fetch_from(wide, &all, 0, 1);
     request.max_bytes = i32::MAX;
-    let answer = client.send(12, &request).now();
+    let answer = client.send(12, &request).response();
     assert!(
         answer.responses[0]
             .partitions
@@ -352,21 +354,21 @@ fn files_are_open_within_a_budget_however_many_partitions_are_used() {
     assert!(client.disk.open_files() <= budget);
 }
 
-fn flushes(client: &Harness) -> usize {
+fn flushes(client: &BrokerHost) -> usize {
     client.jobs.iter().filter(|(_, job)| matches!(job, Job::Flush { .. })).count()
 }
 
 #[test]
 fn the_write_that_reaches_flush_messages_is_acknowledged_after_its_sync() {
     for acks in [1, -1] {
-        let mut client = Harness::with_configs(&[("flush.messages", "3"), ("ack.durability", "replicated")]);
-        client.ask(&produce(acks, batch(client.now, &["a", "b"])));
+        let mut client = setup::with_configs(&[("flush.messages", "3"), ("ack.durability", "replicated")]);
+        client.call(&produce(acks, batch(client.now, &["a", "b"])));
         assert_eq!(flushes(&client), 0);
-        client.send(9, &produce(acks, batch(client.now, &["c"]))).later();
-        assert_eq!((flushes(&client), client.responses_left()), (1, 0));
+        client.send(9, &produce(acks, batch(client.now, &["c"]))).pending();
+        assert_eq!((flushes(&client), client.responses.len()), (1, 0));
         client.run_jobs();
-        assert_eq!(client.responses_left(), 1);
-        client.ask(&produce(acks, batch(client.now, &["d", "e"])));
+        assert_eq!(client.responses.len(), 1);
+        client.call(&produce(acks, batch(client.now, &["d", "e"])));
         assert_eq!(flushes(&client), 0, "the sync that has ended counts");
     }
 }
@@ -375,57 +377,57 @@ fn the_write_that_reaches_flush_messages_is_acknowledged_after_its_sync() {
 #[test]
 fn no_record_stays_unsynced_for_longer_than_flush_ms() {
     let second = std::time::Duration::from_secs(1);
-    let mut client = Harness::with_configs(&[("flush.ms", "5000")]);
+    let mut client = setup::with_configs(&[("flush.ms", "5000")]);
     for _ in 0..2 {
         assert_eq!(flushes(&client), 0);
-        client.ask(&produce(1, batch(client.now, &["a"])));
-        client.pass(second * 3);
+        client.call(&produce(1, batch(client.now, &["a"])));
+        client.advance(second * 3);
     }
     assert_eq!(flushes(&client), 1);
     client.run_jobs();
-    client.pass(second * 20);
+    client.advance(second * 20);
     assert_eq!(flushes(&client), 0, "there is nothing new");
-    client.ask(&produce(1, batch(client.now, &["b"])));
-    client.publish(&[cluster::topic_config("orders", "flush.ms", Some("0"))]);
-    client.pass(std::time::Duration::ZERO);
+    client.call(&produce(1, batch(client.now, &["b"])));
+    client.publish(&[metadata::topic_config("orders", "flush.ms", Some("0"))]);
+    client.advance(std::time::Duration::ZERO);
     assert_eq!(flushes(&client), 1, "a lower value applies to records that are already written");
     assert!(client.poll_deadline() > client.now.mono, "the shard is idle while the sync runs");
 }
 
 #[test]
 fn too_many_open_files_refuse_a_write_and_take_nothing_offline() {
-    let mut client = Harness::new();
+    let mut client = setup::broker();
     let too_many =
         Fault { operation: Some(Operation::Open), after: 0, count: 1, kind: FaultKind::TooManyFiles };
     client.disk.inject(too_many);
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["a"])))), (STORAGE_ERROR, -1));
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["a"])))), (0, 0));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["a"])))), (STORAGE_ERROR, -1));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["a"])))), (0, 0));
     client.restart();
     client.disk.inject(too_many);
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["b"])))), (STORAGE_ERROR, -1));
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["b"])))), (0, 1));
-    client.pass(std::time::Duration::from_secs(60));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))), (STORAGE_ERROR, -1));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))), (0, 1));
+    client.advance(std::time::Duration::from_secs(60));
     assert!(failed_dirs(&client).is_empty());
 }
 
 #[test]
 fn a_disk_that_fails_while_a_log_is_opened_takes_its_directory_offline() {
-    let mut client = Harness::new();
-    client.ask(&produce(1, batch(client.now, &["a"])));
+    let mut client = setup::broker();
+    client.call(&produce(1, batch(client.now, &["a"])));
     client.restart();
     fail(&client, Operation::Read);
     fail(&client, Operation::List);
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["b"])))), (STORAGE_ERROR, -1));
-    client.pass(std::time::Duration::from_secs(60));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))), (STORAGE_ERROR, -1));
+    client.advance(std::time::Duration::from_secs(60));
     assert_eq!(failed_dirs(&client), [0]);
 }
 
 #[test]
 fn a_directory_that_fails_in_the_middle_of_a_request_takes_back_what_was_written_to_it_before() {
-    let mut client = Harness::new();
+    let mut client = setup::broker();
     let records = batch(client.now, &["a"]);
-    client.ask(&produce_to(ORDERS, 0, 1, records.clone()));
-    client.ask(&produce_to(ORDERS, 1, 1, records.clone()));
+    client.call(&produce_to(ORDERS, 0, 1, records.clone()));
+    client.call(&produce_to(ORDERS, 1, 1, records.clone()));
     client.run_jobs();
     let mut request = produce_to(ORDERS, 0, -1, records);
     let mut other = request.topic_data[0].partition_data[0].clone();
@@ -438,9 +440,9 @@ fn a_directory_that_fails_in_the_middle_of_a_request_takes_back_what_was_written
         kind: FaultKind::Io { torn: 0 },
     });
     let answer = match client.send(9, &request) {
-        crate::harness::Got::Response(answer) => answer,
+        Outcome::Response(answer) => answer,
         got => {
-            let id = got.later();
+            let id = got.pending();
             client.run_jobs();
             client.take_response::<ProduceRequest>(id, 9).unwrap()
         }
@@ -451,30 +453,30 @@ fn a_directory_that_fails_in_the_middle_of_a_request_takes_back_what_was_written
 
 #[test]
 fn a_segment_that_is_complete_is_synced_though_nobody_waits() {
-    let mut client = Harness::with_configs(&[("segment.bytes", "1048576")]);
+    let mut client = setup::with_configs(&[("segment.bytes", "1048576")]);
     let large = "x".repeat(600_000);
-    client.ask(&produce(1, batch(client.now, &[&large])));
+    client.call(&produce(1, batch(client.now, &[&large])));
     assert_eq!(flushes(&client), 0);
-    client.ask(&produce(1, batch(client.now, &[&large])));
+    client.call(&produce(1, batch(client.now, &[&large])));
     assert_eq!(flushes(&client), 1, "the log has rolled");
     client.run_jobs();
-    client.ask(&produce(1, batch(client.now, &["a"])));
+    client.call(&produce(1, batch(client.now, &["a"])));
     assert_eq!(flushes(&client), 0);
 }
 
 /// Else a broker that is killed again and again reads more at every start, and in the end does nothing else.
 #[test]
 fn what_was_read_again_after_a_crash_is_soon_spared_the_next_one() {
-    let mut client = Harness::with_configs(&[("segment.bytes", "1048576")]);
+    let mut client = setup::with_configs(&[("segment.bytes", "1048576")]);
     let large = "x".repeat(600_000);
     for _ in 0..3 {
-        client.ask(&produce(1, batch(client.now, &[&large])));
+        client.call(&produce(1, batch(client.now, &[&large])));
     }
     client.crash(CrashMode::ProcessKill);
     client.to_node.clear();
-    client.ask(&produce(1, batch(client.now, &["a"])));
+    client.call(&produce(1, batch(client.now, &["a"])));
     client.run_jobs();
-    client.pass(std::time::Duration::from_secs(1));
+    client.advance(std::time::Duration::from_secs(1));
     let synced = client.to_node.iter().filter_map(|input| match input {
         NodeMessage::Checkpoints { entries, .. } => entries.iter().map(|entry| entry.recovery_point.0).max(),
         _ => None,
@@ -484,33 +486,33 @@ fn what_was_read_again_after_a_crash_is_soon_spared_the_next_one() {
 
 #[test]
 fn unsent_responses_and_queued_flushes_keep_no_more_files_open_than_the_budget() {
-    let wide = cluster::Topic { partitions: 100, ..ORDERS };
-    let mut client = Harness::start(Options { topics: vec![wide], files_max: 16, ..Options::default() });
-    client.settle();
+    let wide = metadata::Topic { partitions: 100, ..ORDERS };
+    let mut client = setup::start(Options { topics: vec![wide], files_max: 16, ..Options::default() });
+    client.run_until_idle();
     for index in 0..100 {
-        client.send(9, &produce_to(wide, index, -1, batch(client.now, &["a"]))).later();
+        client.send(9, &produce_to(wide, index, -1, batch(client.now, &["a"]))).pending();
     }
     assert!(client.disk.open_files() <= 16, "{} files are open", client.disk.open_files());
     client.run_jobs();
 
     let all: Vec<_> = (0..100).map(|index| (index, 0)).collect();
-    let waiting = client.send(12, &fetch_from(wide, &all, 100, i32::MAX)).later();
-    client.pass(std::time::Duration::from_millis(100));
+    let waiting = client.send(12, &fetch_from(wide, &all, 100, i32::MAX)).pending();
+    client.advance(std::time::Duration::from_millis(100));
     assert!(client.disk.open_files() <= 16, "{} files are open", client.disk.open_files());
     let response = client.take_response::<FetchRequest>(waiting, 12).unwrap();
-    let expected = fetched(&client.send(12, &fetch(0, 0, 1)).now()).records.clone();
+    let expected = fetched(&client.send(12, &fetch(0, 0, 1)).response()).records.clone();
     assert!(response.responses[0].partitions.iter().all(|it| it.error_code == 0 && it.records == expected));
 }
 
 #[test]
 fn a_directory_sync_that_finds_no_descriptor_takes_nothing_offline() {
-    let mut client = Harness::new();
-    let waiting = client.send(9, &produce(-1, batch(client.now, &["a"]))).later();
+    let mut client = setup::broker();
+    let waiting = client.send(9, &produce(-1, batch(client.now, &["a"]))).pending();
     let kind = FaultKind::TooManyFiles;
     client.disk.inject(Fault { operation: Some(Operation::SyncDir), after: 0, count: 1, kind });
     client.run_jobs();
     assert_eq!(failed_dirs(&client), [0; 0]);
-    client.pass(std::time::Duration::from_millis(100));
+    client.advance(std::time::Duration::from_millis(100));
     client.run_jobs();
     assert_eq!(produced(&client.take_response::<ProduceRequest>(waiting, 9).unwrap()), (0, 0));
 }
@@ -518,30 +520,30 @@ fn a_directory_sync_that_finds_no_descriptor_takes_nothing_offline() {
 #[test]
 fn a_stalled_directory_rejects_records_without_any_io_until_it_recovers() {
     let mut client = with_two_dirs();
-    client.settle();
+    client.run_until_idle();
     client.handle_all(|| ShardInput::LogDirStalled { log_dir: 0, is_stalled: true });
     let operations = client.disk.operations();
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["a"])))), (STORAGE_ERROR, -1));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["a"])))), (STORAGE_ERROR, -1));
     assert_eq!(client.disk.operations(), operations);
-    assert_eq!(produced(&client.ask(&produce_to(PAYMENTS, 0, 1, batch(client.now, &["a"])))), (0, 0));
+    assert_eq!(produced(&client.call(&produce_to(PAYMENTS, 0, 1, batch(client.now, &["a"])))), (0, 0));
     client.handle_all(|| ShardInput::LogDirStalled { log_dir: 0, is_stalled: false });
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["a"])))), (0, 0));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["a"])))), (0, 0));
     assert!(failed_dirs(&client).is_empty());
 }
 
 #[test]
 fn coordinator_syncs_that_hang_do_not_delay_those_of_another_directory() {
-    let hanging = cluster::Topic { partitions: 9, ..cluster::SHARE_STATES };
-    let healthy = cluster::Topic { log_dir: 1, ..cluster::OFFSETS };
+    let hanging = metadata::Topic { partitions: 9, ..metadata::SHARE_STATES };
+    let healthy = metadata::Topic { log_dir: 1, ..metadata::OFFSETS };
     let mut client =
-        Harness::start(Options { topics: vec![ORDERS, hanging, healthy], log_dirs: 2, ..Options::default() });
-    client.settle();
+        setup::start(Options { topics: vec![ORDERS, hanging, healthy], log_dirs: 2, ..Options::default() });
+    client.run_until_idle();
     for partition in 0..9 {
         let mut request = produce_to(hanging, partition, -1, batch(client.now, &["a"]));
         request.timeout_ms = 60_000;
-        client.send_as("__admin_client", 9, &request).later();
+        client.send_as("__admin_client", 9, &request).pending();
     }
     let hung = std::mem::take(&mut client.jobs);
-    assert_eq!(hung.len(), 2 * usize::from(crate::harness::shard_count()));
-    client.ask_later(&super::groups::commit(&[(ORDERS.name, ORDERS.id, &[0])], 1));
+    assert_eq!(hung.len(), 2 * usize::from(setup::shard_count()));
+    client.call_deferred(&super::groups::commit(&[(ORDERS.name, ORDERS.id, &[0])], 1));
 }

@@ -1,5 +1,7 @@
 //! What only brokers may ask is served on the inter-broker listener, and refused on the others.
 
+use ottla_broker::testkit::BrokerHost;
+use ottla_broker::testkit::requests::{batch, fetch, fetched, produce, produced};
 use ottla_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
 use ottla_protocol::messages::delete_share_group_state_request::{
     DeleteShareGroupStateRequest, DeleteStateData, PartitionData,
@@ -11,12 +13,11 @@ use ottla_protocol::messages::write_txn_markers_request::{
 };
 use ottla_protocol::types::Uuid;
 
-use super::harness::Harness;
-use super::harness::requests::{batch, fetch, fetched, produce, produced};
+use crate::setup;
 
-fn client() -> Harness {
-    let mut client = Harness::new();
-    client.connect_by("CLIENTS");
+fn client() -> BrokerHost {
+    let mut client = setup::broker();
+    client.connect_to("CLIENTS");
     client
 }
 
@@ -24,16 +25,16 @@ fn client() -> Harness {
 fn nobody_fetches_in_a_followers_name_through_a_listener_for_clients() {
     let mut client = client();
     let records = batch(client.now, &["a"]);
-    assert_eq!(produced(&client.ask(&produce(1, records))), (0, 0));
-    assert_eq!(fetched(&client.ask(&fetch(0, 0, 1))).high_watermark, 1, "consumers are served");
+    assert_eq!(produced(&client.call(&produce(1, records))), (0, 0));
+    assert_eq!(fetched(&client.call(&fetch(0, 0, 1))).high_watermark, 1, "consumers are served");
     let old = FetchRequest { replica_id: 2, ..fetch(0, 0, 1) };
     let new =
         FetchRequest { replica_state: ReplicaState { replica_id: 2, replica_epoch: 5 }, ..fetch(0, 0, 1) };
     for (version, request) in [(4, &old), (14, &old), (15, &new), (18, &new)] {
-        assert_eq!(fetched(&client.send(version, request).now()).error_code, 29, "version {version}");
+        assert_eq!(fetched(&client.send(version, request).response()).error_code, 29, "version {version}");
     }
     client.connect();
-    assert_ne!(fetched(&client.ask(&new)).error_code, 29);
+    assert_ne!(fetched(&client.call(&new)).error_code, 29);
 }
 
 #[test]
@@ -41,23 +42,23 @@ fn no_marker_is_written_through_a_listener_for_clients() {
     let mut client = client();
     let topics = vec![WritableTxnMarkerTopic { name: "orders".into(), partition_indexes: vec![0, 1] }];
     let markers = vec![WritableTxnMarker { producer_id: 7, topics, ..Default::default() }];
-    let response = client.ask(&WriteTxnMarkersRequest { markers });
+    let response = client.call(&WriteTxnMarkersRequest { markers });
     let errors: Vec<_> = response.markers[0].topics[0].partitions.iter().map(|it| it.error_code).collect();
     assert_eq!(errors, [31, 31]);
     let records = batch(client.now, &["a"]);
-    assert_eq!(produced(&client.ask(&produce(1, records))), (0, 0), "the log was empty");
+    assert_eq!(produced(&client.call(&produce(1, records))), (0, 0), "the log was empty");
 }
 
 #[test]
 fn coordinators_take_no_client_for_a_broker() {
     let mut client = client();
-    assert_eq!(client.ask_later(&AddPartitionsToTxnRequest::default()).error_code, 31);
+    assert_eq!(client.call_deferred(&AddPartitionsToTxnRequest::default()).error_code, 31);
     let find =
         FindCoordinatorRequest { key_type: 2, coordinator_keys: vec!["key".into()], ..Default::default() };
-    assert_eq!(client.ask(&find).coordinators[0].error_code, 31);
+    assert_eq!(client.call(&find).coordinators[0].error_code, 31);
     let state =
         DeleteStateData { topic_id: Uuid::from_u128(7), partitions: vec![PartitionData { partition: 0 }] };
     let response =
-        client.ask_later(&DeleteShareGroupStateRequest { group_id: "group".into(), topics: vec![state] });
+        client.call_deferred(&DeleteShareGroupStateRequest { group_id: "group".into(), topics: vec![state] });
     assert_eq!(response.results[0].partitions[0].error_code, 31);
 }

@@ -6,6 +6,12 @@ use std::time::Duration;
 use ottla_broker::message::NodeMessage;
 use ottla_broker::shard::ShardInput;
 use ottla_broker::shard::job::Job;
+use ottla_broker::testkit::metadata::{self, ORDERS};
+use ottla_broker::testkit::requests::{
+    batch, fetch, fetched, idempotent, list_offsets, produce, produce_to, produced,
+};
+use ottla_broker::testkit::wire::newest;
+use ottla_broker::testkit::{BrokerHost, Options, Outcome};
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
@@ -19,11 +25,7 @@ use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 use ottla_storage::io::{Disk, Operation};
 
-use crate::harness::cluster::{self, ORDERS};
-use crate::harness::requests::{
-    batch, fetch, fetched, idempotent, list_offsets, produce, produce_to, produced,
-};
-use crate::harness::{Got, Harness, Options, newest};
+use crate::setup;
 
 const SURVIVALS: [CrashMode; 4] = [
     CrashMode::ProcessKill,
@@ -32,20 +34,20 @@ const SURVIVALS: [CrashMode; 4] = [
     CrashMode::KeepSectors { size: 512 },
 ];
 
-fn with_two_dirs() -> Harness {
-    Harness::start(Options { log_dirs: 2, ..Options::default() })
+fn with_two_dirs() -> BrokerHost {
+    setup::start(Options { log_dirs: 2, ..Options::default() })
 }
 
 /// Asks for partition 0 of `orders` to lie in a directory.
-fn alter(client: &mut Harness, topic: &str, path: &str) -> ErrorCode {
+fn alter(client: &mut BrokerHost, topic: &str, path: &str) -> ErrorCode {
     let topics = vec![AlterReplicaLogDirTopic { name: topic.to_owned(), partitions: vec![0] }];
     let dirs = vec![AlterReplicaLogDir { path: path.to_owned(), topics }];
-    let response = client.ask(&AlterReplicaLogDirsRequest { dirs });
+    let response = client.call(&AlterReplicaLogDirsRequest { dirs });
     ErrorCode(response.results[0].partitions[0].error_code)
 }
 
 /// Takes over into the cluster's state where replicas are said to lie, as the controller does.
-fn assign(client: &mut Harness) -> bool {
+fn assign(client: &mut BrokerHost) -> bool {
     let (placed, others): (Vec<_>, Vec<_>) = std::mem::take(&mut client.to_node)
         .into_iter()
         .partition(|it| matches!(it, NodeMessage::ReplicasPlaced { .. }));
@@ -69,52 +71,52 @@ fn assign(client: &mut Harness) -> bool {
 }
 
 /// Goes on until no replica moves any more.
-fn finish(client: &mut Harness) {
+fn finish(client: &mut BrokerHost) {
     for _ in 0..200 {
         client.run_jobs();
         if !assign(client) && client.jobs.is_empty() && copies(client) == 0 {
             return;
         }
-        client.pass(Duration::from_millis(100));
+        client.advance(Duration::from_millis(100));
     }
     panic!("the replica does not arrive: {:?}", folders(client));
 }
 
 /// The folders of partition 0 in both directories.
-fn folders(client: &Harness) -> [Vec<String>; 2] {
+fn folders(client: &BrokerHost) -> [Vec<String>; 2] {
     ["/data", "/more"].map(|dir| {
         let names = client.disk.list(Path::new(dir)).unwrap_or_default().into_iter().map(|entry| entry.name);
         names.filter(|name| name.starts_with("orders-0")).collect()
     })
 }
 
-fn copies(client: &Harness) -> usize {
+fn copies(client: &BrokerHost) -> usize {
     folders(client).iter().flatten().filter(|name| name.ends_with("-future")).count()
 }
 
 /// The replica's own folder in each directory.
-fn own_folders(client: &Harness) -> [bool; 2] {
+fn own_folders(client: &BrokerHost) -> [bool; 2] {
     folders(client).map(|names| names.iter().any(|name| name == "orders-0"))
 }
 
 /// Writes a record with acks=all as far as the disk lets it. Its offset, if it was acknowledged at once.
-fn write(client: &mut Harness, value: &str) -> Got<i64> {
+fn write(client: &mut BrokerHost, value: &str) -> Outcome<i64> {
     let records = batch(client.now, &[value]);
     match client.send(newest(ottla_protocol::api::ApiKey::Produce), &produce(-1, records)) {
-        Got::Response(response) if produced(&response).0 == 0 => Got::Response(produced(&response).1),
-        Got::Waits(id) => Got::Waits(id),
-        _ => Got::Nothing,
+        Outcome::Response(response) if produced(&response).0 == 0 => Outcome::Response(produced(&response).1),
+        Outcome::Pending(id) => Outcome::Pending(id),
+        _ => Outcome::NoResponse,
     }
 }
 
-fn assert_has(client: &mut Harness, offset: i64, value: &str, what: &str) {
+fn assert_has(client: &mut BrokerHost, offset: i64, value: &str, what: &str) {
     let answer = match client.send(12, &fetch(offset, 0, 1)) {
         // What a start may have brought from the disk is checked first.
-        Got::Waits(id) => {
+        Outcome::Pending(id) => {
             client.run_jobs_once();
             client.take_response::<FetchRequest>(id, 12).expect("answered once it is checked")
         }
-        got => got.now(),
+        got => got.response(),
     };
     let partition = fetched(&answer);
     assert_eq!(partition.error_code, 0, "{what}: {value} at {offset}");
@@ -128,27 +130,27 @@ fn assert_has(client: &mut Harness, offset: i64, value: &str, what: &str) {
 fn a_replica_moves_while_it_serves() {
     let mut client = with_two_dirs();
     for at in 0..20 {
-        assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["a"])))), (0, at));
+        assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["a"])))), (0, at));
     }
     assert_eq!(alter(&mut client, "orders", "/more"), ErrorCode::NONE);
     assert_eq!(alter(&mut client, "orders", "/more"), ErrorCode::NONE, "it is on its way");
     client.run_jobs_once();
-    let dirs = client.ask(&DescribeLogDirsRequest { topics: None }).results;
+    let dirs = client.call(&DescribeLogDirsRequest { topics: None }).results;
     let shown: Vec<_> = dirs[1].topics.iter().flat_map(|topic| &topic.partitions).collect();
     assert!(shown.iter().any(|it| it.partition_index == 0 && it.is_future_key), "{shown:?}");
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["b"])))), (0, 20));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))), (0, 20));
     finish(&mut client);
     assert_eq!(own_folders(&client), [false, true]);
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["c"])))), (0, 21));
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["c"])))), (0, 21));
     for (offset, value) in [(0, "a"), (20, "b"), (21, "c")] {
         assert_has(&mut client, offset, value, "moved");
     }
-    let dirs = client.ask(&DescribeLogDirsRequest { topics: None }).results;
+    let dirs = client.call(&DescribeLogDirsRequest { topics: None }).results;
     let has = |at: usize| {
         dirs[at].topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.partition_index == 0)
     };
     assert_eq!([has(0), has(1)], [false, true]);
-    client.pass(Duration::from_secs(61));
+    client.advance(Duration::from_secs(61));
     client.run_jobs();
     assert_eq!(folders(&client), [vec![], vec!["orders-0".to_owned()]], "nothing is left behind");
     client.restart();
@@ -157,19 +159,19 @@ fn a_replica_moves_while_it_serves() {
 
 #[test]
 fn a_producer_is_known_where_its_records_are_gone() {
-    let mut client = Harness::start(Options {
+    let mut client = setup::start(Options {
         log_dirs: 2,
         topic_configs: vec![("segment.bytes", "1048576")],
         ..Options::default()
     });
     let first = idempotent(client.now, 7, 0, 0, &["a"]);
-    assert_eq!(produced(&client.ask(&produce(1, first.clone()))), (0, 0));
+    assert_eq!(produced(&client.call(&produce(1, first.clone()))), (0, 0));
     assert_eq!(alter(&mut client, "orders", "/more"), ErrorCode::NONE);
     finish(&mut client);
-    assert_eq!(produced(&client.ask(&produce(1, first))), (0, 0), "it is a duplicate there too");
+    assert_eq!(produced(&client.call(&produce(1, first))), (0, 0), "it is a duplicate there too");
     client.crash(CrashMode::ProcessKill);
     let next = idempotent(client.now, 7, 0, 1, &["b"]);
-    assert_eq!(produced(&client.ask(&produce(1, next))), (0, 1));
+    assert_eq!(produced(&client.call(&produce(1, next))), (0, 1));
 }
 
 #[test]
@@ -185,19 +187,19 @@ fn what_cannot_be_moved_is_refused_by_name() {
 #[test]
 fn a_move_that_is_taken_back_leaves_nothing() {
     let mut client = with_two_dirs();
-    client.ask(&produce(1, batch(client.now, &["a"])));
+    client.call(&produce(1, batch(client.now, &["a"])));
     for path in ["/more", "/data"] {
         assert_eq!(alter(&mut client, "orders", path), ErrorCode::NONE);
     }
     finish(&mut client);
-    client.settle();
+    client.run_until_idle();
     assert_eq!(own_folders(&client), [true, false]);
     // So does a topic that is deleted on its way.
     assert_eq!(alter(&mut client, "orders", "/more"), ErrorCode::NONE);
     client.run_jobs_once();
-    client.publish(&[cluster::delete(ORDERS)]);
+    client.publish(&[metadata::delete(ORDERS)]);
     client.run_jobs();
-    client.pass(Duration::from_secs(61));
+    client.advance(Duration::from_secs(61));
     client.run_jobs();
     assert_eq!(folders(&client), [Vec::<String>::new(), vec![]]);
 }
@@ -205,13 +207,13 @@ fn a_move_that_is_taken_back_leaves_nothing() {
 #[test]
 fn a_full_directory_delays_a_move_and_a_failed_one_ends_it() {
     let mut client = with_two_dirs();
-    client.ask(&produce(1, batch(client.now, &["a"])));
+    client.call(&produce(1, batch(client.now, &["a"])));
     client.disk.set_capacity(client.disk.space_used() + 10);
     assert_eq!(alter(&mut client, "orders", "/more"), ErrorCode::NONE);
     client.run_jobs();
     assert_eq!(own_folders(&client), [true, false]);
     client.disk.set_capacity(1 << 30);
-    client.pass(Duration::from_secs(5));
+    client.advance(Duration::from_secs(5));
     finish(&mut client);
     assert_eq!(own_folders(&client), [false, true]);
     assert_eq!(alter(&mut client, "orders", "/data"), ErrorCode::NONE);
@@ -219,7 +221,7 @@ fn a_full_directory_delays_a_move_and_a_failed_one_ends_it() {
     client.disk.inject(Fault { operation: Some(Operation::Write), after: 0, count: 1, kind });
     client.run_jobs();
     assert_eq!(
-        produced(&client.ask(&produce(1, batch(client.now, &["b"])))),
+        produced(&client.call(&produce(1, batch(client.now, &["b"])))),
         (0, 1),
         "it serves where it is"
     );
@@ -230,7 +232,7 @@ fn a_full_directory_delays_a_move_and_a_failed_one_ends_it() {
 #[test]
 fn a_copy_that_finds_no_room_when_it_is_synced_ends_its_directory() {
     let mut client = with_two_dirs();
-    client.ask(&produce(1, batch(client.now, &["a"])));
+    client.call(&produce(1, batch(client.now, &["a"])));
     client.run_jobs();
     assert_eq!(alter(&mut client, "orders", "/more"), ErrorCode::NONE);
     let kind = FaultKind::Full { torn: 0 };
@@ -245,9 +247,9 @@ fn a_copy_that_finds_no_room_when_it_is_synced_ends_its_directory() {
 #[test]
 fn a_directory_that_fails_at_the_end_of_a_move_takes_the_replica_along() {
     let mut client = with_two_dirs();
-    client.ask(&produce(1, batch(client.now, &["a"])));
+    client.call(&produce(1, batch(client.now, &["a"])));
     assert_eq!(alter(&mut client, "orders", "/more"), ErrorCode::NONE);
-    let told = |client: &Harness| {
+    let told = |client: &BrokerHost| {
         let placed = client.to_node.iter().filter_map(|input| match input {
             NodeMessage::ReplicasPlaced { replicas } => Some(replicas),
             _ => None,
@@ -256,22 +258,22 @@ fn a_directory_that_fails_at_the_end_of_a_move_takes_the_replica_along() {
     };
     while told(&client) != Some(1001) {
         client.run_jobs_once();
-        client.pass(Duration::from_millis(100));
+        client.advance(Duration::from_millis(100));
     }
     assert_eq!(own_folders(&client), [true, false], "it is on its way");
     let kind = FaultKind::Io { torn: 0 };
     client.disk.inject(Fault { operation: Some(Operation::Write), after: 0, count: 1, kind });
-    client.ask(&produce(1, batch(client.now, &["b"])));
+    client.call(&produce(1, batch(client.now, &["b"])));
     assert_eq!(told(&client), Some(1000));
 }
 
 /// Moves a replica under writes until the power goes at an operation, counted from the beginning of the move. What was
 /// acknowledged, and whether the move had ended before.
-fn live(client: &mut Harness, cut_at: u64) -> (Vec<(i64, String)>, bool) {
+fn live(client: &mut BrokerHost, cut_at: u64) -> (Vec<(i64, String)>, bool) {
     let mut acknowledged = Vec::new();
     for at in 0..3 {
         let value = format!("before-{at}");
-        let Got::Waits(id) = write(client, &value) else { panic!("the disk works") };
+        let Outcome::Pending(id) = write(client, &value) else { panic!("the disk works") };
         client.run_jobs();
         let response =
             client.take_response::<ProduceRequest>(id, newest(ottla_protocol::api::ApiKey::Produce));
@@ -283,13 +285,13 @@ fn live(client: &mut Harness, cut_at: u64) -> (Vec<(i64, String)>, bool) {
     for at in 0..25 {
         let value = format!("during-{at}");
         match write(client, &value) {
-            Got::Response(offset) => acknowledged.push((offset, value)),
-            Got::Waits(id) => waiting.push((id, value)),
+            Outcome::Response(offset) => acknowledged.push((offset, value)),
+            Outcome::Pending(id) => waiting.push((id, value)),
             _ => {}
         }
         client.run_jobs_once();
         assign(client);
-        client.pass(Duration::from_millis(20));
+        client.advance(Duration::from_millis(20));
         waiting.retain(|(id, value)| {
             match client.take_response::<ProduceRequest>(*id, newest(ottla_protocol::api::ApiKey::Produce)) {
                 Some(response) if produced(&response).0 == 0 => {
@@ -326,7 +328,7 @@ fn a_power_cut_at_any_time_of_a_move_loses_nothing_acknowledged() {
             for (offset, value) in &acknowledged {
                 assert_has(&mut client, *offset, value, &what);
             }
-            let response = client.ask(&produce(1, batch(client.now, &["after"])));
+            let response = client.call(&produce(1, batch(client.now, &["after"])));
             assert_eq!(produced(&response).0, 0, "{what}");
         }
         if has_ended && cut_at > 100 {
@@ -339,14 +341,14 @@ fn a_power_cut_at_any_time_of_a_move_loses_nothing_acknowledged() {
 
 #[test]
 fn a_copy_that_lost_the_end_of_a_segment_is_not_taken_for_whole() {
-    let mut client = Harness::start(Options {
+    let mut client = setup::start(Options {
         log_dirs: 2,
         topic_configs: vec![("segment.bytes", "1048576"), ("max.message.bytes", "1048576")],
         ..Options::default()
     });
     let value = |at: usize| format!("{at}").repeat(700_000);
     for at in 0..6 {
-        assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &[&value(at)])))), (0, at as i64));
+        assert_eq!(produced(&client.call(&produce(1, batch(client.now, &[&value(at)])))), (0, at as i64));
     }
     assert_eq!(alter(&mut client, "orders", "/more"), ErrorCode::NONE);
     for _ in 0..4 {
@@ -368,12 +370,12 @@ fn a_copy_that_lost_the_end_of_a_segment_is_not_taken_for_whole() {
 fn a_copy_that_finds_no_room_holds_up_no_acknowledgement() {
     for after in 0..60 {
         let mut client = with_two_dirs();
-        client.ask(&produce(1, batch(client.now, &["a"])));
+        client.call(&produce(1, batch(client.now, &["a"])));
         let kind = FaultKind::Full { torn: 0 };
         client.disk.inject(Fault { operation: Some(Operation::Write), after, count: 1, kind });
         alter(&mut client, "orders", "/more");
         for at in 0..6 {
-            let Got::Waits(id) = write(&mut client, &format!("{at}")) else { continue };
+            let Outcome::Pending(id) = write(&mut client, &format!("{at}")) else { continue };
             // No time passes.
             for _ in 0..50 {
                 client.run_jobs();
@@ -390,25 +392,25 @@ fn a_copy_that_finds_no_room_holds_up_no_acknowledgement() {
 fn a_topic_recreated_at_any_step_of_a_move_keeps_its_new_log() {
     for steps in 0..8 {
         let mut client = with_two_dirs();
-        client.ask(&produce(1, batch(client.now, &["old"])));
+        client.call(&produce(1, batch(client.now, &["old"])));
         alter(&mut client, "orders", "/more");
         for _ in 0..steps {
             client.run_jobs_once();
             // The copy has an unsynced record when it takes over, so the source log stays for a step.
-            client.ask(&produce(1, batch(client.now, &["old"])));
+            client.call(&produce(1, batch(client.now, &["old"])));
             assign(&mut client);
         }
-        client.publish(&[vec![cluster::delete(ORDERS)], cluster::create(cluster::ORDERS_AGAIN)].concat());
-        let request = produce_to(cluster::ORDERS_AGAIN, 0, 1, batch(client.now, &["new"]));
-        assert_eq!(produced(&client.ask(&request)), (0, 0), "{steps} steps");
-        client.pass(Duration::from_secs(61));
-        client.settle();
+        client.publish(&[vec![metadata::delete(ORDERS)], metadata::create(metadata::ORDERS_AGAIN)].concat());
+        let request = produce_to(metadata::ORDERS_AGAIN, 0, 1, batch(client.now, &["new"]));
+        assert_eq!(produced(&client.call(&request)), (0, 0), "{steps} steps");
+        client.advance(Duration::from_secs(61));
+        client.run_until_idle();
         assert_eq!(folders(&client), [vec!["orders-0".to_owned()], vec![]], "{steps} steps");
     }
 }
 
 /// The directory that the shard last reported for `orders-0`.
-fn last_reported_directory(client: &Harness) -> Option<u128> {
+fn last_reported_directory(client: &BrokerHost) -> Option<u128> {
     client.to_node.iter().rev().find_map(|input| match input {
         NodeMessage::ReplicasPlaced { replicas } => {
             replicas.last().map(|(_, directory)| directory.0.as_u128())
@@ -421,17 +423,17 @@ fn last_reported_directory(client: &Harness) -> Option<u128> {
 fn a_target_that_fills_up_or_stalls_during_the_assignment_blocks_no_acknowledgement() {
     for is_stalled in [false, true] {
         let mut client = with_two_dirs();
-        client.ask(&produce(1, batch(client.now, &["a"])));
+        client.call(&produce(1, batch(client.now, &["a"])));
         alter(&mut client, "orders", "/more");
         client.run_jobs();
         assert_eq!(last_reported_directory(&client), Some(1001), "the controller has yet to assign it");
-        let waiting = write(&mut client, "b").later();
+        let waiting = write(&mut client, "b").pending();
         let (copy, flush): (Vec<_>, Vec<_>) = std::mem::take(&mut client.jobs)
             .into_iter()
             .partition(|(_, job)| matches!(job, Job::Copy { .. }));
         client.jobs = flush;
         client.run_jobs();
-        assert_eq!(client.responses_left(), 0, "the acknowledgement waits for the copy");
+        assert_eq!(client.responses.len(), 0, "the acknowledgement waits for the copy");
         let mut hanging = Vec::new();
         if is_stalled {
             hanging = copy;
@@ -457,9 +459,9 @@ fn a_target_that_fills_up_or_stalls_during_the_assignment_blocks_no_acknowledgem
 #[test]
 fn a_move_may_use_the_brokers_whole_rate() {
     let broker_configs = vec![("replica.alter.log.dirs.io.max.bytes.per.second", "1000000")];
-    let mut client = Harness::start(Options { log_dirs: 2, broker_configs, ..Options::default() });
+    let mut client = setup::start(Options { log_dirs: 2, broker_configs, ..Options::default() });
     for _ in 0..6 {
-        client.ask(&produce(1, batch(client.now, &[&"x".repeat(900_000)])));
+        client.call(&produce(1, batch(client.now, &[&"x".repeat(900_000)])));
     }
     let start = client.now.mono;
     alter(&mut client, "orders", "/more");
@@ -478,13 +480,13 @@ fn records_deleted_at_any_step_of_a_move_stay_deleted_after_a_crash() {
             write(&mut client, "kept");
             client.run_jobs();
             alter(&mut client, "orders", "/more");
-            let step = |client: &mut Harness| {
+            let step = |client: &mut BrokerHost| {
                 client.run_jobs_once();
                 assign(client);
-                client.pass(Duration::from_millis(20));
+                client.advance(Duration::from_millis(20));
             };
             (0..steps).for_each(|_| step(&mut client));
-            let id = client.send(2, &super::offsets::delete("orders", &[(0, 1)])).later();
+            let id = client.send(2, &super::offsets::delete("orders", &[(0, 1)])).pending();
             let response = loop {
                 step(&mut client);
                 if let Some(response) = client.take_response::<DeleteRecordsRequest>(id, 2) {
@@ -495,7 +497,7 @@ fn records_deleted_at_any_step_of_a_move_stay_deleted_after_a_crash() {
             (0..later_steps).for_each(|_| step(&mut client));
             client.crash(survival);
             client.run_jobs();
-            let earliest = client.ask(&list_offsets(0, -2)).topics[0].partitions[0].offset;
+            let earliest = client.call(&list_offsets(0, -2)).topics[0].partitions[0].offset;
             assert_eq!(earliest, 1, "{steps} and {later_steps} steps, {survival:?} survived");
         }
     }

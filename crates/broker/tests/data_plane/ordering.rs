@@ -1,6 +1,9 @@
 //! The requests of one connection that may overlap, and the order in which those take effect.
 
 use ottla_broker::request::ordering::RequestClass;
+use ottla_broker::testkit::metadata::ORDERS;
+use ottla_broker::testkit::requests::{batch, produce, produce_to, produced, transactional};
+use ottla_broker::testkit::wire::encode;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame;
 use ottla_protocol::messages::add_partitions_to_txn_request::{
@@ -9,9 +12,7 @@ use ottla_protocol::messages::add_partitions_to_txn_request::{
 use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::wire::Writer;
 
-use crate::harness::cluster::ORDERS;
-use crate::harness::requests::{batch, produce, produce_to, produced, transactional};
-use crate::harness::{Harness, encode};
+use crate::setup;
 
 fn class_of_produce(request: &ProduceRequest) -> RequestClass {
     RequestClass::of(&encode("test", 12, request))
@@ -48,7 +49,7 @@ fn of_all_pairs_of_apis_only_writes_of_one_kind_overlap() {
 
 #[test]
 fn produce_does_not_overlap_one_that_it_could_overtake() {
-    let now = Harness::new().now;
+    let now = setup::broker().now;
     let in_transaction =
         |records| ProduceRequest { transactional_id: Some("t".to_owned()), ..produce(-1, records) };
     let kinds = [
@@ -75,11 +76,11 @@ fn add_partitions_to_txn_overlaps_only_for_different_producers() {
 
 #[test]
 fn overlapping_produce_requests_append_in_order_on_every_shard() {
-    let mut client = Harness::new();
+    let mut client = setup::broker();
     let mut waiting = Vec::new();
     for (offset, partition) in (0..10).flat_map(|offset| [(offset, 0), (offset, 1)]) {
         let request = produce_to(ORDERS, partition, -1, batch(client.now, &["a"]));
-        waiting.push((offset, client.send_in_round(&encode("test", 12, &request)).later()));
+        waiting.push((offset, client.send_in_round(&encode("test", 12, &request)).pending()));
     }
     client.drain();
     client.run_jobs();

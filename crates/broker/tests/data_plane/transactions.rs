@@ -9,16 +9,17 @@ mod verification;
 
 use std::time::Duration;
 
+use ottla_broker::testkit::metadata::{ORDERS, feature};
+use ottla_broker::testkit::requests::{produce_to, produced, transactional};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use ottla_protocol::messages::produce_request::ProduceRequest;
 
-use crate::harness::Harness;
-use crate::harness::cluster::{ORDERS, feature};
-use crate::harness::requests::{produce_to, produced, transactional};
 use producer::{
     Producer, TRANSACTIONAL_ID, ask, broker, broker_with, committed, committed_of, end_offsets, init, settle,
 };
+
+use crate::setup;
 
 #[test]
 fn what_is_committed_is_read_and_what_is_aborted_is_not() {
@@ -89,10 +90,10 @@ fn a_transaction_that_takes_too_long_is_aborted() {
         let mut client = broker(level);
         let mut producer = Producer::with_timeout(&mut client, level, 30_000);
         producer.send(&mut client, 0, &["a"]);
-        client.pass(Duration::from_secs(29));
+        client.advance(Duration::from_secs(29));
         settle(&mut client);
         assert_eq!(end_offsets(&mut client, 0), (1, 0), "level {level}: it may take so long");
-        client.pass(Duration::from_secs(12));
+        client.advance(Duration::from_secs(12));
         settle(&mut client);
         assert_eq!(end_offsets(&mut client, 0), (2, 2), "level {level}");
         assert_eq!(committed(&mut client), Vec::<String>::new());
@@ -128,10 +129,10 @@ fn ids_are_forgotten_when_nobody_has_used_them_for_long() {
     ];
     let mut client = broker_with(2, &configs);
     let first = Producer::new(&mut client, 2);
-    client.pass(Duration::from_secs(50));
+    client.advance(Duration::from_secs(50));
     settle(&mut client);
     assert_eq!(showing::ids(&mut client), [TRANSACTIONAL_ID]);
-    client.pass(Duration::from_secs(21));
+    client.advance(Duration::from_secs(21));
     settle(&mut client);
     assert_eq!(showing::ids(&mut client), Vec::<String>::new());
     let second = Producer::new(&mut client, 2);
@@ -143,7 +144,7 @@ fn ids_are_forgotten_when_nobody_has_used_them_for_long() {
 
 #[test]
 fn there_is_no_coordinator_before_its_topic_and_none_for_an_empty_id() {
-    let mut client = Harness::new();
+    let mut client = setup::broker();
     let request = |id: &str| InitProducerIdRequest {
         transactional_id: Some(id.to_owned()),
         transaction_timeout_ms: 60_000,
@@ -151,7 +152,7 @@ fn there_is_no_coordinator_before_its_topic_and_none_for_an_empty_id() {
     };
     let answer = ask(&mut client, 5, &request("t"));
     assert_eq!((answer.error_code, answer.producer_id), (ErrorCode::NOT_COORDINATOR.0, -1));
-    assert_eq!(client.ask(&request("")).error_code, ErrorCode::INVALID_REQUEST.0);
+    assert_eq!(client.call(&request("")).error_code, ErrorCode::INVALID_REQUEST.0);
 }
 
 #[test]
@@ -163,10 +164,10 @@ fn batches_of_two_producers_in_one_request_are_refused() {
     let stranger = transactional(client.now, other, 0, &["b"]);
     let more = produce_to(ORDERS, 1, 1, stranger).topic_data.remove(0).partition_data;
     request.topic_data[0].partition_data.extend(more);
-    let answer = client.ask(&request);
+    let answer = client.call(&request);
     let errors: Vec<_> = answer.responses[0].partition_responses.iter().map(|p| p.error_code).collect();
     assert_eq!(errors, [ErrorCode::INVALID_PRODUCER_ID_MAPPING.0; 2]);
     let request = ProduceRequest { transactional_id: None, ..producer.produce(&client, ORDERS, 0, &["a"]) };
     let refused = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.0;
-    assert_eq!(produced(&client.ask(&request)).0, refused, "a transaction has an id");
+    assert_eq!(produced(&client.call(&request)).0, refused, "a transaction has an id");
 }

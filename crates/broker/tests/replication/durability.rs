@@ -17,126 +17,126 @@ const DIRECTORY: &str = "/data/orders-0";
 const SEGMENT: &str = "/data/orders-0/00000000000000000000.log";
 
 /// Runs a scenario with replicas on brokers 1 and 2, which have acknowledged the records `a` and `b`.
-fn on_two_replicas(configs: &[(&str, &str)], scenario: impl Fn(&mut World)) {
+fn on_two_replicas(configs: &[(&str, &str)], scenario: impl Fn(&mut Cluster)) {
     for shard_count in [1, 3] {
-        let mut world = World::new(3, shard_count, &[]);
-        create(&mut world, &[1, 2], configs);
-        acknowledged(&mut world, 1, &["a"]);
-        acknowledged(&mut world, 1, &["b"]);
-        scenario(&mut world);
+        let mut cluster = Cluster::new(3, shard_count, &[]);
+        create(&mut cluster, &[1, 2], configs);
+        acknowledged(&mut cluster, 1, &["a"]);
+        acknowledged(&mut cluster, 1, &["b"]);
+        scenario(&mut cluster);
     }
 }
 
-fn take_down(world: &mut World, id: i32) {
-    world.kill(id, None);
-    world.fence(id);
+fn take_down(cluster: &mut Cluster, id: i32) {
+    cluster.kill(id, None);
+    cluster.fence(id);
 }
 
-fn disable_elr(world: &mut World) {
+fn disable_elr(cluster: &mut Cluster) {
     let record = FeatureLevelRecord { name: "eligible.leader.replicas.version".into(), feature_level: 0 };
-    world.controller().append(&[record.into()]);
-    world.publish();
+    cluster.controller().append(&[record.into()]);
+    cluster.publish();
 }
 
 /// Broker 2 loses power, and becomes the last member of the ISR before the controller notices.
 #[track_caller]
-fn assert_survives_power_loss_of_follower(world: &mut World, expected: &[&str]) {
-    world.kill(2, Some(CrashMode::LoseUnsynced));
-    take_down(world, 1);
-    world.fence(2);
-    world.start_trusted(1);
-    world.start(2);
-    assert_recovers(world, expected);
+fn assert_survives_power_loss_of_follower(cluster: &mut Cluster, expected: &[&str]) {
+    cluster.kill(2, Some(CrashMode::LoseUnsynced));
+    take_down(cluster, 1);
+    cluster.fence(2);
+    cluster.start_trusted(1);
+    cluster.start(2);
+    assert_recovers(cluster, expected);
 }
 
 #[track_caller]
-fn assert_recovers(world: &mut World, expected: &[&str]) {
-    world.after(seconds(12));
-    let state = state(world);
+fn assert_recovers(cluster: &mut Cluster, expected: &[&str]) {
+    cluster.advance(seconds(12));
+    let state = state(cluster);
     let (leader, isr) = state.split_once(" / ").unwrap();
     assert_eq!(isr, "1,2");
-    assert_eq!(read(world, leader.parse().unwrap()), expected);
-    assert_equal_logs(world, &[1, 2]);
+    assert_eq!(read(cluster, leader.parse().unwrap()), expected);
+    assert_equal_logs(cluster, &[1, 2]);
 }
 
 #[test]
 fn last_isr_member_has_acknowledged_records_after_power_loss() {
-    on_two_replicas(&[], |world| assert_survives_power_loss_of_follower(world, &["a", "b"]));
+    on_two_replicas(&[], |cluster| assert_survives_power_loss_of_follower(cluster, &["a", "b"]));
 }
 
 #[test]
 fn synced_records_survive_power_loss_of_all_replicas() {
-    on_two_replicas(&[TWO_IN_SYNC, ("ack.durability", "synced")], |world| {
-        [1, 2].into_iter().for_each(|id| world.kill(id, Some(CrashMode::LoseUnsynced)));
-        [1, 2].into_iter().for_each(|id| world.fence(id));
-        [1, 2].into_iter().for_each(|id| world.start(id));
-        assert_recovers(world, &["a", "b"]);
+    on_two_replicas(&[TWO_IN_SYNC, ("ack.durability", "synced")], |cluster| {
+        [1, 2].into_iter().for_each(|id| cluster.kill(id, Some(CrashMode::LoseUnsynced)));
+        [1, 2].into_iter().for_each(|id| cluster.fence(id));
+        [1, 2].into_iter().for_each(|id| cluster.start(id));
+        assert_recovers(cluster, &["a", "b"]);
     });
 }
 
 #[test]
 fn replicas_do_not_sync_while_the_elr_protects_their_records() {
-    on_two_replicas(&[TWO_IN_SYNC], |world| {
-        world.after(seconds(6));
-        assert_eq!([1, 2].map(|id| world.recovery_point(id, TOPIC).unwrap().0), [0, 0]);
-        assert_survives_power_loss_of_follower(world, &["a", "b"]);
+    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+        cluster.advance(seconds(6));
+        assert_eq!([1, 2].map(|id| cluster.recovery_point(id, TOPIC).unwrap().0), [0, 0]);
+        assert_survives_power_loss_of_follower(cluster, &["a", "b"]);
     });
 }
 
 #[test]
 fn replicas_sync_old_and_new_records_once_elr_is_disabled() {
     for later in [&[][..], &["c"]] {
-        on_two_replicas(&[TWO_IN_SYNC], |world| {
-            disable_elr(world);
+        on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+            disable_elr(cluster);
             for value in later {
-                acknowledged(world, 1, &[value]);
+                acknowledged(cluster, 1, &[value]);
             }
-            assert_survives_power_loss_of_follower(world, &[&["a", "b"], later].concat());
+            assert_survives_power_loss_of_follower(cluster, &[&["a", "b"], later].concat());
         });
     }
 }
 
 #[test]
 fn replicas_sync_old_records_when_min_insync_replicas_is_lowered() {
-    on_two_replicas(&[TWO_IN_SYNC], |world| {
+    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
         let (resource_name, name) = (TOPIC.into(), TWO_IN_SYNC.0.into());
         let record = ConfigRecord { resource_type: 2, resource_name, name, value: Some("1".into()) };
-        world.controller().append(&[record.into()]);
-        world.publish();
-        assert_survives_power_loss_of_follower(world, &["a", "b"]);
+        cluster.controller().append(&[record.into()]);
+        cluster.publish();
+        assert_survives_power_loss_of_follower(cluster, &["a", "b"]);
     });
 }
 
 #[test]
 fn leader_syncs_when_isr_falls_below_minimum() {
-    on_two_replicas(&[TWO_IN_SYNC], |world| {
-        take_down(world, 2);
-        world.kill(1, Some(CrashMode::LoseUnsynced));
-        world.fence(1);
+    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+        take_down(cluster, 2);
+        cluster.kill(1, Some(CrashMode::LoseUnsynced));
+        cluster.fence(1);
         // Neither is trusted, so the last known leader is elected.
-        [2, 1].into_iter().for_each(|id| world.start(id));
-        assert_recovers(world, &["a", "b"]);
+        [2, 1].into_iter().for_each(|id| cluster.start(id));
+        assert_recovers(cluster, &["a", "b"]);
     });
 }
 
 #[test]
 fn only_remaining_replica_has_synced_when_its_reassignment_completes() {
-    on_two_replicas(&[TWO_IN_SYNC], |world| {
+    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
         let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(vec![3]) }];
         let topics = vec![ReassignableTopic { name: TOPIC.into(), partitions }];
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-        world.cut(1, 3);
-        world.controller().run(|controller, _| controller.alter_partition_reassignments(&request));
-        world.publish();
-        world.mend();
+        cluster.partition(1, 3);
+        cluster.controller().run(|controller, _| controller.alter_partition_reassignments(&request));
+        cluster.publish();
+        cluster.heal();
         // Broker 3 catches up, and loses power before it learns that it is the only replica.
-        world.cut(0, 3);
-        world.after(seconds(2));
-        assert_eq!(state(world), "3 / 3");
-        world.kill(3, Some(CrashMode::LoseUnsynced));
-        world.mend();
-        world.start(3);
-        assert_eq!(read(world, 3), ["a", "b"]);
+        cluster.partition(0, 3);
+        cluster.advance(seconds(2));
+        assert_eq!(state(cluster), "3 / 3");
+        cluster.kill(3, Some(CrashMode::LoseUnsynced));
+        cluster.heal();
+        cluster.start(3);
+        assert_eq!(read(cluster, 3), ["a", "b"]);
     });
 }
 
@@ -151,17 +151,17 @@ fn eligible_replica_with_removed_log_gives_way_to_the_intact_one() {
     // Without checkpoints, with a checkpointed high watermark, and with a checkpointed recovery point.
     for (durability, age) in [("auto", 0), ("auto", 6), ("synced", 6)] {
         for remove in REMOVALS {
-            on_two_replicas(&[TWO_IN_SYNC, ("ack.durability", durability)], |world| {
-                world.after(seconds(age));
-                world.kill(1, None);
-                take_down(world, 2);
-                world.fence(1);
-                remove(world.disk(1));
-                world.start_trusted(1);
-                world.after(seconds(1));
-                assert_eq!(state(world), "-1 / ");
-                world.start_trusted(2);
-                assert_recovers(world, &["a", "b"]);
+            on_two_replicas(&[TWO_IN_SYNC, ("ack.durability", durability)], |cluster| {
+                cluster.advance(seconds(age));
+                cluster.kill(1, None);
+                take_down(cluster, 2);
+                cluster.fence(1);
+                remove(cluster.disk(1));
+                cluster.start_trusted(1);
+                cluster.advance(seconds(1));
+                assert_eq!(state(cluster), "-1 / ");
+                cluster.start_trusted(2);
+                assert_recovers(cluster, &["a", "b"]);
             });
         }
     }
@@ -169,32 +169,32 @@ fn eligible_replica_with_removed_log_gives_way_to_the_intact_one() {
 
 #[test]
 fn eligible_replica_with_shortened_log_gives_way_to_the_intact_one() {
-    on_two_replicas(&[TWO_IN_SYNC], |world| {
-        world.after(seconds(6));
-        world.kill(1, None);
-        take_down(world, 2);
-        world.fence(1);
-        world.disk(1).corrupt(Path::new(SEGMENT), |bytes| bytes.truncate(bytes.len() / 2));
-        [1, 2].into_iter().for_each(|id| world.start_trusted(id));
-        assert_recovers(world, &["a", "b"]);
+    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+        cluster.advance(seconds(6));
+        cluster.kill(1, None);
+        take_down(cluster, 2);
+        cluster.fence(1);
+        cluster.disk(1).corrupt(Path::new(SEGMENT), |bytes| bytes.truncate(bytes.len() / 2));
+        [1, 2].into_iter().for_each(|id| cluster.start_trusted(id));
+        assert_recovers(cluster, &["a", "b"]);
     });
 }
 
 #[test]
 fn elected_replica_with_removed_log_serves_nothing_until_the_controller_knows() {
     for remove in REMOVALS {
-        on_two_replicas(&[TWO_IN_SYNC], |world| {
-            [2, 1].into_iter().for_each(|id| take_down(world, id));
-            remove(world.disk(1));
-            world.loses_assignments = true;
-            [1, 2].into_iter().for_each(|id| world.start_trusted(id));
-            world.after(seconds(3));
-            assert_eq!((state(world).as_str(), fetch(world, 1, 0).error_code), ("1 / 1", 56));
+        on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+            [2, 1].into_iter().for_each(|id| take_down(cluster, id));
+            remove(cluster.disk(1));
+            cluster.loses_assignments = true;
+            [1, 2].into_iter().for_each(|id| cluster.start_trusted(id));
+            cluster.advance(seconds(3));
+            assert_eq!((state(cluster).as_str(), fetch(cluster, 1, 0).error_code), ("1 / 1", 56));
             // The evidence survives another kill.
-            take_down(world, 1);
-            world.start_trusted(1);
-            world.loses_assignments = false;
-            assert_recovers(world, &["a", "b"]);
+            take_down(cluster, 1);
+            cluster.start_trusted(1);
+            cluster.loses_assignments = false;
+            assert_recovers(cluster, &["a", "b"]);
         });
     }
 }
@@ -202,35 +202,35 @@ fn elected_replica_with_removed_log_serves_nothing_until_the_controller_knows() 
 #[test]
 fn only_eligible_replica_does_not_lead_without_its_synced_records() {
     for remove in REMOVALS {
-        on_two_replicas(&[], |world| {
-            world.after(seconds(6));
-            let intact = world.log(2, 0);
-            [2, 1].into_iter().for_each(|id| take_down(world, id));
-            remove(world.disk(1));
-            [1, 2].into_iter().for_each(|id| world.start_trusted(id));
-            world.after(seconds(6));
-            assert_eq!(state(world), "-1 / ");
-            assert!(intact.starts_with(&world.log(2, 0)) && !world.log(2, 0).is_empty());
+        on_two_replicas(&[], |cluster| {
+            cluster.advance(seconds(6));
+            let intact = cluster.log(2, 0);
+            [2, 1].into_iter().for_each(|id| take_down(cluster, id));
+            remove(cluster.disk(1));
+            [1, 2].into_iter().for_each(|id| cluster.start_trusted(id));
+            cluster.advance(seconds(6));
+            assert_eq!(state(cluster), "-1 / ");
+            assert!(intact.starts_with(&cluster.log(2, 0)) && !cluster.log(2, 0).is_empty());
             let (resource_name, name) = (TOPIC.into(), "unclean.leader.election.enable".into());
             let record = ConfigRecord { resource_type: 2, resource_name, name, value: Some("true".into()) };
-            world.controller().append(&[record.into()]);
-            take_down(world, 2);
-            world.start_trusted(2);
-            assert_recovers(world, &["a", "b"]);
+            cluster.controller().append(&[record.into()]);
+            take_down(cluster, 2);
+            cluster.start_trusted(2);
+            assert_recovers(cluster, &["a", "b"]);
         });
     }
 }
 
 #[test]
 fn partition_gets_a_leader_if_no_replica_has_created_its_log() {
-    let mut world = World::new(2, 1, &[]);
-    [1, 2].into_iter().for_each(|id| world.kill(id, None));
-    create(&mut world, &[1, 2], &[TWO_IN_SYNC]);
-    [1, 2].into_iter().for_each(|id| world.fence(id));
+    let mut cluster = Cluster::new(2, 1, &[]);
+    [1, 2].into_iter().for_each(|id| cluster.kill(id, None));
+    create(&mut cluster, &[1, 2], &[TWO_IN_SYNC]);
+    [1, 2].into_iter().for_each(|id| cluster.fence(id));
     // Both report their logs, each in the belief that the other one has records.
-    world.loses_assignments = true;
-    [1, 2].into_iter().for_each(|id| world.start_trusted(id));
-    world.loses_assignments = false;
-    world.after(seconds(12));
-    assert!(state(&mut world).ends_with("/ 1,2"), "{}", state(&mut world));
+    cluster.loses_assignments = true;
+    [1, 2].into_iter().for_each(|id| cluster.start_trusted(id));
+    cluster.loses_assignments = false;
+    cluster.advance(seconds(12));
+    assert!(state(&mut cluster).ends_with("/ 1,2"), "{}", state(&mut cluster));
 }

@@ -10,71 +10,71 @@ use super::*;
 
 #[test]
 fn another_leader_has_all_that_was_acknowledged() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a"]);
-        acknowledged(world, 1, &["b"]);
-        world.kill(1, None);
-        world.fence(1);
-        assert_eq!(state(world), "2 / 2,3");
-        world.after(millis(100));
-        assert_eq!(read(world, 2), ["a", "b"]);
-        assert_eq!(acknowledged(world, 2, &["c"]), 2);
-        world.start(1);
-        world.after(seconds(2));
-        assert_eq!(state(world), "2 / 1,2,3");
-        assert_equal_logs(world, &[1, 2, 3]);
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        acknowledged(cluster, 1, &["b"]);
+        cluster.kill(1, None);
+        cluster.fence(1);
+        assert_eq!(state(cluster), "2 / 2,3");
+        cluster.advance(millis(100));
+        assert_eq!(read(cluster, 2), ["a", "b"]);
+        assert_eq!(acknowledged(cluster, 2, &["c"]), 2);
+        cluster.start(1);
+        cluster.advance(seconds(2));
+        assert_eq!(state(cluster), "2 / 1,2,3");
+        assert_equal_logs(cluster, &[1, 2, 3]);
     });
 }
 
 #[test]
 fn what_a_former_leader_has_alone_is_cut() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a"]);
-        world.cut(1, 2);
-        world.cut(1, 3);
-        world.after(seconds(1));
-        let lost = produce(world, 1, -1, &["lost", "lost"]);
-        world.kill(1, None);
-        world.fence(1);
-        acknowledged(world, 2, &["b"]);
-        assert_eq!(produced(world, lost), None, "it was never acknowledged");
-        world.mend();
-        world.start(1);
-        world.after(seconds(2));
-        assert_equal_logs(world, &[1, 2, 3]);
-        assert_eq!(read(world, 1), ["a", "b"]);
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        cluster.partition(1, 2);
+        cluster.partition(1, 3);
+        cluster.advance(seconds(1));
+        let lost = produce(cluster, 1, -1, &["lost", "lost"]);
+        cluster.kill(1, None);
+        cluster.fence(1);
+        acknowledged(cluster, 2, &["b"]);
+        assert_eq!(produced(cluster, lost), None, "it was never acknowledged");
+        cluster.heal();
+        cluster.start(1);
+        cluster.advance(seconds(2));
+        assert_equal_logs(cluster, &[1, 2, 3]);
+        assert_eq!(read(cluster, 1), ["a", "b"]);
     });
 }
 
 #[test]
 fn a_leader_that_does_not_know_that_it_was_replaced_acknowledges_nothing() {
-    on_three_brokers(&[("min.insync.replicas", "2")], |world| {
-        acknowledged(world, 1, &["a"]);
+    on_three_brokers(&[("min.insync.replicas", "2")], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
         for other in [0, 2, 3] {
-            world.cut(1, other);
+            cluster.partition(1, other);
         }
-        world.fence(1);
-        assert_eq!(state(world), "2 / 2,3");
-        let lost = produce(world, 1, -1, &["lost"]);
-        acknowledged(world, 2, &["b"]);
-        world.after(seconds(11));
-        assert_eq!(produced(world, lost), Some((7, -1)), "REQUEST_TIMED_OUT");
-        let lost = produce(world, 1, -1, &["lost, too"]);
-        world.mend();
-        assert_eq!(produced(world, lost), Some((6, -1)), "NOT_LEADER_OR_FOLLOWER, as soon as it knows");
-        world.after(seconds(3));
-        assert_equal_logs(world, &[1, 2, 3]);
-        assert_eq!(read(world, 2), ["a", "b"]);
+        cluster.fence(1);
+        assert_eq!(state(cluster), "2 / 2,3");
+        let lost = produce(cluster, 1, -1, &["lost"]);
+        acknowledged(cluster, 2, &["b"]);
+        cluster.advance(seconds(11));
+        assert_eq!(produced(cluster, lost), Some((7, -1)), "REQUEST_TIMED_OUT");
+        let lost = produce(cluster, 1, -1, &["lost, too"]);
+        cluster.heal();
+        assert_eq!(produced(cluster, lost), Some((6, -1)), "NOT_LEADER_OR_FOLLOWER, as soon as it knows");
+        cluster.advance(seconds(3));
+        assert_equal_logs(cluster, &[1, 2, 3]);
+        assert_eq!(read(cluster, 2), ["a", "b"]);
     });
 }
 
 /// What a consumer is told that asks where the records from `timestamp` on begin: error and offset.
-pub fn list_offsets(world: &mut World, from: i32, timestamp: i64) -> (i16, i64) {
+pub fn list_offsets(cluster: &mut Cluster, from: i32, timestamp: i64) -> (i16, i64) {
     let partition = ListOffsetsPartition { timestamp, current_leader_epoch: -1, ..Default::default() };
     let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions: vec![partition] }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let ticket = world.send(from, 10, &request);
-    let response = world.take::<ListOffsetsRequest>(ticket).expect("an answer at once");
+    let ticket = cluster.send(from, 10, &request);
+    let response = cluster.take::<ListOffsetsRequest>(ticket).expect("an answer at once");
     let partition = &response.topics[0].partitions[0];
     (partition.error_code, partition.offset)
 }
@@ -82,48 +82,48 @@ pub fn list_offsets(world: &mut World, from: i32, timestamp: i64) -> (i16, i64) 
 /// Source: Kafka `Partition.fetchOffsetForTimestamp`.
 #[test]
 fn a_leader_that_does_not_know_all_that_is_committed_finds_what_it_knows() {
-    on_three_brokers(&[], |world| {
-        let first = world.now.wall.0;
-        acknowledged(world, 1, &["a"]);
-        world.after(seconds(1));
-        world.cut(1, 3);
-        world.cut(2, 3);
-        let _ = produce(world, 1, 1, &["b"]);
-        world.kill(1, None);
-        world.fence(1);
-        assert_eq!(state(world), "2 / 2,3");
+    on_three_brokers(&[], |cluster| {
+        let first = cluster.now.wall.0;
+        acknowledged(cluster, 1, &["a"]);
+        cluster.advance(seconds(1));
+        cluster.partition(1, 3);
+        cluster.partition(2, 3);
+        let _ = produce(cluster, 1, 1, &["b"]);
+        cluster.kill(1, None);
+        cluster.fence(1);
+        assert_eq!(state(cluster), "2 / 2,3");
         const OFFSET_NOT_AVAILABLE: i16 = 78;
-        assert_eq!(list_offsets(world, 2, first), (0, 0));
-        assert_eq!(list_offsets(world, 2, first + 1), (OFFSET_NOT_AVAILABLE, -1));
-        assert_eq!(list_offsets(world, 2, -1), (OFFSET_NOT_AVAILABLE, -1));
+        assert_eq!(list_offsets(cluster, 2, first), (0, 0));
+        assert_eq!(list_offsets(cluster, 2, first + 1), (OFFSET_NOT_AVAILABLE, -1));
+        assert_eq!(list_offsets(cluster, 2, -1), (OFFSET_NOT_AVAILABLE, -1));
     });
 }
 
 #[test]
 fn two_fast_failovers_leave_no_difference() {
     // KAFKA-6361.
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a"]);
-        world.cut(1, 2);
-        world.cut(1, 3);
-        world.after(seconds(1));
-        produce(world, 1, 1, &["one", "one"]);
-        world.kill(1, None);
-        world.fence(1);
-        world.cut(2, 3);
-        world.after(seconds(1));
-        produce(world, 2, 1, &["two"]);
-        world.kill(2, None);
-        world.fence(2);
-        assert_eq!(state(world), "3 / 3");
-        acknowledged(world, 3, &["b", "c", "d"]);
-        world.mend();
-        world.start(1);
-        world.start(2);
-        world.after(seconds(3));
-        assert_eq!(state(world), "3 / 1,2,3");
-        assert_equal_logs(world, &[1, 2, 3]);
-        assert_eq!(read(world, 3), ["a", "b", "c", "d"]);
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        cluster.partition(1, 2);
+        cluster.partition(1, 3);
+        cluster.advance(seconds(1));
+        produce(cluster, 1, 1, &["one", "one"]);
+        cluster.kill(1, None);
+        cluster.fence(1);
+        cluster.partition(2, 3);
+        cluster.advance(seconds(1));
+        produce(cluster, 2, 1, &["two"]);
+        cluster.kill(2, None);
+        cluster.fence(2);
+        assert_eq!(state(cluster), "3 / 3");
+        acknowledged(cluster, 3, &["b", "c", "d"]);
+        cluster.heal();
+        cluster.start(1);
+        cluster.start(2);
+        cluster.advance(seconds(3));
+        assert_eq!(state(cluster), "3 / 1,2,3");
+        assert_equal_logs(cluster, &[1, 2, 3]);
+        assert_eq!(read(cluster, 3), ["a", "b", "c", "d"]);
     });
 }
 
@@ -131,49 +131,49 @@ fn two_fast_failovers_leave_no_difference() {
 fn the_power_of_any_one_node_may_fail() {
     // KIP-966: the replica that lost its tail must not lead before it has it again.
     for victim in [1, 2, 3] {
-        on_three_brokers(&[("min.insync.replicas", "2")], |world| {
+        on_three_brokers(&[("min.insync.replicas", "2")], |cluster| {
             for value in ["a", "b", "c"] {
-                acknowledged(world, 1, &[value]);
+                acknowledged(cluster, 1, &[value]);
             }
-            world.kill(victim, Some(CrashMode::LoseUnsynced));
-            world.fence(victim);
-            world.start(victim);
-            world.after(seconds(2));
+            cluster.kill(victim, Some(CrashMode::LoseUnsynced));
+            cluster.fence(victim);
+            cluster.start(victim);
+            cluster.advance(seconds(2));
             let leader = if victim == 1 { 2 } else { 1 };
-            assert_eq!(state(world), format!("{leader} / 1,2,3"));
-            assert_equal_logs(world, &[1, 2, 3]);
-            assert_eq!(read(world, leader), ["a", "b", "c"]);
+            assert_eq!(state(cluster), format!("{leader} / 1,2,3"));
+            assert_equal_logs(cluster, &[1, 2, 3]);
+            assert_eq!(read(cluster, leader), ["a", "b", "c"]);
         });
     }
 }
 
 #[test]
 fn a_replica_whose_directory_failed_does_not_pass_for_one_in_sync() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a"]);
-        world.after(seconds(3));
-        world.fail_disk(3);
-        world.after(seconds(3));
-        assert_eq!(state(world), "1 / 1,2");
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        cluster.advance(seconds(3));
+        cluster.fail_disk(3);
+        cluster.advance(seconds(3));
+        assert_eq!(state(cluster), "1 / 1,2");
         // Nothing is written meanwhile.
-        world.after(seconds(60));
-        assert_eq!(state(world), "1 / 1,2");
+        cluster.advance(seconds(60));
+        assert_eq!(state(cluster), "1 / 1,2");
     });
 }
 
 #[test]
 fn whoever_waits_while_another_leader_comes_is_told_which() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a"]);
-        [2, 3].into_iter().for_each(|other| world.cut(1, other));
-        world.after(seconds(1));
-        let waiting = produce(world, 1, -1, &["b"]);
-        let (id, leader) = (world.id(0), 2);
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        [2, 3].into_iter().for_each(|other| cluster.partition(1, other));
+        cluster.advance(seconds(1));
+        let waiting = produce(cluster, 1, -1, &["b"]);
+        let (id, leader) = (cluster.id(0), 2);
         let change =
             PartitionChangeRecord { partition_id: 0, topic_id: id.topic_id.0, leader, ..Default::default() };
-        world.controller().append(&[change.into()]);
-        world.publish();
-        let response = world.take::<ProduceRequest>(waiting).expect("an answer");
+        cluster.controller().append(&[change.into()]);
+        cluster.publish();
+        let response = cluster.take::<ProduceRequest>(waiting).expect("an answer");
         let partition = &response.responses[0].partition_responses[0];
         assert_eq!((partition.error_code, partition.current_leader.leader_id), (6, leader));
         assert_eq!(response.node_endpoints[0].node_id, leader);

@@ -4,48 +4,48 @@ use super::*;
 
 #[test]
 fn consumers_may_read_from_a_follower_what_it_knows_to_be_committed() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a", "b"]);
-        world.after(seconds(1));
-        assert_eq!(read(world, 2), ["a", "b"]);
-        assert_eq!(fetch(world, 2, 3).error_code, 1, "OFFSET_OUT_OF_RANGE sends them back to the leader");
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a", "b"]);
+        cluster.advance(seconds(1));
+        assert_eq!(read(cluster, 2), ["a", "b"]);
+        assert_eq!(fetch(cluster, 2, 3).error_code, 1, "OFFSET_OUT_OF_RANGE sends them back to the leader");
     });
 }
 
 /// After a power cut it may have again what it had cut off, below the high watermark of its checkpoint.
 #[test]
 fn a_follower_that_has_started_serves_consumers_once_its_leader_has_seen_its_log() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a", "b"]);
-        world.after(seconds(6));
-        world.kill(2, None);
-        world.cut(1, 2);
-        world.start(2);
-        world.after(seconds(1));
-        assert_eq!(fetch(world, 2, 0).error_code, 6, "NOT_LEADER_OR_FOLLOWER sends them to the leader");
-        world.mend();
-        world.after(seconds(5));
-        assert_eq!(read(world, 2), ["a", "b"]);
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a", "b"]);
+        cluster.advance(seconds(6));
+        cluster.kill(2, None);
+        cluster.partition(1, 2);
+        cluster.start(2);
+        cluster.advance(seconds(1));
+        assert_eq!(fetch(cluster, 2, 0).error_code, 6, "NOT_LEADER_OR_FOLLOWER sends them to the leader");
+        cluster.heal();
+        cluster.advance(seconds(5));
+        assert_eq!(read(cluster, 2), ["a", "b"]);
     });
 }
 
 #[test]
 fn a_follower_that_was_away_for_long_begins_where_the_leader_does() {
-    on_three_brokers(&[("segment.bytes", "1048576"), ("retention.ms", "60000")], |world| {
-        acknowledged(world, 1, &["a"]);
-        world.cut(1, 3);
-        produce(world, 1, 1, &["b"]);
-        world.after(seconds(50));
+    on_three_brokers(&[("segment.bytes", "1048576"), ("retention.ms", "60000")], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        cluster.partition(1, 3);
+        produce(cluster, 1, 1, &["b"]);
+        cluster.advance(seconds(50));
         let large = "x".repeat(300_000);
         for _ in 0..8 {
-            acknowledged(world, 1, &[&large]);
+            acknowledged(cluster, 1, &[&large]);
         }
-        world.after(seconds(600));
-        assert!(fetch(world, 1, 0).error_code == 1, "the first segments are gone");
-        world.mend();
-        world.after(seconds(5));
-        assert_eq!(state(world), "1 / 1,2,3");
-        assert_eq!(fetch(world, 3, 0).error_code, 1);
+        cluster.advance(seconds(600));
+        assert!(fetch(cluster, 1, 0).error_code == 1, "the first segments are gone");
+        cluster.heal();
+        cluster.advance(seconds(5));
+        assert_eq!(state(cluster), "1 / 1,2,3");
+        assert_eq!(fetch(cluster, 3, 0).error_code, 1);
     });
 }
 
@@ -54,31 +54,31 @@ fn a_consumer_is_sent_to_the_replica_in_its_rack() {
     // KIP-392.
     for shard_count in [1, 3] {
         let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-        let mut world = World::new(3, shard_count, &[("replica.selector.class", selector)]);
-        create(&mut world, &[1, 2, 3], &[]);
-        acknowledged(&mut world, 1, &["a"]);
+        let mut cluster = Cluster::new(3, shard_count, &[("replica.selector.class", selector)]);
+        create(&mut cluster, &[1, 2, 3], &[]);
+        acknowledged(&mut cluster, 1, &["a"]);
         let mut nearest = |from: i32, rack: &str| {
             let consumer = FetchRequest { rack_id: rack.to_owned(), ..Default::default() };
-            let data = fetch_with(&mut world, from, 0, consumer);
+            let data = fetch_with(&mut cluster, from, 0, consumer);
             (data.preferred_read_replica, data.records.is_some_and(|records| !records.is_empty()))
         };
         assert_eq!(nearest(1, "rack3"), (3, false));
         assert_eq!(nearest(1, "rack1"), (-1, true));
         assert_eq!(nearest(1, "elsewhere"), (-1, true));
         assert_eq!(nearest(1, ""), (-1, true));
-        world.after(seconds(1));
-        let data = fetch(&mut world, 3, 0);
+        cluster.advance(seconds(1));
+        let data = fetch(&mut cluster, 3, 0);
         assert_eq!(values(&data), ["a"], "the replica serves whoever was sent to it");
     }
 }
 
 #[test]
 fn who_stops_is_not_woken_to_fetch() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a"]);
-        world.stop(2);
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        cluster.stop(2);
         // Panics if a deadline that is due does not pass.
-        world.after(seconds(60));
+        cluster.advance(seconds(60));
     });
 }
 
@@ -90,22 +90,22 @@ fn copy_throttled(side: &str, rate: &'static str, batches: usize, [too_soon, eno
     };
     // KIP-73: the rate is the broker's, however many shards it has.
     for shard_count in [1, 3] {
-        let mut world =
-            World::new(3, shard_count, &[(rate_config, rate), ("replica.fetch.max.bytes", "1000")]);
-        create(&mut world, &[1, 2, 3], &[(replicas_config, "*")]);
-        acknowledged(&mut world, 1, &["a"]);
-        world.cut(1, 3);
-        produce(&mut world, 1, 1, &["b"]);
-        world.after(seconds(50));
+        let mut cluster =
+            Cluster::new(3, shard_count, &[(rate_config, rate), ("replica.fetch.max.bytes", "1000")]);
+        create(&mut cluster, &[1, 2, 3], &[(replicas_config, "*")]);
+        acknowledged(&mut cluster, 1, &["a"]);
+        cluster.partition(1, 3);
+        produce(&mut cluster, 1, 1, &["b"]);
+        cluster.advance(seconds(50));
         for _ in 0..batches {
-            acknowledged(&mut world, 1, &[&"x".repeat(10_000)]);
+            acknowledged(&mut cluster, 1, &[&"x".repeat(10_000)]);
         }
-        assert_eq!(state(&mut world), "1 / 1,2");
-        world.mend();
-        world.after(seconds(too_soon));
-        assert_eq!(state(&mut world), "1 / 1,2");
-        world.after(seconds(enough - too_soon));
-        assert_eq!(state(&mut world), "1 / 1,2,3");
+        assert_eq!(state(&mut cluster), "1 / 1,2");
+        cluster.heal();
+        cluster.advance(seconds(too_soon));
+        assert_eq!(state(&mut cluster), "1 / 1,2");
+        cluster.advance(seconds(enough - too_soon));
+        assert_eq!(state(&mut cluster), "1 / 1,2,3");
     }
 }
 
@@ -125,15 +125,15 @@ fn a_leader_sends_throttled_replicas_as_much_as_it_may_and_no_less() {
 fn followers_that_know_of_a_partition_before_its_leader_ask_again_soon_and_then_less_often() {
     let fetch = ottla_protocol::api::ApiKey::Fetch;
     for (late, patience) in [(millis(10), millis(60)), (seconds(5), millis(1100))] {
-        let mut world = World::new(3, 1, &[]);
-        world.cut(0, 1);
-        create(&mut world, &[1, 2, 3], &[]);
-        world.after(late);
-        assert!((2..=20).contains(&world.delivered[&fetch]), "{} fetches", world.delivered[&fetch]);
-        world.mend();
-        world.publish();
-        let ticket = produce(&mut world, 1, -1, &["a"]);
-        world.after(patience);
-        assert_eq!(produced(&mut world, ticket), Some((0, 0)), "the leader is {late:?} late");
+        let mut cluster = Cluster::new(3, 1, &[]);
+        cluster.partition(0, 1);
+        create(&mut cluster, &[1, 2, 3], &[]);
+        cluster.advance(late);
+        assert!((2..=20).contains(&cluster.delivered[&fetch]), "{} fetches", cluster.delivered[&fetch]);
+        cluster.heal();
+        cluster.publish();
+        let ticket = produce(&mut cluster, 1, -1, &["a"]);
+        cluster.advance(patience);
+        assert_eq!(produced(&mut cluster, ticket), Some((0, 0)), "the leader is {late:?} late");
     }
 }

@@ -20,12 +20,12 @@ use super::*;
 
 const GROUP: &str = "readers";
 
-fn with_offsets(world: &mut World) {
+fn with_offsets(cluster: &mut Cluster) {
     let log =
         with_configs(assigned("__consumer_offsets", &[&[1, 2, 3]]), &[("cleanup.policy", Some("compact"))]);
-    world.controller().create_ok(log);
-    world.publish();
-    world.after(seconds(1));
+    cluster.controller().create_ok(log);
+    cluster.publish();
+    cluster.advance(seconds(1));
 }
 
 fn commit_request(offset: i64) -> OffsetCommitRequest {
@@ -43,25 +43,25 @@ fn commit_request(offset: i64) -> OffsetCommitRequest {
     }
 }
 
-fn commit(world: &mut World, to: i32, offset: i64) {
-    let ticket = world.send(to, 9, &commit_request(offset));
-    world.after(millis(100));
-    let response = world.take::<OffsetCommitRequest>(ticket).expect("a coordinator that serves");
+fn commit(cluster: &mut Cluster, to: i32, offset: i64) {
+    let ticket = cluster.send(to, 9, &commit_request(offset));
+    cluster.advance(millis(100));
+    let response = cluster.take::<OffsetCommitRequest>(ticket).expect("a coordinator that serves");
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
 
 /// The committed offset as a broker tells it, or its error.
-fn committed(world: &mut World, from: i32, require_stable: bool) -> Result<i64, ErrorCode> {
-    let ticket = ask_committed(world, from, require_stable);
-    world.after(millis(100));
-    let response = world.take::<OffsetFetchRequest>(ticket).expect("an answer");
+fn committed(cluster: &mut Cluster, from: i32, require_stable: bool) -> Result<i64, ErrorCode> {
+    let ticket = ask_committed(cluster, from, require_stable);
+    cluster.advance(millis(100));
+    let response = cluster.take::<OffsetFetchRequest>(ticket).expect("an answer");
     match ErrorCode(response.groups[0].error_code) {
         ErrorCode::NONE => Ok(response.groups[0].topics[0].partitions[0].committed_offset),
         error => Err(error),
     }
 }
 
-fn ask_committed(world: &mut World, from: i32, require_stable: bool) -> Ticket {
+fn ask_committed(cluster: &mut Cluster, from: i32, require_stable: bool) -> Ticket {
     let topic =
         OffsetFetchRequestTopics { name: TOPIC.to_owned(), partition_indexes: vec![0], ..Default::default() };
     let group = OffsetFetchRequestGroup {
@@ -71,56 +71,56 @@ fn ask_committed(world: &mut World, from: i32, require_stable: bool) -> Ticket {
         ..Default::default()
     };
     let request = OffsetFetchRequest { groups: vec![group], require_stable, ..Default::default() };
-    world.send(from, 9, &request)
+    cluster.send(from, 9, &request)
 }
 
 /// How a broker answers the heartbeat of a member that it does not know.
-fn heartbeat(world: &mut World, to: i32) -> ErrorCode {
+fn heartbeat(cluster: &mut Cluster, to: i32) -> ErrorCode {
     let request = HeartbeatRequest {
         group_id: GROUP.to_owned(),
         member_id: "somebody".to_owned(),
         ..Default::default()
     };
-    let ticket = world.send(to, 4, &request);
-    world.after(millis(100));
-    ErrorCode(world.take::<HeartbeatRequest>(ticket).expect("an answer").error_code)
+    let ticket = cluster.send(to, 4, &request);
+    cluster.advance(millis(100));
+    ErrorCode(cluster.take::<HeartbeatRequest>(ticket).expect("an answer").error_code)
 }
 
 #[test]
 fn a_coordinator_that_was_replaced_leaves_members_to_the_new_one() {
-    on_three_brokers(&[], |world| {
-        with_offsets(world);
-        commit(world, 1, 7);
-        assert_eq!(heartbeat(world, 1), ErrorCode::UNKNOWN_MEMBER_ID);
-        [0, 2, 3].into_iter().for_each(|other| world.cut(1, other));
-        world.fence(1);
-        world.after(seconds(2));
-        assert_eq!(heartbeat(world, 1), ErrorCode::UNKNOWN_MEMBER_ID, "one may be silent for a while");
-        world.after(seconds(10));
-        assert_eq!(heartbeat(world, 1), ErrorCode::COORDINATOR_NOT_AVAILABLE, "long enough to be replaced");
-        world.mend();
-        world.cut(0, 1);
-        assert_eq!(heartbeat(world, 1), ErrorCode::NOT_COORDINATOR, "others know better");
-        assert_eq!(heartbeat(world, 2), ErrorCode::UNKNOWN_MEMBER_ID);
+    on_three_brokers(&[], |cluster| {
+        with_offsets(cluster);
+        commit(cluster, 1, 7);
+        assert_eq!(heartbeat(cluster, 1), ErrorCode::UNKNOWN_MEMBER_ID);
+        [0, 2, 3].into_iter().for_each(|other| cluster.partition(1, other));
+        cluster.fence(1);
+        cluster.advance(seconds(2));
+        assert_eq!(heartbeat(cluster, 1), ErrorCode::UNKNOWN_MEMBER_ID, "one may be silent for a while");
+        cluster.advance(seconds(10));
+        assert_eq!(heartbeat(cluster, 1), ErrorCode::COORDINATOR_NOT_AVAILABLE, "long enough to be replaced");
+        cluster.heal();
+        cluster.partition(0, 1);
+        assert_eq!(heartbeat(cluster, 1), ErrorCode::NOT_COORDINATOR, "others know better");
+        assert_eq!(heartbeat(cluster, 2), ErrorCode::UNKNOWN_MEMBER_ID);
     });
 }
 
 /// Sends a request to broker 1, which must respond within `time`.
 fn call<R: ottla_protocol::message::Request>(
-    world: &mut World,
+    cluster: &mut Cluster,
     version: i16,
     request: &R,
     time: Duration,
 ) -> R::Response {
-    let ticket = world.send(1, version, request);
-    world.after(time);
-    world.take::<R>(ticket).expect("a response in time")
+    let ticket = cluster.send(1, version, request);
+    cluster.advance(time);
+    cluster.take::<R>(ticket).expect("a response in time")
 }
 
 #[test]
 fn paused_follower_does_not_evict_a_classic_member() {
-    on_three_brokers(&[], |world| {
-        with_offsets(world);
+    on_three_brokers(&[], |cluster| {
+        with_offsets(cluster);
         let join = JoinGroupRequest {
             group_id: GROUP.to_owned(),
             session_timeout_ms: 6_000,
@@ -129,29 +129,29 @@ fn paused_follower_does_not_evict_a_classic_member() {
             protocols: vec![JoinGroupRequestProtocol { name: "default".to_owned(), metadata: Bytes::new() }],
             ..Default::default()
         };
-        let joined = call(world, 3, &join, seconds(4));
+        let joined = call(cluster, 3, &join, seconds(4));
         let (group_id, generation_id, member_id) = (join.group_id, joined.generation_id, joined.member_id);
         let heartbeat = HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() };
         let HeartbeatRequest { group_id, member_id, .. } = heartbeat.clone();
         let sync = SyncGroupRequest { group_id, generation_id, member_id, ..Default::default() };
-        assert_eq!(call(world, 3, &sync, seconds(1)).error_code, 0);
+        assert_eq!(call(cluster, 3, &sync, seconds(1)).error_code, 0);
 
         // Without the controller the follower stays in the ISR.
-        world.cut(0, 1);
-        world.pause(3);
+        cluster.partition(0, 1);
+        cluster.pause(3);
         for _ in 0..25 {
-            assert_eq!(call(world, 4, &heartbeat, millis(300)).error_code, 0);
-            world.after(millis(2_700));
+            assert_eq!(call(cluster, 4, &heartbeat, millis(300)).error_code, 0);
+            cluster.advance(millis(2_700));
         }
     });
 }
 
 #[test]
 fn consumer_heartbeat_does_not_wait_for_a_paused_follower_to_replicate_offset_commits() {
-    on_three_brokers(&[], |world| {
+    on_three_brokers(&[], |cluster| {
         let feature = FeatureLevelRecord { name: "group.version".to_owned(), feature_level: 1 };
-        world.controller().append(&[feature.into()]);
-        with_offsets(world);
+        cluster.controller().append(&[feature.into()]);
+        with_offsets(cluster);
         let mut heartbeat = ConsumerGroupHeartbeatRequest {
             group_id: "consumers".to_owned(),
             member_id: "a".to_owned(),
@@ -160,75 +160,75 @@ fn consumer_heartbeat_does_not_wait_for_a_paused_follower_to_replicate_offset_co
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
-        heartbeat.member_epoch = call(world, 1, &heartbeat, seconds(1)).member_epoch;
+        heartbeat.member_epoch = call(cluster, 1, &heartbeat, seconds(1)).member_epoch;
 
-        world.pause(3);
-        world.after(seconds(2));
-        world.send(1, 9, &commit_request(7));
-        assert_eq!(call(world, 1, &heartbeat, millis(300)).error_code, 0);
+        cluster.pause(3);
+        cluster.advance(seconds(2));
+        cluster.send(1, 9, &commit_request(7));
+        assert_eq!(call(cluster, 1, &heartbeat, millis(300)).error_code, 0);
     });
 }
 
 /// A held OffsetFetch also delays the heartbeats that follow it on its connection.
 #[test]
 fn offset_fetch_waits_for_a_paused_follower_only_once() {
-    on_three_brokers(&[], |world| {
-        with_offsets(world);
-        world.pause(3);
-        let tickets = [ask_committed(world, 1, true), ask_committed(world, 1, true)];
-        world.after(millis(2_100));
+    on_three_brokers(&[], |cluster| {
+        with_offsets(cluster);
+        cluster.pause(3);
+        let tickets = [ask_committed(cluster, 1, true), ask_committed(cluster, 1, true)];
+        cluster.advance(millis(2_100));
         for ticket in tickets {
-            let response = world.take::<OffsetFetchRequest>(ticket).expect("a response after one timeout");
+            let response = cluster.take::<OffsetFetchRequest>(ticket).expect("a response after one timeout");
             assert_eq!(response.groups[0].error_code, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.0);
         }
-        assert_eq!(committed(world, 1, true), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
-        world.fence(3);
-        world.after(seconds(3));
-        assert_eq!(committed(world, 1, true), Ok(-1));
+        assert_eq!(committed(cluster, 1, true), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+        cluster.fence(3);
+        cluster.advance(seconds(3));
+        assert_eq!(committed(cluster, 1, true), Ok(-1));
     });
 }
 
 #[test]
 fn a_quiet_time_is_no_silence_of_other_replicas() {
-    on_three_brokers(&[], |world| {
-        with_offsets(world);
-        assert_eq!(heartbeat(world, 1), ErrorCode::UNKNOWN_MEMBER_ID);
-        world.after(seconds(20));
-        world.cut(1, 3);
-        assert_eq!(heartbeat(world, 1), ErrorCode::UNKNOWN_MEMBER_ID, "nobody was asked for so long");
+    on_three_brokers(&[], |cluster| {
+        with_offsets(cluster);
+        assert_eq!(heartbeat(cluster, 1), ErrorCode::UNKNOWN_MEMBER_ID);
+        cluster.advance(seconds(20));
+        cluster.partition(1, 3);
+        assert_eq!(heartbeat(cluster, 1), ErrorCode::UNKNOWN_MEMBER_ID, "nobody was asked for so long");
     });
 }
 
 #[test]
 fn a_coordinator_that_was_replaced_does_not_tell_old_offsets() {
-    on_three_brokers(&[], |world| {
-        with_offsets(world);
-        commit(world, 1, 7);
-        assert_eq!(committed(world, 1, true), Ok(7));
-        [0, 2, 3].into_iter().for_each(|other| world.cut(1, other));
-        world.fence(1);
-        world.after(seconds(1));
-        commit(world, 2, 9);
+    on_three_brokers(&[], |cluster| {
+        with_offsets(cluster);
+        commit(cluster, 1, 7);
+        assert_eq!(committed(cluster, 1, true), Ok(7));
+        [0, 2, 3].into_iter().for_each(|other| cluster.partition(1, other));
+        cluster.fence(1);
+        cluster.advance(seconds(1));
+        commit(cluster, 2, 9);
         assert_eq!(
-            committed(world, 1, true),
+            committed(cluster, 1, true),
             Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             "nobody can tell"
         );
-        assert_eq!(committed(world, 1, false), Ok(7), "who does not care gets what there is");
-        world.mend();
-        world.cut(0, 1);
-        assert_eq!(committed(world, 1, true), Err(ErrorCode::NOT_COORDINATOR), "others know better");
-        assert_eq!(committed(world, 2, true), Ok(9));
+        assert_eq!(committed(cluster, 1, false), Ok(7), "who does not care gets what there is");
+        cluster.heal();
+        cluster.partition(0, 1);
+        assert_eq!(committed(cluster, 1, true), Err(ErrorCode::NOT_COORDINATOR), "others know better");
+        assert_eq!(committed(cluster, 2, true), Ok(9));
     });
 }
 
 /// Seed 30257 of three leisurely nodes.
 #[test]
 fn a_replica_that_is_only_eligible_may_have_taken_the_place_of_a_coordinator() {
-    on_three_brokers(&[], |world| {
-        with_offsets(world);
-        commit(world, 1, 7);
-        let topic_id = world.controller().image().topics.by_name("__consumer_offsets").unwrap().id;
+    on_three_brokers(&[], |cluster| {
+        with_offsets(cluster);
+        commit(cluster, 1, 7);
+        let topic_id = cluster.controller().image().topics.by_name("__consumer_offsets").unwrap().id;
         let alone = PartitionChangeRecord {
             partition_id: 0,
             topic_id: topic_id.0,
@@ -236,14 +236,14 @@ fn a_replica_that_is_only_eligible_may_have_taken_the_place_of_a_coordinator() {
             eligible_leader_replicas: Some(vec![2]),
             ..Default::default()
         };
-        world.controller().append(&[alone.into()]);
-        world.publish();
-        world.cut(1, 2);
-        assert_eq!(heartbeat(world, 1), ErrorCode::UNKNOWN_MEMBER_ID, "members go on");
-        assert_eq!(committed(world, 1, true), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
-        world.cut(0, 1);
-        world.expire_session(1);
-        assert_eq!(heartbeat(world, 1), ErrorCode::COORDINATOR_NOT_AVAILABLE, "seed 3000931");
+        cluster.controller().append(&[alone.into()]);
+        cluster.publish();
+        cluster.partition(1, 2);
+        assert_eq!(heartbeat(cluster, 1), ErrorCode::UNKNOWN_MEMBER_ID, "members go on");
+        assert_eq!(committed(cluster, 1, true), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+        cluster.partition(0, 1);
+        cluster.expire_session(1);
+        assert_eq!(heartbeat(cluster, 1), ErrorCode::COORDINATOR_NOT_AVAILABLE, "seed 3000931");
         let taken = PartitionChangeRecord {
             partition_id: 0,
             topic_id: topic_id.0,
@@ -252,48 +252,48 @@ fn a_replica_that_is_only_eligible_may_have_taken_the_place_of_a_coordinator() {
             eligible_leader_replicas: Some(Vec::new()),
             ..Default::default()
         };
-        world.controller().append(&[taken.into()]);
-        world.publish();
-        world.mend();
-        world.cut(0, 1);
-        assert_eq!(committed(world, 1, true), Err(ErrorCode::NOT_COORDINATOR), "it knows better");
+        cluster.controller().append(&[taken.into()]);
+        cluster.publish();
+        cluster.heal();
+        cluster.partition(0, 1);
+        assert_eq!(committed(cluster, 1, true), Err(ErrorCode::NOT_COORDINATOR), "it knows better");
     });
 }
 
 #[test]
 fn questions_that_come_while_others_are_asked_share_the_next_round() {
-    on_three_brokers(&[], |world| {
-        with_offsets(world);
-        commit(world, 1, 7);
-        world.delivered.clear();
-        world.holds_mail = true;
-        let tickets: Vec<Ticket> = (0..5).map(|_| ask_committed(world, 1, true)).collect();
-        world.holds_mail = false;
-        world.after(millis(100));
+    on_three_brokers(&[], |cluster| {
+        with_offsets(cluster);
+        commit(cluster, 1, 7);
+        cluster.delivered.clear();
+        cluster.batches_requests = true;
+        let tickets: Vec<Ticket> = (0..5).map(|_| ask_committed(cluster, 1, true)).collect();
+        cluster.batches_requests = false;
+        cluster.advance(millis(100));
         for ticket in tickets {
-            let response = world.take::<OffsetFetchRequest>(ticket).expect("an answer");
+            let response = cluster.take::<OffsetFetchRequest>(ticket).expect("an answer");
             assert_eq!(response.groups[0].error_code, 0);
         }
-        assert_eq!(world.delivered[&ApiKey::OffsetForLeaderEpoch], 4, "two rounds to two replicas");
+        assert_eq!(cluster.delivered[&ApiKey::OffsetForLeaderEpoch], 4, "two rounds to two replicas");
     });
 }
 
 /// Only what is on the disk may be compacted: else the log of a busy group grows for ever.
 #[test]
 fn the_coordinators_complete_segments_are_synced() {
-    on_three_brokers(&[], |world| {
+    on_three_brokers(&[], |cluster| {
         let configs = [
             ("cleanup.policy", Some("compact")),
             ("min.insync.replicas", Some("2")),
             ("segment.ms", Some("1000")),
         ];
-        world.controller().create_ok(with_configs(assigned("__consumer_offsets", &[&[1, 2, 3]]), &configs));
-        world.publish();
+        cluster.controller().create_ok(with_configs(assigned("__consumer_offsets", &[&[1, 2, 3]]), &configs));
+        cluster.publish();
         for offset in 0..3 {
-            world.after(seconds(2));
-            commit(world, 1, offset);
+            cluster.advance(seconds(2));
+            commit(cluster, 1, offset);
         }
-        world.after(seconds(65));
-        assert_eq!(world.recovery_point(1, "__consumer_offsets"), Some(Offset(2)));
+        cluster.advance(seconds(65));
+        assert_eq!(cluster.recovery_point(1, "__consumer_offsets"), Some(Offset(2)));
     });
 }

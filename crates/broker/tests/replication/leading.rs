@@ -9,130 +9,130 @@ use super::*;
 
 #[test]
 fn what_is_acknowledged_is_on_every_in_sync_replica() {
-    on_three_brokers(&[], |world| {
-        assert_eq!(acknowledged(world, 1, &["a", "b"]), 0);
-        assert_eq!(acknowledged(world, 1, &["c"]), 2);
-        assert_equal_logs(world, &[1, 2, 3]);
-        assert_eq!(read(world, 1), ["a", "b", "c"]);
+    on_three_brokers(&[], |cluster| {
+        assert_eq!(acknowledged(cluster, 1, &["a", "b"]), 0);
+        assert_eq!(acknowledged(cluster, 1, &["c"]), 2);
+        assert_equal_logs(cluster, &[1, 2, 3]);
+        assert_eq!(read(cluster, 1), ["a", "b", "c"]);
     });
 }
 
 #[test]
 fn a_record_that_a_follower_lacks_is_neither_acknowledged_nor_read() {
-    on_three_brokers(&[], |world| {
-        world.cut(1, 3);
-        world.after(seconds(1));
-        let ticket = produce(world, 1, -1, &["a"]);
-        let fast = produce(world, 1, 1, &["b"]);
-        assert_eq!(produced(world, fast), Some((0, 1)), "acks=1 waits for nobody");
-        world.after(seconds(2));
-        assert_eq!(produced(world, ticket), None);
-        assert_eq!(read(world, 1), [""; 0]);
-        world.mend();
-        world.after(seconds(2));
-        assert_eq!(produced(world, ticket), Some((0, 0)));
-        assert_eq!(read(world, 1), ["a", "b"]);
-        assert_equal_logs(world, &[1, 2, 3]);
+    on_three_brokers(&[], |cluster| {
+        cluster.partition(1, 3);
+        cluster.advance(seconds(1));
+        let ticket = produce(cluster, 1, -1, &["a"]);
+        let fast = produce(cluster, 1, 1, &["b"]);
+        assert_eq!(produced(cluster, fast), Some((0, 1)), "acks=1 waits for nobody");
+        cluster.advance(seconds(2));
+        assert_eq!(produced(cluster, ticket), None);
+        assert_eq!(read(cluster, 1), [""; 0]);
+        cluster.heal();
+        cluster.advance(seconds(2));
+        assert_eq!(produced(cluster, ticket), Some((0, 0)));
+        assert_eq!(read(cluster, 1), ["a", "b"]);
+        assert_equal_logs(cluster, &[1, 2, 3]);
     });
 }
 
 #[test]
 fn a_follower_that_lags_leaves_and_comes_back() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a"]);
-        world.cut(1, 3);
-        produce(world, 1, 1, &["b"]);
-        world.after(seconds(50));
-        assert_eq!(state(world), "1 / 1,2");
-        acknowledged(world, 1, &["c"]);
-        world.mend();
-        world.after(seconds(3));
-        assert_eq!(state(world), "1 / 1,2,3");
-        assert_equal_logs(world, &[1, 2, 3]);
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        cluster.partition(1, 3);
+        produce(cluster, 1, 1, &["b"]);
+        cluster.advance(seconds(50));
+        assert_eq!(state(cluster), "1 / 1,2");
+        acknowledged(cluster, 1, &["c"]);
+        cluster.heal();
+        cluster.advance(seconds(3));
+        assert_eq!(state(cluster), "1 / 1,2,3");
+        assert_equal_logs(cluster, &[1, 2, 3]);
     });
 }
 
 #[test]
 fn a_follower_that_is_killed_holds_writes_up_for_a_moment() {
-    on_three_brokers(&[("min.insync.replicas", "2")], |world| {
-        acknowledged(world, 1, &["a"]);
-        world.kill(3, None);
-        let ticket = produce(world, 1, -1, &["b"]);
-        assert_eq!(produced(world, ticket), None);
-        world.after(millis(400));
+    on_three_brokers(&[("min.insync.replicas", "2")], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        cluster.kill(3, None);
+        let ticket = produce(cluster, 1, -1, &["b"]);
+        assert_eq!(produced(cluster, ticket), None);
+        cluster.advance(millis(400));
         assert_eq!(
-            produced(world, ticket),
+            produced(cluster, ticket),
             Some((0, 1)),
             "without waiting for the controller to find it gone"
         );
-        assert_eq!(state(world), "1 / 1,2");
+        assert_eq!(state(cluster), "1 / 1,2");
     });
 }
 
 #[test]
 fn too_few_replicas_take_no_write_that_wants_all() {
-    on_three_brokers(&[("min.insync.replicas", "2")], |world| {
-        acknowledged(world, 1, &["a"]);
+    on_three_brokers(&[("min.insync.replicas", "2")], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
         for id in [2, 3] {
-            world.kill(id, None);
-            world.fence(id);
+            cluster.kill(id, None);
+            cluster.fence(id);
         }
-        assert_eq!(state(world), "1 / 1");
-        let ticket = produce(world, 1, -1, &["b"]);
-        assert_eq!(produced(world, ticket), Some((19, -1)), "NOT_ENOUGH_REPLICAS");
-        let ticket = produce(world, 1, 1, &["c"]);
-        assert_eq!(produced(world, ticket), Some((0, 1)));
-        assert_eq!(read(world, 1), ["a"], "what one replica has is not committed");
-        world.start(2);
-        world.after(seconds(2));
-        assert_eq!(read(world, 1), ["a", "c"]);
+        assert_eq!(state(cluster), "1 / 1");
+        let ticket = produce(cluster, 1, -1, &["b"]);
+        assert_eq!(produced(cluster, ticket), Some((19, -1)), "NOT_ENOUGH_REPLICAS");
+        let ticket = produce(cluster, 1, 1, &["c"]);
+        assert_eq!(produced(cluster, ticket), Some((0, 1)));
+        assert_eq!(read(cluster, 1), ["a"], "what one replica has is not committed");
+        cluster.start(2);
+        cluster.advance(seconds(2));
+        assert_eq!(read(cluster, 1), ["a", "c"]);
     });
 }
 
 #[test]
 fn deleted_records_are_gone_from_every_replica_before_that_is_said() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a", "b"]);
-        acknowledged(world, 1, &["c"]);
-        let delete = |world: &mut World, offset| {
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a", "b"]);
+        acknowledged(cluster, 1, &["c"]);
+        let delete = |cluster: &mut Cluster, offset| {
             let partition = DeleteRecordsPartition { partition_index: 0, offset };
             let topic = DeleteRecordsTopic { name: TOPIC.to_owned(), partitions: vec![partition] };
-            world.send(1, 2, &DeleteRecordsRequest { topics: vec![topic], timeout_ms: 5_000 })
+            cluster.send(1, 2, &DeleteRecordsRequest { topics: vec![topic], timeout_ms: 5_000 })
         };
-        let answer = |world: &mut World, ticket| {
-            let response = world.take::<DeleteRecordsRequest>(ticket)?;
+        let answer = |cluster: &mut Cluster, ticket| {
+            let response = cluster.take::<DeleteRecordsRequest>(ticket)?;
             let partition = &response.topics[0].partitions[0];
             Some((partition.error_code, partition.low_watermark))
         };
-        let ticket = delete(world, 2);
-        assert_eq!(answer(world, ticket), None);
-        world.after(seconds(1));
-        assert_eq!(answer(world, ticket), Some((0, 2)));
+        let ticket = delete(cluster, 2);
+        assert_eq!(answer(cluster, ticket), None);
+        cluster.advance(seconds(1));
+        assert_eq!(answer(cluster, ticket), Some((0, 2)));
         for broker in [1, 2, 3] {
-            assert_eq!(fetch(world, broker, 1).error_code, 1, "OFFSET_OUT_OF_RANGE");
+            assert_eq!(fetch(cluster, broker, 1).error_code, 1, "OFFSET_OUT_OF_RANGE");
         }
-        world.cut(1, 3);
-        world.after(seconds(1));
-        let ticket = delete(world, 3);
-        assert_eq!(answer(world, ticket), None);
-        world.after(seconds(6));
-        assert_eq!(answer(world, ticket), Some((7, 2)), "REQUEST_TIMED_OUT");
+        cluster.partition(1, 3);
+        cluster.advance(seconds(1));
+        let ticket = delete(cluster, 3);
+        assert_eq!(answer(cluster, ticket), None);
+        cluster.advance(seconds(6));
+        assert_eq!(answer(cluster, ticket), Some((7, 2)), "REQUEST_TIMED_OUT");
     });
 }
 
 /// What waited for the others waits for the disk then.
 #[test]
 fn who_waits_for_replicas_that_are_taken_away_is_answered() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a", "b"]);
-        world.cut(1, 2);
-        world.cut(1, 3);
-        let written = produce(world, 1, -1, &["c"]);
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a", "b"]);
+        cluster.partition(1, 2);
+        cluster.partition(1, 3);
+        let written = produce(cluster, 1, -1, &["c"]);
         let partition = DeleteRecordsPartition { partition_index: 0, offset: 1 };
         let topic = DeleteRecordsTopic { name: TOPIC.to_owned(), partitions: vec![partition] };
-        let deleted = world.send(1, 2, &DeleteRecordsRequest { topics: vec![topic], timeout_ms: 5_000 });
-        assert_eq!(produced(world, written), None);
-        let id = world.id(0);
+        let deleted = cluster.send(1, 2, &DeleteRecordsRequest { topics: vec![topic], timeout_ms: 5_000 });
+        assert_eq!(produced(cluster, written), None);
+        let id = cluster.id(0);
         let alone = PartitionChangeRecord {
             partition_id: 0,
             topic_id: id.topic_id.0,
@@ -140,30 +140,29 @@ fn who_waits_for_replicas_that_are_taken_away_is_answered() {
             isr: Some(vec![1]),
             ..Default::default()
         };
-        world.controller().append(&[alone.into()]);
-        world.publish();
-        world.after(millis(100));
-        assert_eq!(produced(world, written), Some((0, 2)));
-        let response = world.take::<DeleteRecordsRequest>(deleted).expect("nobody else has to delete");
+        cluster.controller().append(&[alone.into()]);
+        cluster.publish();
+        cluster.advance(millis(100));
+        assert_eq!(produced(cluster, written), Some((0, 2)));
+        let response = cluster.take::<DeleteRecordsRequest>(deleted).expect("nobody else has to delete");
         assert_eq!(response.topics[0].partitions[0].low_watermark, 1);
     });
 }
 
 #[test]
 fn produce_with_timeout_zero_does_not_wait_for_followers() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a"]);
-        world.cut(1, 2);
-        world.after(seconds(1));
-        let mut builder = BatchBuilder::new(BatchOptions::default());
-        builder.append(world.now.wall, None, Some(b"b"), &[]).unwrap();
-        let partition_data = vec![PartitionProduceData { index: 0, records: Some(builder.build().into()) }];
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        cluster.partition(1, 2);
+        cluster.advance(seconds(1));
+        let partition_data =
+            vec![PartitionProduceData { index: 0, records: Some(batch(cluster.now, &["b"])) }];
         let topic =
-            TopicProduceData { topic_id: world.id(0).topic_id.0, partition_data, ..Default::default() };
+            TopicProduceData { topic_id: cluster.id(0).topic_id.0, partition_data, ..Default::default() };
         let request =
             ProduceRequest { acks: -1, timeout_ms: 0, topic_data: vec![topic], ..Default::default() };
-        let ticket = world.send(1, PRODUCE_VERSION, &request);
-        world.after(millis(1));
-        assert_eq!(produced(world, ticket), Some((7, -1)), "REQUEST_TIMED_OUT");
+        let ticket = cluster.send(1, PRODUCE_VERSION, &request);
+        cluster.advance(millis(1));
+        assert_eq!(produced(cluster, ticket), Some((7, -1)), "REQUEST_TIMED_OUT");
     });
 }

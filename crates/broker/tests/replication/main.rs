@@ -1,5 +1,6 @@
 //! Partitions with several replicas, on brokers as values: what is acknowledged stays, whoever fails.
 
+mod cluster;
 mod deletion;
 mod disks;
 mod durability;
@@ -12,82 +13,81 @@ mod scenario;
 mod share_groups;
 mod tiered;
 mod transactions;
-mod world;
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster::{Cluster, Ticket};
+use ottla_broker::testkit::requests::{TOPIC, batch, transactional};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use ottla_protocol::record::BatchView;
 use ottla_protocol::record::records::records;
-use ottla_protocol::record::{BatchBuilder, BatchOptions, BatchView};
 use ottla_protocol::types::BrokerId;
 use scenario::{assigned, with_configs};
-use world::{TOPIC, Ticket, World};
 
 const PRODUCE_VERSION: i16 = 13;
 const FETCH_VERSION: i16 = 17;
 
 /// Runs a scenario on three brokers of one shard, and on three of three.
-fn on_three_brokers(configs: &[(&str, &str)], scenario: impl Fn(&mut World)) {
+fn on_three_brokers(configs: &[(&str, &str)], scenario: impl Fn(&mut Cluster)) {
     for shard_count in [1, 3] {
-        let mut world = World::new(3, shard_count, &[]);
-        create(&mut world, &[1, 2, 3], configs);
-        scenario(&mut world);
+        let mut cluster = Cluster::new(3, shard_count, &[]);
+        create(&mut cluster, &[1, 2, 3], configs);
+        scenario(&mut cluster);
     }
 }
 
 /// Creates the topic with one partition on these replicas, of which the first leads.
-fn create(world: &mut World, replicas: &[i32], configs: &[(&str, &str)]) {
+fn create(cluster: &mut Cluster, replicas: &[i32], configs: &[(&str, &str)]) {
     let configs: Vec<_> = configs.iter().map(|(name, value)| (*name, Some(*value))).collect();
-    world.controller().create_ok(with_configs(assigned(TOPIC, &[replicas]), &configs));
-    world.publish();
+    cluster.controller().create_ok(with_configs(assigned(TOPIC, &[replicas]), &configs));
+    cluster.publish();
 }
 
 /// Sends one batch with these values.
-fn produce(world: &mut World, to: i32, acks: i16, values: &[&str]) -> Ticket {
-    let mut builder = BatchBuilder::new(BatchOptions::default());
-    for value in values {
-        builder.append(world.now.wall, None, Some(value.as_bytes()), &[]).unwrap();
-    }
-    let data = PartitionProduceData { index: 0, records: Some(Bytes::from(builder.build())) };
+fn produce(cluster: &mut Cluster, to: i32, acks: i16, values: &[&str]) -> Ticket {
+    let data = PartitionProduceData { index: 0, records: Some(batch(cluster.now, values)) };
     let topic = TopicProduceData {
-        topic_id: world.id(0).topic_id.0,
+        topic_id: cluster.id(0).topic_id.0,
         partition_data: vec![data],
         ..TopicProduceData::default()
     };
     let request = ProduceRequest { acks, timeout_ms: 10_000, topic_data: vec![topic], ..Default::default() };
-    world.send(to, PRODUCE_VERSION, &request)
+    cluster.send(to, PRODUCE_VERSION, &request)
 }
 
 /// Error and base offset of a Produce, if it is answered.
-fn produced(world: &mut World, ticket: Ticket) -> Option<(i16, i64)> {
-    let response = world.take::<ProduceRequest>(ticket)?;
+fn produced(cluster: &mut Cluster, ticket: Ticket) -> Option<(i16, i64)> {
+    let response = cluster.take::<ProduceRequest>(ticket)?;
     let partition = &response.responses[0].partition_responses[0];
     Some((partition.error_code, partition.base_offset))
 }
 
 /// Sends a batch that must be acknowledged at once.
 #[track_caller]
-fn acknowledged(world: &mut World, to: i32, values: &[&str]) -> i64 {
-    let ticket = produce(world, to, -1, values);
-    let (error, offset) = produced(world, ticket).expect("acknowledged at once");
+fn acknowledged(cluster: &mut Cluster, to: i32, values: &[&str]) -> i64 {
+    let ticket = produce(cluster, to, -1, values);
+    let (error, offset) = produced(cluster, ticket).expect("acknowledged at once");
     assert_eq!(error, 0);
     offset
 }
 
 /// What a consumer gets that fetches from a broker without waiting.
-fn fetch(world: &mut World, from: i32, offset: i64) -> PartitionData {
-    fetch_with(world, from, offset, FetchRequest::default())
+fn fetch(cluster: &mut Cluster, from: i32, offset: i64) -> PartitionData {
+    fetch_with(cluster, from, offset, FetchRequest::default())
 }
 
 /// The same, with the isolation level and the rack of `consumer`.
-fn fetch_with(world: &mut World, from: i32, offset: i64, consumer: FetchRequest) -> PartitionData {
+fn fetch_with(cluster: &mut Cluster, from: i32, offset: i64, consumer: FetchRequest) -> PartitionData {
     let partition =
         FetchPartition { fetch_offset: offset, partition_max_bytes: 1 << 20, ..Default::default() };
-    let topic =
-        FetchTopic { topic_id: world.id(0).topic_id.0, partitions: vec![partition], ..FetchTopic::default() };
+    let topic = FetchTopic {
+        topic_id: cluster.id(0).topic_id.0,
+        partitions: vec![partition],
+        ..FetchTopic::default()
+    };
     let request = FetchRequest {
         replica_id: -1,
         replica_state: ReplicaState { replica_id: -1, replica_epoch: -1 },
@@ -96,14 +96,14 @@ fn fetch_with(world: &mut World, from: i32, offset: i64, consumer: FetchRequest)
         topics: vec![topic],
         ..consumer
     };
-    let ticket = world.send(from, FETCH_VERSION, &request);
-    let response = world.take::<FetchRequest>(ticket).expect("a fetch that does not wait");
+    let ticket = cluster.send(from, FETCH_VERSION, &request);
+    let response = cluster.take::<FetchRequest>(ticket).expect("a fetch that does not wait");
     response.responses.into_iter().next().unwrap().partitions.into_iter().next().unwrap()
 }
 
 /// The values that a consumer reads from a broker.
-fn read(world: &mut World, from: i32) -> Vec<String> {
-    let data = fetch(world, from, 0);
+fn read(cluster: &mut Cluster, from: i32) -> Vec<String> {
+    let data = fetch(cluster, from, 0);
     assert_eq!(data.error_code, 0);
     values(&data)
 }
@@ -126,9 +126,9 @@ fn values(data: &PartitionData) -> Vec<String> {
 }
 
 /// `leader / isr` as the controller has it.
-fn state(world: &mut World) -> String {
-    let id = world.id(0);
-    let partition = world.controller().image().topics.partition(id).unwrap().clone();
+fn state(cluster: &mut Cluster) -> String {
+    let id = cluster.id(0);
+    let partition = cluster.controller().image().topics.partition(id).unwrap().clone();
     let mut isr = partition.isr.clone();
     isr.sort_unstable();
     let isr: Vec<String> = isr.iter().map(BrokerId::to_string).collect();
@@ -137,12 +137,12 @@ fn state(world: &mut World) -> String {
 
 /// All logs are the same, byte for byte. Zeros that are written ahead of records do not count.
 #[track_caller]
-fn assert_equal_logs(world: &World, brokers: &[i32]) {
+fn assert_equal_logs(cluster: &Cluster, brokers: &[i32]) {
     let records = |mut log: Vec<u8>| {
         log.truncate(log.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
         log
     };
-    let logs: Vec<Vec<u8>> = brokers.iter().map(|id| records(world.log(*id, 0))).collect();
+    let logs: Vec<Vec<u8>> = brokers.iter().map(|id| records(cluster.log(*id, 0))).collect();
     assert!(!logs[0].is_empty(), "there is something to compare");
     for (id, log) in brokers.iter().zip(&logs) {
         assert!(*log == logs[0], "the log of broker {id} differs: {} and {} bytes", log.len(), logs[0].len());

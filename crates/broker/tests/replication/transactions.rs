@@ -6,7 +6,6 @@ use ottla_protocol::messages::add_partitions_to_txn_request::{
 };
 use ottla_protocol::messages::end_txn_request::EndTxnRequest;
 use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
-use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
 use super::*;
 
@@ -19,13 +18,13 @@ struct Producer {
     sequence: i32,
 }
 
-fn begin(world: &mut World) -> Producer {
+fn begin(cluster: &mut Cluster) -> Producer {
     let log =
         with_configs(assigned("__transaction_state", &[&[2, 3]]), &[("cleanup.policy", Some("compact"))]);
-    if world.controller().image().topics.by_name("__transaction_state").is_none() {
-        world.controller().create_ok(log);
-        world.publish();
-        world.after(seconds(1));
+    if cluster.controller().image().topics.by_name("__transaction_state").is_none() {
+        cluster.controller().create_ok(log);
+        cluster.publish();
+        cluster.advance(seconds(1));
     }
     let request = InitProducerIdRequest {
         transactional_id: Some(ID.into()),
@@ -34,16 +33,16 @@ fn begin(world: &mut World) -> Producer {
         producer_epoch: -1,
         ..Default::default()
     };
-    let ticket = world.send(2, 4, &request);
-    world.after(millis(100));
-    let response = world.take::<InitProducerIdRequest>(ticket).expect("a coordinator that serves");
+    let ticket = cluster.send(2, 4, &request);
+    cluster.advance(millis(100));
+    let response = cluster.take::<InitProducerIdRequest>(ticket).expect("a coordinator that serves");
     assert_eq!(response.error_code, 0);
     Producer { id: response.producer_id, epoch: response.producer_epoch, sequence: 0 }
 }
 
 impl Producer {
     /// Adds the partition to the transaction, as clients do that know the protocol's first version.
-    fn add(&self, world: &mut World, coordinator: i32) {
+    fn add(&self, cluster: &mut Cluster, coordinator: i32) {
         let topic = AddPartitionsToTxnTopic { name: TOPIC.to_owned(), partitions: vec![0] };
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: ID.to_owned(),
@@ -52,26 +51,18 @@ impl Producer {
             v3_and_below_topics: vec![topic],
             ..Default::default()
         };
-        let ticket = world.send(coordinator, 3, &request);
-        world.after(millis(100));
-        let response = world.take::<AddPartitionsToTxnRequest>(ticket).unwrap();
+        let ticket = cluster.send(coordinator, 3, &request);
+        cluster.advance(millis(100));
+        let response = cluster.take::<AddPartitionsToTxnRequest>(ticket).unwrap();
         let partition = &response.results_by_topic_v3_and_below[0].results_by_partition[0];
         assert_eq!(partition.partition_error_code, 0);
     }
 
     /// The error of a batch of the transaction.
-    fn write(&mut self, world: &mut World, value: &str) -> i16 {
-        let options = BatchOptions {
-            producer_id: ProducerId(self.id),
-            producer_epoch: ProducerEpoch(self.epoch),
-            base_sequence: self.sequence,
-            is_transactional: true,
-            ..BatchOptions::default()
-        };
+    fn write(&mut self, cluster: &mut Cluster, value: &str) -> i16 {
+        let records = transactional(cluster.now, (self.id, self.epoch), self.sequence, &[value]);
         self.sequence += 1;
-        let mut builder = BatchBuilder::new(options);
-        builder.append(world.now.wall, None, Some(value.as_bytes()), &[]).unwrap();
-        let data = PartitionProduceData { index: 0, records: Some(Bytes::from(builder.build())) };
+        let data = PartitionProduceData { index: 0, records: Some(records) };
         let topic =
             TopicProduceData { name: TOPIC.to_owned(), partition_data: vec![data], ..Default::default() };
         let request = ProduceRequest {
@@ -80,55 +71,55 @@ impl Producer {
             timeout_ms: 10_000,
             topic_data: vec![topic],
         };
-        let ticket = world.send(1, 11, &request);
-        world.after(millis(100));
-        produced(world, ticket).expect("a write that is verified").0
+        let ticket = cluster.send(1, 11, &request);
+        cluster.advance(millis(100));
+        produced(cluster, ticket).expect("a write that is verified").0
     }
 
-    fn end(&self, world: &mut World, coordinator: i32, committed: bool) {
+    fn end(&self, cluster: &mut Cluster, coordinator: i32, committed: bool) {
         let request = EndTxnRequest {
             transactional_id: ID.to_owned(),
             producer_id: self.id,
             producer_epoch: self.epoch,
             committed,
         };
-        let ticket = world.send(coordinator, 4, &request);
-        world.after(millis(500));
-        assert_eq!(world.take::<EndTxnRequest>(ticket).unwrap().error_code, 0);
+        let ticket = cluster.send(coordinator, 4, &request);
+        cluster.advance(millis(500));
+        assert_eq!(cluster.take::<EndTxnRequest>(ticket).unwrap().error_code, 0);
     }
 }
 
 /// What a consumer reads that wants committed records alone.
-fn committed(world: &mut World, from: i32) -> (Vec<String>, usize) {
+fn committed(cluster: &mut Cluster, from: i32) -> (Vec<String>, usize) {
     let consumer = FetchRequest { isolation_level: 1, ..Default::default() };
-    let data = fetch_with(world, from, 0, consumer);
+    let data = fetch_with(cluster, from, 0, consumer);
     (values(&data), data.aborted_transactions.map_or(0, |aborted| aborted.len()))
 }
 
 #[test]
 fn a_transaction_ends_on_every_broker_that_it_wrote_to() {
-    on_three_brokers(&[], |world| {
-        let mut producer = begin(world);
-        producer.add(world, 2);
-        assert_eq!(producer.write(world, "a"), 0);
-        assert_eq!(committed(world, 1), (vec![], 0));
-        producer.end(world, 2, true);
-        assert_eq!(committed(world, 1), (vec!["a".to_owned()], 0));
-        producer.add(world, 2);
-        assert_eq!(producer.write(world, "b"), 0);
-        producer.end(world, 2, false);
-        assert_eq!(committed(world, 1), (vec!["a".to_owned(), "b".to_owned()], 1));
-        world.after(seconds(1));
-        assert_equal_logs(world, &[1, 2, 3]);
-        assert_eq!(committed(world, 3).1, 1, "a follower knows as much");
+    on_three_brokers(&[], |cluster| {
+        let mut producer = begin(cluster);
+        producer.add(cluster, 2);
+        assert_eq!(producer.write(cluster, "a"), 0);
+        assert_eq!(committed(cluster, 1), (vec![], 0));
+        producer.end(cluster, 2, true);
+        assert_eq!(committed(cluster, 1), (vec!["a".to_owned()], 0));
+        producer.add(cluster, 2);
+        assert_eq!(producer.write(cluster, "b"), 0);
+        producer.end(cluster, 2, false);
+        assert_eq!(committed(cluster, 1), (vec!["a".to_owned(), "b".to_owned()], 1));
+        cluster.advance(seconds(1));
+        assert_equal_logs(cluster, &[1, 2, 3]);
+        assert_eq!(committed(cluster, 3).1, 1, "a follower knows as much");
     });
 }
 
 #[test]
 fn a_write_to_a_partition_outside_the_transaction_is_refused_by_its_coordinator() {
-    on_three_brokers(&[], |world| {
-        let mut producer = begin(world);
-        assert_eq!(producer.write(world, "a"), 120, "TRANSACTION_ABORTABLE");
+    on_three_brokers(&[], |cluster| {
+        let mut producer = begin(cluster);
+        assert_eq!(producer.write(cluster, "a"), 120, "TRANSACTION_ABORTABLE");
     });
 }
 
@@ -136,63 +127,63 @@ fn a_write_to_a_partition_outside_the_transaction_is_refused_by_its_coordinator(
 fn markers_wait_for_a_partition_without_a_leader() {
     // KAFKA-20734: no leader was taken for deleted, and committed records vanished.
     for shard_count in [1, 3] {
-        let mut world = World::new(3, shard_count, &[]);
-        create(&mut world, &[1], &[]);
-        let mut producer = begin(&mut world);
-        producer.add(&mut world, 2);
-        assert_eq!(producer.write(&mut world, "a"), 0);
-        world.kill(1, None);
-        world.fence(1);
-        assert_eq!(state(&mut world), "-1 / ");
-        producer.end(&mut world, 2, true);
-        world.after(seconds(5));
-        world.start(1);
-        world.after(seconds(2));
-        assert_eq!(committed(&mut world, 1), (vec!["a".to_owned()], 0));
+        let mut cluster = Cluster::new(3, shard_count, &[]);
+        create(&mut cluster, &[1], &[]);
+        let mut producer = begin(&mut cluster);
+        producer.add(&mut cluster, 2);
+        assert_eq!(producer.write(&mut cluster, "a"), 0);
+        cluster.kill(1, None);
+        cluster.fence(1);
+        assert_eq!(state(&mut cluster), "-1 / ");
+        producer.end(&mut cluster, 2, true);
+        cluster.advance(seconds(5));
+        cluster.start(1);
+        cluster.advance(seconds(2));
+        assert_eq!(committed(&mut cluster, 1), (vec!["a".to_owned()], 0));
     }
 }
 
 #[test]
 fn markers_wait_for_a_leader_that_cannot_be_reached() {
-    on_three_brokers(&[], |world| {
-        let mut producer = begin(world);
-        producer.add(world, 2);
-        assert_eq!(producer.write(world, "a"), 0);
-        world.cut(1, 2);
-        producer.end(world, 2, true);
-        assert_eq!(committed(world, 1), (vec![], 0), "the marker has not come");
-        world.mend();
-        world.after(seconds(2));
-        assert_eq!(committed(world, 1), (vec!["a".to_owned()], 0));
+    on_three_brokers(&[], |cluster| {
+        let mut producer = begin(cluster);
+        producer.add(cluster, 2);
+        assert_eq!(producer.write(cluster, "a"), 0);
+        cluster.partition(1, 2);
+        producer.end(cluster, 2, true);
+        assert_eq!(committed(cluster, 1), (vec![], 0), "the marker has not come");
+        cluster.heal();
+        cluster.advance(seconds(2));
+        assert_eq!(committed(cluster, 1), (vec!["a".to_owned()], 0));
     });
 }
 
 #[test]
 fn another_coordinator_ends_what_the_last_one_began() {
-    on_three_brokers(&[], |world| {
-        let mut producer = begin(world);
-        producer.add(world, 2);
-        assert_eq!(producer.write(world, "a"), 0);
-        world.cut(1, 2);
-        producer.end(world, 2, true);
-        world.kill(2, None);
-        world.fence(2);
-        world.mend();
-        world.after(seconds(2));
-        assert_eq!(committed(world, 1), (vec!["a".to_owned()], 0));
-        producer.add(world, 3);
+    on_three_brokers(&[], |cluster| {
+        let mut producer = begin(cluster);
+        producer.add(cluster, 2);
+        assert_eq!(producer.write(cluster, "a"), 0);
+        cluster.partition(1, 2);
+        producer.end(cluster, 2, true);
+        cluster.kill(2, None);
+        cluster.fence(2);
+        cluster.heal();
+        cluster.advance(seconds(2));
+        assert_eq!(committed(cluster, 1), (vec!["a".to_owned()], 0));
+        producer.add(cluster, 3);
     });
 }
 
 #[test]
 fn coordinators_use_the_request_timeout_and_fetchers_the_replica_socket_timeout() {
-    let mut world =
-        World::new(3, 1, &[("request.timeout.ms", "7000"), ("replica.socket.timeout.ms", "8000")]);
-    create(&mut world, &[1, 2, 3], &[]);
-    let mut producer = begin(&mut world);
-    producer.add(&mut world, 2);
-    assert_eq!(producer.write(&mut world, "a"), 0);
-    producer.end(&mut world, 2, true);
+    let mut cluster =
+        Cluster::new(3, 1, &[("request.timeout.ms", "7000"), ("replica.socket.timeout.ms", "8000")]);
+    create(&mut cluster, &[1, 2, 3], &[]);
+    let mut producer = begin(&mut cluster);
+    producer.add(&mut cluster, 2);
+    assert_eq!(producer.write(&mut cluster, "a"), 0);
+    producer.end(&mut cluster, 2, true);
     let apis = [ApiKey::AddPartitionsToTxn, ApiKey::WriteTxnMarkers, ApiKey::Fetch];
-    assert_eq!(apis.map(|api| world.timeouts[&api]), [seconds(7), seconds(7), seconds(8)]);
+    assert_eq!(apis.map(|api| cluster.timeouts[&api]), [seconds(7), seconds(7), seconds(8)]);
 }

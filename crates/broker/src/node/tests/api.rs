@@ -132,7 +132,7 @@ fn short_timeout_does_not_fail_change_being_committed() {
     let id = harness.send(&CreateTopicsRequest { timeout_ms: 1, ..create_topics(&[("a", 1)]) }, 7);
     harness.poll();
     let sync = harness.jobs.remove(0);
-    harness.pass(Duration::from_secs(1));
+    harness.advance(Duration::from_secs(1));
     harness.handle(NodeInput::JobDone(sync.run()));
     harness.run();
     assert_eq!(harness.response::<CreateTopicsRequest>(id, 7).unwrap().topics[0].error_code, 0);
@@ -145,9 +145,9 @@ fn slow_commit_times_out_request() {
     let id = harness.send(&CreateTopicsRequest { timeout_ms: 10_000, ..create_topics(&[("a", 1)]) }, 7);
     harness.poll();
     let sync = harness.jobs.remove(0);
-    harness.pass(Duration::from_millis(9_999));
+    harness.advance(Duration::from_millis(9_999));
     assert!(harness.response::<CreateTopicsRequest>(id, 7).is_none());
-    harness.pass(Duration::from_millis(1));
+    harness.advance(Duration::from_millis(1));
     let response = harness.response::<CreateTopicsRequest>(id, 7).unwrap();
     assert_eq!(
         (&*response.topics[0].name, response.topics[0].error_code),

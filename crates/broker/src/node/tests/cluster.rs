@@ -86,11 +86,11 @@ fn take_probes(harness: &mut Harness) -> Vec<crate::peer::PeerRequest> {
 #[test]
 fn unresponsive_broker_is_fenced_on_session_expiry() {
     let (mut harness, broker_epoch) = cluster();
-    harness.pass(Duration::from_secs(8));
+    harness.advance(Duration::from_secs(8));
     heartbeat(&mut harness, broker_epoch);
-    harness.pass(Duration::from_millis(8_999));
+    harness.advance(Duration::from_millis(8_999));
     assert!(!is_fenced(&harness));
-    harness.pass(Duration::from_secs(1));
+    harness.advance(Duration::from_secs(1));
     assert!(is_fenced(&harness));
     heartbeat(&mut harness, broker_epoch);
     assert!(!is_fenced(&harness));
@@ -126,7 +126,7 @@ fn broker_with_inconclusive_probe_is_not_fenced() {
     harness.handle(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::TimedOut))));
     // A heartbeat arrives before the next probe.
     heartbeat(&mut harness, broker_epoch);
-    harness.pass(Duration::from_secs(1));
+    harness.advance(Duration::from_secs(1));
     assert!(take_probes(&mut harness).is_empty());
     assert!(!is_fenced(&harness));
 }
@@ -155,7 +155,7 @@ fn registration_with_id_of_only_node_is_always_rejected() {
     for _ in 0..3 {
         let error = ErrorCode::from(harness.call(&duplicate, 4).error_code);
         assert_eq!(error, ErrorCode::DUPLICATE_BROKER_REGISTRATION);
-        harness.pass(Duration::from_secs(20));
+        harness.advance(Duration::from_secs(20));
     }
 }
 

@@ -10,37 +10,21 @@ use ottla_protocol::messages::api_versions_response::{ApiVersionsResponse, Suppo
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::types::{BrokerId, PartitionId};
-use ottla_protocol::wire::Writer;
 use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 
 use super::*;
 use crate::message::{NodeMessage, NodeResponse};
 use crate::peer::{PeerChannel, PeerError, PeerRequest, PeerResponse, PeerResponseBody};
+use crate::testkit::node::{CLUSTER_ID, NodeHost};
+use crate::testkit::wire::{self, PeerCall};
 
-const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 /// Network latency of one message.
 const HOP: Duration = Duration::from_micros(200);
 /// Duration of one disk job.
 const DISK: Duration = Duration::from_millis(1);
 /// Timeout of `run_until`.
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A request from another node that has no response yet.
-#[derive(Clone, Copy, Debug)]
-struct PendingRequest {
-    from: i32,
-    channel: PeerChannel,
-    id: u64,
-    api_key: ApiKey,
-    version: i16,
-}
-
-struct TestNode {
-    node: Node,
-    is_ready: bool,
-    pending: BTreeMap<u64, PendingRequest>,
-}
 
 enum Event {
     Input(i32, NodeInput),
@@ -52,10 +36,12 @@ struct Cluster {
     setup: fn(i32) -> NodeSetup,
     now: Now,
     disks: BTreeMap<i32, SimulatedDisk>,
-    nodes: BTreeMap<i32, TestNode>,
+    nodes: BTreeMap<i32, NodeHost>,
     /// Scheduled events, ordered by time.
     events: BTreeMap<(Monotonic, u64), Event>,
     next: u64,
+    /// In-flight requests between nodes by sequence number, each with its sender and receiver.
+    in_flight: BTreeMap<u64, (i32, i32, PeerCall)>,
     responses: BTreeMap<u64, Option<Vec<u8>>>,
     /// Time that a node needs to open its logs.
     log_open_time: Duration,
@@ -71,26 +57,7 @@ fn combined(id: i32) -> NodeSetup {
 
 fn node_setup(id: i32, roles: &str, quorum: &str) -> NodeSetup {
     let port = u16::try_from(id).unwrap();
-    let listeners = [("broker", "PLAINTEXT", 1000 + port), ("controller", "CONTROLLER", 2000 + port)];
-    let mut listeners: Vec<_> = listeners
-        .into_iter()
-        .filter(|(role, ..)| roles.contains(role))
-        .map(|(_, name, port)| listener(name, port))
-        .collect();
-    let bound: Vec<_> = listeners.iter().map(|at| format!("{}://{}:{}", at.name, at.host, at.port)).collect();
-    let text = format!(
-        "process.roles={roles}\nnode.id={id}\ncontroller.listener.names=CONTROLLER\nlog.dirs=/a\nlisteners={}\n{quorum}",
-        bound.join(",")
-    );
-    let controller_listeners = listeners.extract_if(.., |listener| listener.name == "CONTROLLER").collect();
-    NodeSetup {
-        static_config: Arc::new(StaticConfig::from_properties(&text).unwrap()),
-        advertised_listeners: listeners,
-        controller_listeners,
-        shard_count: 1,
-        process_memory: Default::default(),
-        auto_format: AutoFormat::Always { cluster_id: Some(CLUSTER_ID.into()) },
-    }
+    testkit::node::setup(id, roles, [1000 + port, 2000 + port], &format!("log.dirs=/a\n{quorum}"))
 }
 
 impl Cluster {
@@ -102,6 +69,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             events: BTreeMap::new(),
             next: 0,
+            in_flight: BTreeMap::new(),
             responses: BTreeMap::new(),
             log_open_time: HOP,
             unresponsive: None,
@@ -115,31 +83,36 @@ impl Cluster {
     fn boot(&mut self, id: i32) {
         let setup = (self.setup)(id);
         let seed = self.next + id as u64;
-        let booted = Node::boot(self.disks[&id].shared(), &setup, self.now, seed).unwrap();
-        if !booted.is_cluster_mode {
+        let host = NodeHost::boot(&self.disks[&id], &setup, self.now, seed).unwrap();
+        if !host.booted.is_cluster_mode {
             // In single-node mode the shards open their logs at once.
             self.at(
                 self.log_open_time,
                 Event::Input(id, NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) })),
             );
         }
-        let running = TestNode { node: booted.node, is_ready: false, pending: BTreeMap::new() };
-        self.nodes.insert(id, running);
+        self.nodes.insert(id, host);
         self.drain(id);
     }
 
     /// Kills the node's process. With `crash_mode` the machine also loses power.
     fn kill(&mut self, id: i32, crash_mode: Option<CrashMode>) {
-        let running = self.nodes.remove(&id).expect("the node is running");
+        self.nodes.remove(&id).expect("the node is running");
         self.events.retain(|_, event| !matches!(event, Event::Input(to, _) if *to == id));
         if let Some(crash_mode) = crash_mode {
             self.disks[&id].crash(crash_mode);
         }
         // The senders of its pending requests see their connections close.
-        for PendingRequest { from, channel, id, .. } in running.pending.into_values() {
-            let response = PeerResponse { channel, id, result: Err(PeerError::Disconnected) };
-            self.at(HOP, Event::Input(from, NodeInput::PeerResponse(response)));
+        for (sequence, (from, to, call)) in self.in_flight.clone() {
+            if to == id {
+                self.in_flight.remove(&sequence);
+                self.reply(from, call.complete(Err(PeerError::Disconnected)));
+            }
         }
+    }
+
+    fn reply(&mut self, to: i32, response: PeerResponse) {
+        self.at(HOP, Event::Input(to, NodeInput::PeerResponse(response)));
     }
 
     fn at(&mut self, delay: Duration, event: Event) {
@@ -148,24 +121,29 @@ impl Cluster {
     }
 
     fn handle(&mut self, id: i32, input: NodeInput) {
-        let now = self.now;
-        if let Some(running) = self.nodes.get_mut(&id) {
-            running.node.handle(input, now);
+        if let Some(host) = self.nodes.get_mut(&id) {
+            host.now = self.now;
+            host.handle(input);
             self.drain(id);
         }
     }
 
     fn drain(&mut self, id: i32) {
-        while let Some(effect) = self.nodes.get_mut(&id).and_then(|running| running.node.poll_effect()) {
+        let host = self.nodes.get_mut(&id).unwrap();
+        host.poll();
+        let (jobs, effects) = (std::mem::take(&mut host.jobs), std::mem::take(&mut host.effects));
+        for job in jobs {
+            self.at(DISK, Event::Input(id, NodeInput::JobDone(job.run())));
+        }
+        for effect in effects {
             match effect {
-                NodeEffect::Run(job) => self.at(DISK, Event::Input(id, NodeInput::JobDone(job.run()))),
                 NodeEffect::SendToPeer(request) => {
                     let to = i32::from(request.to.port % 1000);
                     self.at(HOP, Event::Request(id, to, request));
                 }
                 NodeEffect::Respond(response) => {
                     assert_eq!(response.shard, ShardId(0), "the node has one shard");
-                    self.on_response(id, response);
+                    self.on_response(response);
                 }
                 NodeEffect::StartShards(_) => {
                     self.at(
@@ -174,13 +152,11 @@ impl Cluster {
                     );
                 }
                 NodeEffect::Ready => {
-                    let running = self.nodes.get_mut(&id).unwrap();
-                    let own = running.node.image().cluster.broker(BrokerId(id));
+                    let own = self.nodes[&id].node.image().cluster.broker(BrokerId(id));
                     assert!(
                         own.is_none_or(|broker| !broker.fenced),
                         "node {id} is ready while its image shows it fenced"
                     );
-                    running.is_ready = true;
                 }
                 NodeEffect::Fatal(failure) => panic!("node {id} at {:?}: {failure}", self.now.mono),
                 _ => {}
@@ -188,21 +164,14 @@ impl Cluster {
         }
     }
 
-    fn on_response(&mut self, id: i32, response: NodeResponse) {
+    fn on_response(&mut self, response: NodeResponse) {
         let sequence = response.request.sequence;
-        let Some(pending) = self.nodes.get_mut(&id).unwrap().pending.remove(&sequence) else {
-            self.responses.insert(sequence, response.frame);
-            return;
-        };
-        let PendingRequest { from, channel, id, api_key, version } = pending;
-        let result = response.frame.map_or(Err(PeerError::Disconnected), |frame| {
-            let mut reader = Reader::new(&frame[4..]);
-            ottla_protocol::frame::decode_response_head(&mut reader, api_key, version).unwrap();
-            let body = Bytes::copy_from_slice(reader.rest());
-            Ok(PeerResponseBody { api_key, version, body })
-        });
-        let response = PeerResponse { channel, id, result };
-        self.at(HOP, Event::Input(from, NodeInput::PeerResponse(response)));
+        match self.in_flight.remove(&sequence) {
+            Some((from, _, call)) => {
+                self.reply(from, call.complete(response.frame.as_deref().ok_or(PeerError::Disconnected)))
+            }
+            None => _ = self.responses.insert(sequence, response.frame),
+        }
     }
 
     fn deliver(&mut self, from: i32, to: i32, request: &PeerRequest) {
@@ -210,8 +179,8 @@ impl Cluster {
             let response = PeerResponse::to(request, Err(PeerError::TimedOut));
             return self.at(request.timeout, Event::Input(from, NodeInput::PeerResponse(response)));
         }
-        let api_key = request.body.api_key();
-        let version = *request.body.versions().end();
+        let (call, body) = PeerCall::new(request);
+        let PeerCall { api_key, version, .. } = call;
         if api_key == ApiKey::ApiVersions && self.nodes.contains_key(&to) {
             // In a real node the shards serve ApiVersions.
             let range = supported_features()[KRAFT_VERSION];
@@ -220,26 +189,17 @@ impl Cluster {
             let body =
                 ApiVersionsResponse { supported_features, ..Default::default() }.to_vec(version).into();
             let response = PeerResponse::to(request, Ok(PeerResponseBody { api_key, version, body }));
-            return self.at(HOP, Event::Input(from, NodeInput::PeerResponse(response)));
+            return self.reply(from, response);
         }
-        let failure = if !self.nodes.contains_key(&to) {
-            Some(PeerError::Refused)
-        } else if !Node::serves(api_key, Served::Controller) {
-            Some(PeerError::UnsupportedVersion)
-        } else {
-            None
-        };
-        if let Some(error) = failure {
-            let response = PeerResponse::to(request, Err(error));
-            return self.at(HOP, Event::Input(from, NodeInput::PeerResponse(response)));
+        if !self.nodes.contains_key(&to) {
+            return self.reply(from, call.complete(Err(PeerError::Refused)));
         }
-        let mut writer = Writer::new();
-        request.body.encode(&mut writer, version);
+        if !Node::serves(api_key, Served::Controller) {
+            return self.reply(from, call.complete(Err(PeerError::UnsupportedVersion)));
+        }
         let id = self.request_id();
-        let pending = PendingRequest { from, channel: request.channel, id: request.id, api_key, version };
-        self.nodes.get_mut(&to).unwrap().pending.insert(id.sequence, pending);
-        let input = node_request(id, (api_key, version), "CONTROLLER", writer.into_vec().into());
-        self.handle(to, input);
+        self.in_flight.insert(id.sequence, (from, to, call));
+        self.handle(to, node_request(id, (api_key, version), "CONTROLLER", body.into()));
     }
 
     fn request_id(&mut self) -> RequestId {
@@ -256,8 +216,7 @@ impl Cluster {
             let (tick_at, id) = ticks.expect("a node is running");
             let at = tick_at.min(event.unwrap_or(Monotonic::NEVER)).max(self.now.mono);
             assert!(at.since(start) < TIMEOUT, "timed out waiting until {condition}: {}", self.describe());
-            let passed = i64::try_from(at.since(start_time().mono).as_millis()).unwrap();
-            self.now = Now { wall: Timestamp(start_time().wall.0 + passed), mono: at };
+            self.now = testkit::advanced(start_time(), at.since(start_time().mono));
             if event.is_some_and(|event| event <= tick_at) {
                 match self.events.pop_first().unwrap().1 {
                     Event::Input(id, input) => self.handle(id, input),
@@ -271,7 +230,7 @@ impl Cluster {
     }
 
     fn describe(&self) -> String {
-        let describe = |(id, running): (&i32, &TestNode)| {
+        let describe = |(id, running): (&i32, &NodeHost)| {
             let quorum = running.node.control.as_ref().map(|control| {
                 let quorum = control.metadata_log.quorum();
                 (quorum.role(), quorum.epoch(), quorum.high_watermark(), quorum.log().end_offset())
@@ -283,7 +242,7 @@ impl Cluster {
 
     fn leader(&self) -> Option<i32> {
         let is_active =
-            |running: &TestNode| running.node.control.as_ref().is_some_and(QuorumController::is_active);
+            |running: &NodeHost| running.node.control.as_ref().is_some_and(QuorumController::is_active);
         self.nodes.iter().find(|(_, running)| is_active(running)).map(|(id, _)| *id)
     }
 
@@ -313,9 +272,7 @@ impl Cluster {
         self.handle(through, node_request(id, (R::API_KEY, version), listener, body));
         self.run_until("the response arrives", |cluster| cluster.responses.contains_key(&id.sequence));
         let frame = self.responses.remove(&id.sequence).unwrap().expect("the connection stays open");
-        let mut reader = Reader::new(&frame[4..]);
-        ottla_protocol::frame::decode_response_head(&mut reader, R::API_KEY, version).unwrap();
-        R::Response::decode(&mut reader, version).unwrap()
+        wire::decode::<R>(&frame, version)
     }
 
     fn create_topic(&mut self, through: i32, name: &str) {
@@ -330,27 +287,8 @@ impl Cluster {
     }
 }
 
-fn node_request(
-    id: RequestId,
-    (api_key, api_version): (ApiKey, i16),
-    listener: &str,
-    body: Bytes,
-) -> NodeInput {
-    let context = RequestContext {
-        api_key,
-        api_version,
-        correlation_id: 99,
-        client_id: None,
-        client_address: [127, 0, 0, 1].into(),
-        listener: listener.into(),
-    };
-    NodeInput::FromShard(NodeMessage::Request(NodeRequest {
-        shard: ShardId(0),
-        request: id,
-        context,
-        body,
-        envelope: None,
-    }))
+fn node_request(id: RequestId, api: (ApiKey, i16), listener: &str, body: Bytes) -> NodeInput {
+    testkit::node::request_input(ShardId(0), id, api, listener, body)
 }
 
 /// Returns a fault that fails every write with a full disk until it is lifted.
@@ -549,9 +487,7 @@ fn controller_failover_is_hidden_from_clients() {
         cluster.handle(leader, NodeInput::Tick);
         cluster.run_until("the response arrives", |cluster| cluster.responses.contains_key(&id.sequence));
         let frame = cluster.responses.remove(&id.sequence).unwrap().expect("the connection stays open");
-        let mut reader = Reader::new(&frame[4..]);
-        ottla_protocol::frame::decode_response_head(&mut reader, ApiKey::CreateTopics, 7).unwrap();
-        let response = <CreateTopicsRequest as Request>::Response::decode(&mut reader, 7).unwrap();
+        let response = wire::decode::<CreateTopicsRequest>(&frame, 7);
         let code = ErrorCode(response.topics[0].error_code);
         assert!(matches!(code, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS), "{code}");
     }

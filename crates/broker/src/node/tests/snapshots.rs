@@ -15,9 +15,9 @@ fn snapshot_is_taken_one_hour_after_change() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 3);
-    harness.pass(Duration::from_secs(3599));
+    harness.advance(Duration::from_secs(3599));
     assert_eq!(checkpoints(&disk).len(), 1, "only the bootstrap snapshot");
-    harness.pass(Duration::from_secs(2));
+    harness.advance(Duration::from_secs(2));
     let end = harness.node.image().provenance.last_contained_offset.next();
     assert_eq!(checkpoints(&disk)[1], format!("{:020}-0000000001.checkpoint", end.0));
     assert_eq!(
@@ -99,9 +99,9 @@ fn size_retention_deletes_old_snapshots_and_keeps_one() {
 fn expired_snapshot_is_deleted_on_time() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup("metadata.max.retention.ms=86400000\n"), 1);
-    harness.pass(Duration::from_secs(3600));
+    harness.advance(Duration::from_secs(3600));
     assert_eq!(checkpoints(&disk).len(), 2);
-    harness.pass(Duration::from_secs(23 * 3600 + 1));
+    harness.advance(Duration::from_secs(23 * 3600 + 1));
     assert_eq!(checkpoints(&disk).len(), 1, "the bootstrap snapshot has expired");
     assert_eq!(harness.node.poll_deadline(), Monotonic::NEVER);
 }
@@ -112,7 +112,7 @@ fn expired_snapshot_is_deleted_on_time() {
 fn snapshot_completed_below_log_start_is_deleted() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup("metadata.max.retention.ms=1000\n"), 1);
-    harness.pass(Duration::from_secs(3602));
+    harness.advance(Duration::from_secs(3602));
     assert_eq!(checkpoints(&disk).len(), 1);
     let now = harness.node.now;
     let late = SnapshotWritten::new(BOOTSTRAP_SNAPSHOT, 100, start_time().wall);
@@ -128,7 +128,7 @@ fn corrupt_obsolete_snapshot_is_deleted() {
     let mut harness = Harness::start(&disk, &setup(""), 1);
     for name in ["orders", "sales"] {
         harness.create_topic(name, 1);
-        harness.pass(Duration::from_secs(3601));
+        harness.advance(Duration::from_secs(3601));
     }
     harness.stop();
     let [_formatted, old, newest] = checkpoints(&disk).try_into().unwrap();
@@ -136,7 +136,7 @@ fn corrupt_obsolete_snapshot_is_deleted() {
     disk.shared().remove_file(&dir.join("00000000000000000000-0000000000.checkpoint")).unwrap();
     disk.flip_bit(&dir.join(old), 8 * 100);
     let mut harness = Harness::start(&disk, &setup(""), 2);
-    harness.pass(Duration::from_secs(1));
+    harness.advance(Duration::from_secs(1));
     assert_eq!(checkpoints(&disk), [newest]);
     assert_eq!(topic_names(harness.node.image()), ["orders", "sales"]);
 }
@@ -145,7 +145,7 @@ fn corrupt_obsolete_snapshot_is_deleted() {
 fn corrupt_newest_snapshot_fails_startup_and_partial_one_is_removed() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
-    harness.pass(Duration::from_secs(3600));
+    harness.advance(Duration::from_secs(3600));
     let newest = checkpoints(&disk).pop().unwrap();
     harness.stop();
     let dir = Path::new("/a/__cluster_metadata-0");

@@ -1,20 +1,20 @@
 //! A crash in every state of a transaction: what was acknowledged stays, what was not is all there or not at all.
 
 use ottla_broker::shard::ShardInput;
+use ottla_broker::testkit::BrokerHost;
+use ottla_broker::testkit::metadata::ORDERS;
+use ottla_broker::testkit::requests::{fetch_from, fetched, produced};
 use ottla_protocol::error::ErrorCode;
 use ottla_storage::io::simulated::CrashMode;
 
 use super::producer::{
     Producer, TRANSACTIONAL_ID, ask, broker, committed, committed_of, end_offsets, settle,
 };
-use crate::harness::Harness;
-use crate::harness::cluster::ORDERS;
-use crate::harness::requests::{fetch_from, fetched, produced};
 
 const SURVIVALS: [CrashMode; 3] = [CrashMode::LoseUnsynced, CrashMode::ProcessKill, CrashMode::KeepPrefix];
 
 /// Runs jobs of the disk one after the other, `steps` of them, as the coordinator and the partitions ask for them.
-fn run_jobs(client: &mut Harness, steps: usize) {
+fn run_jobs(client: &mut BrokerHost, steps: usize) {
     for _ in 0..steps {
         if client.jobs.is_empty() {
             client.handle_all(|| ShardInput::Tick);
@@ -28,7 +28,7 @@ fn run_jobs(client: &mut Harness, steps: usize) {
 }
 
 /// The same id begins anew, and whatever it left behind ends.
-fn begin_anew(client: &mut Harness, level: i16) -> Producer {
+fn begin_anew(client: &mut BrokerHost, level: i16) -> Producer {
     settle(client);
     let producer = Producer::named(client, level, TRANSACTIONAL_ID);
     for index in [0, 1] {
@@ -70,7 +70,7 @@ fn an_end_that_was_told_is_kept_through_a_crash_at_every_step_after_it() {
                     producer.send(&mut client, 0, &["a"]);
                     producer.send(&mut client, 1, &["b"]);
                     let (version, request) = producer.end_request(is_commit);
-                    let end = client.send(version, &request).later();
+                    let end = client.send(version, &request).pending();
                     run_jobs(&mut client, steps);
                     let answer = client.take_response::<super::ending::EndTxn>(end, version);
                     client.crash(survival);
@@ -100,7 +100,7 @@ fn an_end_is_told_before_its_markers_are_on_the_disk() {
     let mut producer = Producer::new(&mut client, 2);
     producer.send(&mut client, 0, &["a"]);
     let (version, request) = producer.end_request(true);
-    let end = client.send(version, &request).later();
+    let end = client.send(version, &request).pending();
     run_jobs(&mut client, 1);
     assert!(client.take_response::<super::ending::EndTxn>(end, version).is_some());
     client.crash(CrashMode::LoseUnsynced);
@@ -114,7 +114,7 @@ fn a_coordinator_acts_on_what_it_loads_only_when_that_is_on_the_disk() {
     let mut producer = Producer::new(&mut client, 2);
     producer.send(&mut client, 0, &["a"]);
     let (version, request) = producer.end_request(true);
-    client.send(version, &request).later();
+    client.send(version, &request).pending();
     // The end is written and not synced. The process dies; what it wrote is still in the page cache.
     client.crash(CrashMode::ProcessKill);
     client.handle_all(|| ShardInput::Tick);
@@ -124,8 +124,8 @@ fn a_coordinator_acts_on_what_it_loads_only_when_that_is_on_the_disk() {
 }
 
 /// High watermark and last stable offset of `orders-0`, with nothing else happening.
-fn end_offsets_now(client: &mut Harness) -> (i64, i64) {
-    let answer = client.send(12, &fetch_from(ORDERS, &[(0, 0)], 0, 1)).now();
+fn end_offsets_now(client: &mut BrokerHost) -> (i64, i64) {
+    let answer = client.send(12, &fetch_from(ORDERS, &[(0, 0)], 0, 1)).response();
     let partition = fetched(&answer);
     (partition.high_watermark, partition.last_stable_offset)
 }

@@ -1,5 +1,8 @@
 //! How transactions end: the markers, who may write them, and what stands in their way.
 
+use ottla_broker::testkit::metadata::{self, OFFSETS, ORDERS, TRANSACTIONS, feature, leader};
+use ottla_broker::testkit::requests::{produce_to, produced, transactional};
+use ottla_broker::testkit::{BrokerHost, Options};
 use ottla_protocol::error::ErrorCode;
 pub use ottla_protocol::messages::end_txn_request::EndTxnRequest as EndTxn;
 use ottla_protocol::messages::write_txn_markers_request::{
@@ -9,9 +12,7 @@ use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{Fault, FaultKind};
 
 use super::producer::{GROUP, Producer, ask, broker, committed, end_offsets, init, settle};
-use crate::harness::cluster::{self, OFFSETS, ORDERS, TRANSACTIONS, feature, leader};
-use crate::harness::requests::{produce_to, produced, transactional};
-use crate::harness::{Harness, Options};
+use crate::setup;
 
 #[test]
 fn the_end_once_more_is_a_retry_and_the_other_end_is_not() {
@@ -35,10 +36,10 @@ fn a_transaction_whose_topic_is_gone_ends_all_the_same() {
     let mut client = broker(2);
     let mut producer = Producer::new(&mut client, 2);
     producer.send(&mut client, 0, &["a"]);
-    client.publish(&[cluster::delete(ORDERS)]);
+    client.publish(&[metadata::delete(ORDERS)]);
     producer.commit(&mut client);
-    client.publish(&cluster::create(cluster::ORDERS_AGAIN));
-    let request = producer.produce(&client, cluster::ORDERS_AGAIN, 0, &["b"]);
+    client.publish(&metadata::create(metadata::ORDERS_AGAIN));
+    let request = producer.produce(&client, metadata::ORDERS_AGAIN, 0, &["b"]);
     assert_eq!(produced(&ask(&mut client, producer.produce_version(), &request)), (0, 0));
     producer.commit(&mut client);
 }
@@ -104,7 +105,7 @@ fn what_a_client_sent_in_a_transaction_that_has_ended_does_not_touch_the_next() 
 
 /// Errors of a WriteTxnMarkers, by partition.
 fn write_markers(
-    client: &mut Harness,
+    client: &mut BrokerHost,
     (producer_id, producer_epoch): (i64, i16),
     coordinator_epoch: i32,
     topics: &[(&str, &[i32])],
@@ -169,10 +170,10 @@ fn an_operator_ends_a_transaction_that_hangs() {
 }
 
 /// `orders` and the groups in one directory, the transactions in another.
-fn with_transactions_elsewhere() -> Harness {
-    let elsewhere = cluster::Topic { log_dir: 1, ..TRANSACTIONS };
+fn with_transactions_elsewhere() -> BrokerHost {
+    let elsewhere = metadata::Topic { log_dir: 1, ..TRANSACTIONS };
     let topics = vec![ORDERS, OFFSETS, elsewhere];
-    let mut client = Harness::start(Options { topics, log_dirs: 2, ..Options::default() });
+    let mut client = setup::start(Options { topics, log_dirs: 2, ..Options::default() });
     client.publish(&[feature("transaction.version", 2)]);
     settle(&mut client);
     client

@@ -1,5 +1,7 @@
 //! Offsets that are part of a transaction.
 
+use ottla_broker::testkit::metadata::{self, OFFSETS, ORDERS, PAYMENTS, TRANSACTIONS, leader};
+use ottla_broker::testkit::{BrokerHost, Options};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use ottla_protocol::messages::offset_fetch_request::{
@@ -11,11 +13,10 @@ use ottla_protocol::messages::txn_offset_commit_request::{
 use ottla_protocol::types::TopicId;
 
 use super::producer::{GROUP, Producer, ask, broker, settle};
-use crate::harness::cluster::{self, OFFSETS, ORDERS, PAYMENTS, TRANSACTIONS, leader};
-use crate::harness::{Harness, Options};
+use crate::setup;
 
 /// Offset and error of `orders-0` in the group; whether the reader insists on what no transaction may change.
-fn fetched(client: &mut Harness, require_stable: bool) -> (i64, i16) {
+fn fetched(client: &mut BrokerHost, require_stable: bool) -> (i64, i16) {
     let topic = OffsetFetchRequestTopics {
         name: ORDERS.name.to_owned(),
         partition_indexes: vec![0],
@@ -140,7 +141,7 @@ fn the_newest_version_names_topics_by_id() {
 #[test]
 fn offsets_are_added_for_a_group_whose_topic_is_still_to_come() {
     let topics = vec![ORDERS, TRANSACTIONS];
-    let mut client = Harness::start(Options { topics, ..Options::default() });
+    let mut client = setup::start(Options { topics, ..Options::default() });
     settle(&mut client);
     let mut producer = Producer::new(&mut client, 0);
     let added = AddOffsetsToTxnRequest {
@@ -150,7 +151,7 @@ fn offsets_are_added_for_a_group_whose_topic_is_still_to_come() {
         group_id: GROUP.to_owned(),
     };
     assert_eq!(ask(&mut client, 3, &added).error_code, 0);
-    client.publish(&cluster::create(OFFSETS));
+    client.publish(&metadata::create(OFFSETS));
     settle(&mut client);
     assert_eq!(producer.commit_offset(&mut client, 5), 0);
     producer.commit(&mut client);

@@ -1,7 +1,9 @@
 //! A transactional producer as a client library is one, and a consumer that reads what is committed.
 
-use ottla_broker::message::{NodeMessage, ProducerIdBlock};
-use ottla_broker::shard::ShardInput;
+use ottla_broker::testkit::metadata::{OFFSETS, ORDERS, TRANSACTIONS, Topic, feature};
+use ottla_broker::testkit::requests::{fetch_from, fetched, produce_to, produced, transactional};
+use ottla_broker::testkit::wire::newest;
+use ottla_broker::testkit::{BrokerHost, Options, Outcome};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
@@ -19,22 +21,19 @@ use ottla_protocol::messages::txn_offset_commit_request::{
 };
 use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
 use ottla_protocol::record::{batches, records};
-use ottla_protocol::types::ProducerId;
 
-use crate::harness::cluster::{OFFSETS, ORDERS, TRANSACTIONS, Topic, feature};
-use crate::harness::requests::{fetch_from, fetched, produce_to, produced, transactional};
-use crate::harness::{Got, Harness, Options, newest};
+use crate::setup;
 
 pub const TRANSACTIONAL_ID: &str = "billing";
 pub const GROUP: &str = "readers";
 
 /// A broker whose cluster is at this level of `transaction.version`.
-pub fn broker(level: i16) -> Harness {
+pub fn broker(level: i16) -> BrokerHost {
     broker_with(level, &[])
 }
 
-pub fn broker_with(level: i16, configs: &[(&'static str, &'static str)]) -> Harness {
-    let mut client = Harness::start(Options {
+pub fn broker_with(level: i16, configs: &[(&'static str, &'static str)]) -> BrokerHost {
+    let mut client = setup::start(Options {
         topics: vec![ORDERS, OFFSETS, TRANSACTIONS],
         broker_configs: configs.to_vec(),
         ..Options::default()
@@ -45,40 +44,23 @@ pub fn broker_with(level: i16, configs: &[(&'static str, &'static str)]) -> Harn
 }
 
 /// Lets everything happen that need not wait: on the disk, in the control plane, and what is tried again soon.
-pub fn settle(client: &mut Harness) {
+pub fn settle(client: &mut BrokerHost) {
     for _ in 0..20 {
-        grant(client);
-        client.settle();
-        client.pass(std::time::Duration::from_millis(10));
+        client.grant_producer_ids(1000);
+        client.run_until_idle();
+        client.advance(std::time::Duration::from_millis(10));
     }
-    client.settle();
-}
-
-/// Gives the shard the producer ids that it has asked for.
-fn grant(client: &mut Harness) {
-    let asks = |input: &NodeMessage| match input {
-        NodeMessage::AllocateProducerIds { shard } => Some(*shard),
-        _ => None,
-    };
-    while let Some((at, shard)) =
-        client.to_node.iter().enumerate().find_map(|(at, input)| Some((at, asks(input)?)))
-    {
-        client.to_node.remove(at);
-        // No two blocks are the same, in this life of the broker and the next.
-        client.blocks_granted += 1;
-        let block = ProducerIdBlock { first: ProducerId(client.blocks_granted * 1000), count: 1000 };
-        client.handle_at(shard, ShardInput::ProducerIds(Ok(block)));
-    }
+    client.run_until_idle();
 }
 
 /// Sends a request and waits for its answer.
-pub fn ask<R: Request>(client: &mut Harness, version: i16, request: &R) -> R::Response
+pub fn ask<R: Request>(client: &mut BrokerHost, version: i16, request: &R) -> R::Response
 where
     R::Response: std::fmt::Debug,
 {
     match client.send(version, request) {
-        Got::Response(response) => response,
-        Got::Waits(id) => {
+        Outcome::Response(response) => response,
+        Outcome::Pending(id) => {
             settle(client);
             client.take_response::<R>(id, version).expect("answered when everything has happened")
         }
@@ -86,7 +68,7 @@ where
     }
 }
 
-pub fn init(client: &mut Harness, transactional_id: &str, timeout_ms: i32) -> InitProducerIdResponse {
+pub fn init(client: &mut BrokerHost, transactional_id: &str, timeout_ms: i32) -> InitProducerIdResponse {
     let request = InitProducerIdRequest {
         transactional_id: Some(transactional_id.to_owned()),
         transaction_timeout_ms: timeout_ms,
@@ -106,19 +88,19 @@ pub struct Producer {
 }
 
 impl Producer {
-    pub fn new(client: &mut Harness, level: i16) -> Self {
+    pub fn new(client: &mut BrokerHost, level: i16) -> Self {
         Self::named(client, level, TRANSACTIONAL_ID)
     }
 
-    pub fn named(client: &mut Harness, level: i16, transactional_id: &str) -> Self {
+    pub fn named(client: &mut BrokerHost, level: i16, transactional_id: &str) -> Self {
         Self::make(client, level, transactional_id, 60_000)
     }
 
-    pub fn with_timeout(client: &mut Harness, level: i16, timeout_ms: i32) -> Self {
+    pub fn with_timeout(client: &mut BrokerHost, level: i16, timeout_ms: i32) -> Self {
         Self::make(client, level, TRANSACTIONAL_ID, timeout_ms)
     }
 
-    fn make(client: &mut Harness, level: i16, transactional_id: &str, timeout_ms: i32) -> Self {
+    fn make(client: &mut BrokerHost, level: i16, transactional_id: &str, timeout_ms: i32) -> Self {
         let mut answer = init(client, transactional_id, timeout_ms);
         while answer.error_code == ErrorCode::CONCURRENT_TRANSACTIONS.0 {
             settle(client);
@@ -141,7 +123,7 @@ impl Producer {
     }
 
     /// A batch for `orders`, as the next of the producer.
-    pub fn produce(&self, client: &Harness, topic: Topic, index: i32, values: &[&str]) -> ProduceRequest {
+    pub fn produce(&self, client: &BrokerHost, topic: Topic, index: i32, values: &[&str]) -> ProduceRequest {
         let sequence = self.sequences[usize::try_from(index).unwrap()];
         let producer = (self.producer_id, self.producer_epoch);
         let records = transactional(client.now, producer, sequence, values);
@@ -152,7 +134,7 @@ impl Producer {
     }
 
     /// Adds a partition as clients before transaction version 2 do.
-    pub fn add(&mut self, client: &mut Harness, index: i32) -> i16 {
+    pub fn add(&mut self, client: &mut BrokerHost, index: i32) -> i16 {
         let topic = AddPartitionsToTxnTopic { name: ORDERS.name.to_owned(), partitions: vec![index] };
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.transactional_id.clone(),
@@ -167,7 +149,7 @@ impl Producer {
     }
 
     /// Error and base offset of a batch to a partition of `orders`. The sequence moves on if it is written.
-    pub fn send(&mut self, client: &mut Harness, index: i32, values: &[&str]) -> (i16, i64) {
+    pub fn send(&mut self, client: &mut BrokerHost, index: i32, values: &[&str]) -> (i16, i64) {
         if self.level < 2 && !self.added.contains(&index) {
             let error = self.add(client, index);
             if error != 0 && error != ErrorCode::PRODUCER_FENCED.0 {
@@ -199,7 +181,7 @@ impl Producer {
     }
 
     /// Ends the transaction. Returns the error.
-    pub fn end(&mut self, client: &mut Harness, committed: bool) -> i16 {
+    pub fn end(&mut self, client: &mut BrokerHost, committed: bool) -> i16 {
         let (version, request) = self.end_request(committed);
         let answer = ask(client, version, &request);
         if answer.error_code == 0 {
@@ -212,18 +194,18 @@ impl Producer {
         answer.error_code
     }
 
-    pub fn commit(&mut self, client: &mut Harness) {
+    pub fn commit(&mut self, client: &mut BrokerHost) {
         assert_eq!(self.end(client, true), 0);
         settle(client);
     }
 
-    pub fn abort(&mut self, client: &mut Harness) {
+    pub fn abort(&mut self, client: &mut BrokerHost) {
         assert_eq!(self.end(client, false), 0);
         settle(client);
     }
 
     /// Commits an offset of `orders-0` for the group in the transaction. Returns the error.
-    pub fn commit_offset(&mut self, client: &mut Harness, offset: i64) -> i16 {
+    pub fn commit_offset(&mut self, client: &mut BrokerHost, offset: i64) -> i16 {
         if self.level < 2 {
             let request = AddOffsetsToTxnRequest {
                 transactional_id: self.transactional_id.clone(),
@@ -261,20 +243,20 @@ impl Producer {
 }
 
 /// High watermark and last stable offset of a partition of `orders`.
-pub fn end_offsets(client: &mut Harness, index: i32) -> (i64, i64) {
+pub fn end_offsets(client: &mut BrokerHost, index: i32) -> (i64, i64) {
     let answer = ask(client, 12, &fetch_from(ORDERS, &[(index, 0)], 0, 1));
     let partition = fetched(&answer);
     (partition.high_watermark, partition.last_stable_offset)
 }
 
 /// What a consumer of `orders-0` sees that reads what is committed.
-pub fn committed(client: &mut Harness) -> Vec<String> {
+pub fn committed(client: &mut BrokerHost) -> Vec<String> {
     committed_of(client, 0)
 }
 
 /// What a consumer sees that reads what is committed, as client libraries find it out: records of aborted transactions
 /// are those of a producer in the list, from the first offset there up to the next abort marker.
-pub fn committed_of(client: &mut Harness, index: i32) -> Vec<String> {
+pub fn committed_of(client: &mut BrokerHost, index: i32) -> Vec<String> {
     let request = FetchRequest { isolation_level: 1, ..fetch_from(ORDERS, &[(index, 0)], 0, 1) };
     let answer = ask(client, 12, &request);
     let partition = fetched(&answer);

@@ -1,5 +1,7 @@
 //! DescribeTransactions, ListTransactions, DescribeProducers.
 
+use ottla_broker::testkit::BrokerHost;
+use ottla_broker::testkit::metadata::ORDERS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use ottla_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
@@ -8,17 +10,16 @@ use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::list_transactions_request::ListTransactionsRequest;
 
 use super::producer::{Producer, TRANSACTIONAL_ID, ask, broker, settle};
-use crate::harness::Harness;
-use crate::harness::cluster::ORDERS;
+use crate::setup;
 
-fn list(client: &mut Harness, request: &ListTransactionsRequest) -> (i16, Vec<String>, Vec<String>) {
+fn list(client: &mut BrokerHost, request: &ListTransactionsRequest) -> (i16, Vec<String>, Vec<String>) {
     let answer = ask(client, 2, request);
     let ids = answer.transaction_states.into_iter().map(|state| state.transactional_id);
     (answer.error_code, ids.collect(), answer.unknown_state_filters)
 }
 
 /// The transactional ids that the broker lists.
-pub fn ids(client: &mut Harness) -> Vec<String> {
+pub fn ids(client: &mut BrokerHost) -> Vec<String> {
     let (error, ids, _) =
         list(client, &ListTransactionsRequest { duration_filter: -1, ..Default::default() });
     assert_eq!(error, 0);
@@ -82,7 +83,7 @@ fn transactions_are_listed_by_state_producer_age_and_pattern() {
     assert_eq!(list(&mut client, &by_pattern), (0, strings(&["pay-2"]), none()));
     assert_eq!(list(&mut client, &by_part), (0, none(), none()), "the whole id has to match");
     assert_eq!(list(&mut client, &broken).0, ErrorCode::INVALID_REGULAR_EXPRESSION.0);
-    let mut empty = Harness::new();
+    let mut empty = setup::broker();
     assert_eq!(list(&mut empty, &by_state), (0, none(), strings(&["Sleeping"])), "where no coordinator is");
 }
 
@@ -90,7 +91,7 @@ fn transactions_are_listed_by_state_producer_age_and_pattern() {
 fn the_producers_of_a_partition_show_their_open_transaction() {
     let mut client = broker(2);
     let mut producer = Producer::new(&mut client, 2);
-    let shown = |client: &mut Harness| {
+    let shown = |client: &mut BrokerHost| {
         let topic = TopicRequest { name: ORDERS.name.to_owned(), partition_indexes: vec![0] };
         let answer = ask(client, 0, &DescribeProducersRequest { topics: vec![topic] });
         let producers = &answer.topics[0].partitions[0].active_producers;
@@ -131,8 +132,8 @@ fn the_coordinator_is_the_leader_of_the_ids_partition() {
         };
         assert!(found.iter().all(|found| *found == (0, 1, 9092)), "version {version}: {found:?}");
     }
-    let mut empty = Harness::new();
-    let answer = empty.ask(&request(4));
+    let mut empty = setup::broker();
+    let answer = empty.call(&request(4));
     assert_eq!(answer.coordinators[0].error_code, ErrorCode::COORDINATOR_NOT_AVAILABLE.0);
     let asked = empty.take_node_requests();
     assert_eq!(asked.len(), 1, "its topic is created");

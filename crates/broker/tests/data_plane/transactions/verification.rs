@@ -1,5 +1,9 @@
 //! Who may write in a transaction: only what its coordinator knows of.
 
+use ottla_broker::testkit::metadata::{ORDERS, TRANSACTIONS, leader};
+use ottla_broker::testkit::requests::{batch, idempotent, produce, produced};
+use ottla_broker::testkit::wire::{encode, newest};
+use ottla_broker::testkit::{BrokerHost, Outcome};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_partitions_to_txn_request::{
@@ -8,9 +12,6 @@ use ottla_protocol::messages::add_partitions_to_txn_request::{
 use ottla_protocol::messages::produce_request::ProduceRequest;
 
 use super::producer::{Producer, ask, broker, broker_with, committed, end_offsets, settle};
-use crate::harness::cluster::{ORDERS, TRANSACTIONS, leader};
-use crate::harness::requests::{batch, idempotent, produce, produced};
-use crate::harness::{Got, Harness, encode, newest};
 
 #[test]
 fn a_batch_of_a_partition_that_was_not_added_is_refused() {
@@ -99,7 +100,7 @@ fn what_a_producer_sends_meanwhile_is_written_behind_what_waits() {
         for value in ["a", "b", "c", "d"] {
             let request = producer.produce(&client, ORDERS, 0, &[value]);
             match client.send_in_round(&encode("test", version, &request)) {
-                Got::Waits(id) => ids.push(id),
+                Outcome::Pending(id) => ids.push(id),
                 other => panic!("{other:?}"),
             }
             producer.advance(0, 1);
@@ -120,13 +121,13 @@ fn the_next_transaction_waits_for_the_end_of_the_last() {
     let mut producer = Producer::new(&mut client, 2);
     producer.send(&mut client, 0, &["a"]);
     let (version, request) = producer.end_request(true);
-    let end = client.send(version, &request).later();
+    let end = client.send(version, &request).pending();
     // The end is on the disk and told, its markers are on their way.
     client.run_jobs_once();
     let answer = client.take_response::<super::ending::EndTxn>(end, version).unwrap();
     (producer.producer_id, producer.producer_epoch) = (answer.producer_id, answer.producer_epoch);
     let next = ProduceRequest { acks: -1, ..producer.produce(&client, ORDERS, 1, &["b"]) };
-    let waits = client.send(12, &next).later();
+    let waits = client.send(12, &next).pending();
     assert_eq!(client.take_response::<ProduceRequest>(waits, 12), None);
     settle(&mut client);
     assert_eq!(produced(&client.take_response::<ProduceRequest>(waits, 12).unwrap()), (0, 0));
@@ -139,12 +140,12 @@ fn without_acks_an_error_closes_the_connection() {
     let connection = client.connect();
     let request = ProduceRequest { acks: 0, ..producer.produce(&client, ORDERS, 0, &["a"]) };
     // The connection is held until the coordinator has spoken, though nobody is answered.
-    assert!(!matches!(client.send(11, &request), Got::Response(_)));
+    assert!(!matches!(client.send(11, &request), Outcome::Response(_)));
     settle(&mut client);
     assert_eq!(client.closed, [connection]);
     client.connect();
     producer.add(&mut client, 0);
-    assert!(!matches!(client.send(11, &request), Got::Response(_) | Got::Closed));
+    assert!(!matches!(client.send(11, &request), Outcome::Response(_) | Outcome::Closed));
     settle(&mut client);
     assert_eq!(end_offsets(&mut client, 0).0, 1);
     assert_eq!(client.closed, [connection]);
@@ -158,7 +159,7 @@ fn a_batch_outside_of_the_transaction_that_is_open_is_refused() {
     let outside = idempotent(client.now, producer.producer_id, producer.producer_epoch, 1, &["b"]);
     let answer = ask(&mut client, 12, &produce(1, outside));
     assert_eq!(produced(&answer), (ErrorCode::INVALID_TXN_STATE.0, -1));
-    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["c"])))).0, 0, "others may write");
+    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["c"])))).0, 0, "others may write");
 }
 
 #[test]
@@ -188,7 +189,7 @@ fn transaction(
 }
 
 fn added(
-    client: &mut Harness,
+    client: &mut BrokerHost,
     version: i16,
     transactions: Vec<AddPartitionsToTxnTransaction>,
 ) -> Vec<Vec<(i32, i16)>> {

@@ -71,7 +71,7 @@ impl Cluster {
         })
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         let later = self.now.mono + time;
         self.run_until("time passes", |cluster| cluster.now.mono >= later);
     }
@@ -131,7 +131,7 @@ fn grow_and_shrink(setup: fn(i32) -> NodeSetup) -> Cluster {
     cluster.join(3);
     cluster.run_until("three vote", |cluster| cluster.has_voters(&[1, 2, 3]));
     // Only one voter change may be uncommitted at a time.
-    cluster.pass(Duration::from_secs(1));
+    cluster.advance(Duration::from_secs(1));
     // Send the request through a follower, as a broker's client would.
     let first = cluster.key(1);
     let through = if cluster.leader() == Some(2) { 3 } else { 2 };
@@ -206,7 +206,7 @@ fn static_quorum_becomes_dynamic_after_kraft_version_upgrade() {
     };
     // Every voter must have reported its supported levels to the leader, which takes at most one fetch
     // timeout.
-    cluster.pass(Duration::from_secs(5));
+    cluster.advance(Duration::from_secs(5));
     let response = cluster.call(2, &upgrade, 2);
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
     cluster.run_until("all nodes have the new level", |cluster| {
@@ -269,7 +269,7 @@ fn broker_with_full_metadata_disk_waits_without_spinning() {
             let (id, body) = (cluster.request_id(), request.to_vec(7));
             let leader = cluster.leader().unwrap();
             cluster.handle(leader, node_request(id, (ApiKey::CreateTopics, 7), "CONTROLLER", body.into()));
-            cluster.pass(Duration::from_millis(100));
+            cluster.advance(Duration::from_millis(100));
         }
         // Force a new epoch.
         let killed = cluster.leader().unwrap();

@@ -1,19 +1,28 @@
-//! The cluster that a shard is shown: one broker, and topics that it leads.
+//! Builders for metadata records and images of a cluster with one broker.
 
+use std::sync::Arc;
+
+use ottla_metadata::delta::{MetadataChanges, MetadataDelta};
+use ottla_metadata::image::{MetadataImage, Provenance};
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::messages::*;
-use ottla_protocol::types::{TopicId, Uuid};
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{LeaderEpoch, TopicId, Uuid};
 
 /// A topic to create.
 #[derive(Clone, Copy, Debug)]
 pub struct Topic {
+    /// The topic name.
     pub name: &'static str,
+    /// The topic id.
     pub id: TopicId,
+    /// Number of partitions.
     pub partitions: i32,
-    /// Index of the log directory that its partitions lie in.
+    /// Index of the log directory that holds its partitions.
     pub log_dir: u128,
 }
 
+/// The topic that most tests use.
 pub const ORDERS: Topic = Topic {
     name: "orders",
     id: TopicId(Uuid::from_u128(0x0123_4567_89ab_4def_8123_4567_89ab_cdef)),
@@ -21,10 +30,11 @@ pub const ORDERS: Topic = Topic {
     log_dir: 0,
 };
 
-/// `orders` of another life.
+/// `orders`, recreated with another topic id.
 pub const ORDERS_AGAIN: Topic =
     Topic { id: TopicId(Uuid::from_u128(0x1123_4567_89ab_4def_8123_4567_89ab_cdef)), ..ORDERS };
 
+/// A second topic.
 pub const PAYMENTS: Topic = Topic {
     name: "payments",
     id: TopicId(Uuid::from_u128(0x2123_4567_89ab_4def_8123_4567_89ab_cdef)),
@@ -32,6 +42,7 @@ pub const PAYMENTS: Topic = Topic {
     log_dir: 0,
 };
 
+/// The group coordinator's topic.
 pub const OFFSETS: Topic = Topic {
     name: "__consumer_offsets",
     id: TopicId(Uuid::from_u128(0x3123_4567_89ab_4def_8123_4567_89ab_cdef)),
@@ -39,6 +50,7 @@ pub const OFFSETS: Topic = Topic {
     log_dir: 0,
 };
 
+/// The transaction coordinator's topic.
 pub const TRANSACTIONS: Topic = Topic {
     name: "__transaction_state",
     id: TopicId(Uuid::from_u128(0x4123_4567_89ab_4def_8123_4567_89ab_cdef)),
@@ -46,6 +58,7 @@ pub const TRANSACTIONS: Topic = Topic {
     log_dir: 0,
 };
 
+/// The share coordinator's topic.
 pub const SHARE_STATES: Topic = Topic {
     name: "__share_group_state",
     id: TopicId(Uuid::from_u128(0x5123_4567_89ab_4def_8123_4567_89ab_cdef)),
@@ -53,7 +66,7 @@ pub const SHARE_STATES: Topic = Topic {
     log_dir: 0,
 };
 
-/// The record that sets a feature's level.
+/// Returns the record that sets a feature's level.
 pub fn feature(name: &str, feature_level: i16) -> MetadataRecord {
     MetadataRecord::FeatureLevel(feature_level_record::FeatureLevelRecord {
         name: name.to_owned(),
@@ -61,13 +74,10 @@ pub fn feature(name: &str, feature_level: i16) -> MetadataRecord {
     })
 }
 
-/// The records of the broker and of these topics.
+/// Returns the records of broker 1 and of `topics`. `configs` apply to the first topic.
 pub fn records(topics: &[Topic], configs: &[(&str, &str)]) -> Vec<MetadataRecord> {
     let mut records = vec![
-        MetadataRecord::FeatureLevel(feature_level_record::FeatureLevelRecord {
-            name: "metadata.version".to_owned(),
-            feature_level: 30,
-        }),
+        feature("metadata.version", 30),
         MetadataRecord::RegisterBroker(register_broker_record::RegisterBrokerRecord {
             broker_id: 1,
             end_points: vec![register_broker_record::BrokerEndpoint {
@@ -86,7 +96,7 @@ pub fn records(topics: &[Topic], configs: &[(&str, &str)]) -> Vec<MetadataRecord
     records
 }
 
-/// The records of a new topic.
+/// Returns the records of a new topic that broker 1 leads.
 pub fn create(topic: Topic) -> Vec<MetadataRecord> {
     let created = topic_record::TopicRecord { name: topic.name.to_owned(), topic_id: topic.id.0 };
     let partitions = (0..topic.partitions).map(|partition_id| {
@@ -107,22 +117,22 @@ pub fn create(topic: Topic) -> Vec<MetadataRecord> {
     std::iter::once(MetadataRecord::Topic(created)).chain(partitions).chain(compact).collect()
 }
 
-/// The record that sets a group's config.
+/// Returns the record that sets a group's config.
 pub fn group_config(group: &str, name: &str, value: &str) -> MetadataRecord {
     config(32, group, name, Some(value))
 }
 
-/// The record that deletes a topic.
+/// Returns the record that deletes a topic.
 pub fn delete(topic: Topic) -> MetadataRecord {
     MetadataRecord::RemoveTopic(remove_topic_record::RemoveTopicRecord { topic_id: topic.id.0 })
 }
 
-/// The record that sets, or with `None` deletes, a topic's config.
+/// Returns the record that sets, or with `None` deletes, a topic's config.
 pub fn topic_config(topic: &str, name: &str, value: Option<&str>) -> MetadataRecord {
     config(2, topic, name, value)
 }
 
-/// The record that sets, or with `None` deletes, a config of every broker.
+/// Returns the record that sets, or with `None` deletes, a cluster-wide broker config.
 pub fn broker_config(name: &str, value: Option<&str>) -> MetadataRecord {
     config(4, "", name, value)
 }
@@ -136,7 +146,7 @@ fn config(resource_type: i8, resource_name: &str, name: &str, value: Option<&str
     })
 }
 
-/// The record that gives a partition another leader; -1 for none.
+/// Returns the record that gives a partition another leader; -1 for none.
 pub fn leader(topic: Topic, partition_id: i32, leader: i32) -> MetadataRecord {
     MetadataRecord::PartitionChange(partition_change_record::PartitionChangeRecord {
         partition_id,
@@ -144,4 +154,25 @@ pub fn leader(topic: Topic, partition_id: i32, leader: i32) -> MetadataRecord {
         leader,
         ..Default::default()
     })
+}
+
+/// Applies `records` to `image`. Returns the new image and the changes.
+pub fn replay(
+    image: &MetadataImage,
+    records: &[MetadataRecord],
+) -> (Arc<MetadataImage>, Arc<MetadataChanges>) {
+    let mut delta = MetadataDelta::new(image);
+    let mut offset = image.provenance.last_contained_offset;
+    for record in records {
+        offset = offset.next();
+        let at = Provenance {
+            last_contained_offset: offset,
+            last_contained_epoch: LeaderEpoch(1),
+            last_contained_log_timestamp: Timestamp(0),
+        };
+        delta.replay(at, record).unwrap();
+    }
+    let mut applied = delta.apply();
+    applied.provenance.last_contained_offset = offset;
+    (Arc::new(applied), Arc::new(delta.changes().clone()))
 }

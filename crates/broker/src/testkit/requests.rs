@@ -1,4 +1,4 @@
-//! Requests that many tests send, and what they look for in the responses.
+//! Builders for record batches and common requests, and accessors for their responses.
 
 use bytes::Bytes;
 use ottla_protocol::messages::*;
@@ -6,15 +6,17 @@ use ottla_protocol::record::{BatchBuilder, BatchOptions};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
-use super::TOPIC;
-use super::cluster::{ORDERS, Topic};
+use super::metadata::{ORDERS, Topic};
 
-/// A batch of records with these values and no keys.
+/// Name of the topic that requests use by default.
+pub const TOPIC: &str = ORDERS.name;
+
+/// Returns a batch of records with these values and no keys.
 pub fn batch(now: Now, values: &[&str]) -> Bytes {
     build(now, BatchOptions::default(), values)
 }
 
-/// A batch of an idempotent producer.
+/// Returns a batch of an idempotent producer.
 pub fn idempotent(
     now: Now,
     producer_id: i64,
@@ -26,7 +28,7 @@ pub fn idempotent(
     build(now, BatchOptions { producer_id, producer_epoch, base_sequence, ..BatchOptions::default() }, values)
 }
 
-/// A batch of a producer's transaction.
+/// Returns a batch of a producer's transaction.
 pub fn transactional(
     now: Now,
     (producer_id, producer_epoch): (i64, i16),
@@ -52,12 +54,12 @@ fn build(now: Now, options: BatchOptions, values: &[&str]) -> Bytes {
     Bytes::from(builder.build())
 }
 
-/// A Produce of one batch to partition 0, by name (up to version 12) and by id.
+/// Returns a Produce of one batch to partition 0, by name (up to version 12) and by id.
 pub fn produce(acks: i16, records: Bytes) -> produce_request::ProduceRequest {
     produce_to(ORDERS, 0, acks, records)
 }
 
-/// A Produce of one batch.
+/// Returns a Produce of one batch.
 pub fn produce_to(topic: Topic, index: i32, acks: i16, records: Bytes) -> produce_request::ProduceRequest {
     produce_request::ProduceRequest {
         acks,
@@ -71,18 +73,18 @@ pub fn produce_to(topic: Topic, index: i32, acks: i16, records: Bytes) -> produc
     }
 }
 
-/// Error and base offset of the only partition of a Produce response.
+/// Returns the error code and base offset of the only partition of a Produce response.
 pub fn produced(response: &produce_response::ProduceResponse) -> (i16, i64) {
     let partition = &response.responses[0].partition_responses[0];
     (partition.error_code, partition.base_offset)
 }
 
-/// A Fetch of partition 0 from `offset`.
+/// Returns a Fetch of partition 0 from `offset`.
 pub fn fetch(offset: i64, max_wait_ms: i32, min_bytes: i32) -> fetch_request::FetchRequest {
     fetch_from(ORDERS, &[(0, offset)], max_wait_ms, min_bytes)
 }
 
-/// A Fetch of partitions `(index, offset)` outside of any session.
+/// Returns a Fetch of partitions `(index, offset)` outside of any session.
 pub fn fetch_from(
     topic: Topic,
     partitions: &[(i32, i64)],
@@ -109,18 +111,18 @@ pub fn fetch_from(
     }
 }
 
-/// The only partition of a Fetch response.
+/// Returns the only partition of a Fetch response.
 pub fn fetched(response: &fetch_response::FetchResponse) -> &fetch_response::PartitionData {
     assert_eq!(response.error_code, 0);
     &response.responses[0].partitions[0]
 }
 
-/// Size of the records of the only partition of a Fetch response.
+/// Returns the size in bytes of the records of the only partition of a Fetch response.
 pub fn fetched_bytes(response: &fetch_response::FetchResponse) -> usize {
     fetched(response).records.as_ref().map_or(0, Bytes::len)
 }
 
-/// A ListOffsets of one partition of `orders` by a consumer.
+/// Returns a ListOffsets of one partition of `orders` by a consumer.
 pub fn list_offsets(partition_index: i32, timestamp: i64) -> list_offsets_request::ListOffsetsRequest {
     let partition =
         list_offsets_request::ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
