@@ -1,6 +1,7 @@
-//! Writes the reference pages that come from tables in the code; a test says whether they are fresh. `cargo xtask docs` runs it. It stands here because the chores themselves must build while the code does not.
+//! Generates the reference pages from tables in the code. `cargo xtask docs` runs it, and a test checks that
+//! the pages are up to date. It is not part of `xtask`, which must build even when the broker does not.
 
-#![allow(clippy::disallowed_methods)] // A chore, not a part of the core: it writes files.
+#![allow(clippy::disallowed_methods)] // A development tool, not part of the core: it writes files.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -19,7 +20,7 @@ fn main() -> Result<(), String> {
     Ok(())
 }
 
-/// Each page, and what the tables say.
+/// Returns the path and the generated text of each page.
 pub fn pages() -> [(&'static str, String); 3] {
     [
         ("docs/reference/configs.md", markdown::render()),
@@ -28,7 +29,7 @@ pub fn pages() -> [(&'static str, String); 3] {
     ]
 }
 
-/// Where a page is.
+/// Returns the absolute path of a page.
 pub fn file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }

@@ -1,12 +1,13 @@
-//! What a fuzzer needs of a shard: scripts of requests and events, run on a simulated disk against the rules that hold for
-//! whatever a peer sends.
+//! Fuzz target for the shards: scripts of requests and events, run on a simulated disk and checked against
+//! invariants that hold for any input.
 //!
 //! ```text
 //! script:   item*
 //! item:     opcode u8 | size u16 | bytes        opcode: a frame on one of four connections, or an event
 //! ```
-//! The rules: nothing panics; every request is answered once, in one whole frame with its own correlation id, or its
-//! connection is closed; what waits has a deadline; a stop answers everybody.
+//! The invariants: nothing panics; every request gets one response, in one complete frame with its
+//! correlation id, or its connection is closed; every pending request has a deadline; a stop completes all
+//! pending requests.
 //!
 //! Only built for tests and with the feature `fuzzing`.
 
@@ -21,24 +22,24 @@ use execution::Execution;
 /// The targets of this crate.
 pub const TARGETS: &[Target] = &[Target { name: "dispatch", run, seed, memory_max }];
 
-/// What a shard on a simulated disk is made of, and what its answers may take: an answer may list all that there is for
-/// every name in the request.
+/// Returns the memory limit in bytes for a script of `size` bytes. It covers the shards, the simulated disk,
+/// and responses that list all state for every name in a request.
 fn memory_max(size: usize) -> u64 {
     (8 << 20) + 256 * size as u64
 }
 
-/// What an item of a script is.
+/// The kind of a script item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Opcode {
     /// A frame on the connection of this index.
     Frame(u8),
     /// The end of a run of frames.
     EndRound,
-    /// Jobs are run.
+    /// Runs the queued jobs.
     RunJobs,
-    /// Time passes; the bytes say how much.
+    /// Advances the clock by the amount in the item's bytes.
     Advance,
-    /// Something happens; the bytes say what.
+    /// Injects the event that the item's bytes encode.
     Event,
 }
 
@@ -54,7 +55,7 @@ impl Opcode {
     }
 }
 
-/// Runs a script. Whether every request of it was answered. Panics if a rule is broken.
+/// Runs a script. Returns `true` if no connection was closed. Panics if an invariant is violated.
 fn run(script: &[u8]) -> bool {
     let mut execution = Execution::new();
     let mut rest = script;
@@ -73,7 +74,7 @@ fn run(script: &[u8]) -> bool {
     execution.finish()
 }
 
-/// A script of a few requests, most of them about what exists.
+/// Generates a script of a few requests, most of which refer to existing state.
 fn seed(random: &mut Random) -> Vec<u8> {
     let mut script = Vec::new();
     while script.is_empty() || !random.one_in(5) {
@@ -108,18 +109,18 @@ fn push(script: &mut Vec<u8>, opcode: u8, bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    /// As many as a debug build runs in a few seconds.
+    /// Number of scripts that a debug build runs in a few seconds.
     const EXECUTIONS: u64 = 3000;
 
     #[test]
-    fn whatever_is_sent_is_answered_once_or_the_connection_is_closed() {
-        let mut answered = 0;
+    fn every_request_gets_one_response_or_closes_its_connection() {
+        let mut completed = 0;
         for number in 0..EXECUTIONS {
             let script = seed(&mut Random::new(number / 4));
             let mut random = Random::new(!number);
             let script = if number % 4 == 0 { script } else { random.mutated(script) };
-            answered += u64::from(run(&script));
+            completed += u64::from(run(&script));
         }
-        assert!(answered > EXECUTIONS / 4, "only {answered} scripts were answered in full");
+        assert!(completed > EXECUTIONS / 4, "only {completed} scripts kept all connections open");
     }
 }

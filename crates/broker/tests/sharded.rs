@@ -1,4 +1,4 @@
-//! The scenarios of `data_plane` once more, on a broker of three shards: no client sees a difference.
+//! Runs the scenarios of `data_plane` on a broker with three shards. No client may see a difference.
 
 #[path = "data_plane/main.rs"]
 mod data_plane;

@@ -1,6 +1,7 @@
 //! A broker with some state of every kind, which reports the cost of one request.
 //!
-//! The state is large enough that a response which repeats it for every element of a request exceeds the estimate.
+//! The state is large enough that a response which repeats it for every element of a request exceeds the
+//! estimate.
 
 use bytes::Bytes;
 use ottla_protocol::api::{self, ApiKey};

@@ -1,4 +1,4 @@
-//! Random requests, most of them about what the world of the fuzzer has.
+//! Random requests, most of which refer to topics, groups and producers that exist.
 
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
@@ -16,7 +16,7 @@ use crate::testkit::START;
 
 const NAMES: &[&str] = &["a", "", "b", "a-0"];
 
-/// The bytes of a request's frame, without their length.
+/// Returns a random request frame without its length prefix.
 pub(super) fn frame(random: &mut Random) -> Vec<u8> {
     match random.below(35) {
         0..=4 => known(random, produce),
@@ -41,7 +41,7 @@ pub(super) fn frame(random: &mut Random) -> Vec<u8> {
     }
 }
 
-/// The frames of a transaction, most of them about the same one.
+/// Returns the frames of a transaction. Most of them use the same transactional id.
 pub(super) fn transaction(random: &mut Random) -> Vec<Vec<u8>> {
     let mut frames = vec![known(random, init_producer_id)];
     for _ in 0..=random.below(3) {
@@ -64,7 +64,7 @@ fn known<R: Request>(random: &mut Random, make: fn(&mut Random) -> R) -> Vec<u8>
     writer.into_vec().split_off(4)
 }
 
-/// A random request of any API.
+/// Returns a random request of any API.
 fn any(random: &mut Random) -> Vec<u8> {
     let api = *random.choose(ApiKey::ALL);
     let version = version(random, api);
@@ -82,7 +82,7 @@ fn version(random: &mut Random, api: ApiKey) -> i16 {
 fn begin(random: &mut Random, api: ApiKey, version: i16) -> Writer {
     let mut writer = Writer::new();
     let client_id = *random.choose(&[None, Some("fuzzer"), Some("__admin_client")]);
-    // The length in front is cut off again.
+    // The caller removes the length prefix.
     let _ = frame::begin_request(&mut writer, api, version, random.i32(), client_id);
     writer
 }
@@ -116,7 +116,7 @@ fn transactional_id(random: &mut Random) -> String {
     if random.one_in(8) { random.string() } else { (*random.choose(&["t", "t", "t", "u"])).to_owned() }
 }
 
-/// The worlds give ids from 0 on.
+/// Returns a producer id that probably exists: ids are allocated from 0.
 fn producer_id(random: &mut Random) -> ProducerId {
     ProducerId(*random.choose(&[0, 0, 0, 1, 2]))
 }
@@ -142,7 +142,7 @@ fn batch(random: &mut Random, is_transactional: bool) -> Bytes {
         let key = random.bool().then_some(&key[..]);
         let headers = [RecordHeader { key: b"h", value: Some(b"v") }];
         let headers = if random.one_in(4) { &headers[..] } else { &[] };
-        // What does not fit is left out.
+        // A record that does not fit is skipped.
         let _ = builder.append(Timestamp(timestamp), key, Some(&value), headers);
     }
     builder.build().into()

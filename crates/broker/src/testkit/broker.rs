@@ -79,8 +79,8 @@ pub struct Options {
     pub node_id: i32,
     /// Number of shards.
     pub shard_count: u16,
-    /// Whether the node is a broker-only member of a cluster. Only then may it send requests to other brokers,
-    /// and does its boot report checkpointed replicas whose directories are missing.
+    /// Whether the node is a broker-only member of a cluster. Only then may it send requests to other
+    /// brokers, and does its boot report checkpointed replicas whose directories are missing.
     pub is_cluster_mode: bool,
     /// Topics in the image with which [`BrokerHost::start`] starts.
     pub topics: Vec<Topic>,
@@ -158,8 +158,8 @@ impl<T: Debug> Outcome<T> {
 
 /// The shards of one broker on a simulated disk, and client connections to them.
 ///
-/// The host delivers messages between shards. All other effects are queued in its public fields, so the caller
-/// decides when jobs run and how the control plane and other brokers respond.
+/// The host delivers messages between shards. All other effects are queued in its public fields, so the
+/// caller decides when jobs run and how the control plane and other brokers respond.
 pub struct BrokerHost {
     /// The configuration for the next boot.
     pub options: Options,
@@ -230,7 +230,8 @@ impl BrokerHost {
         host
     }
 
-    /// Replaces the shards with new ones, built from the disk and `image`. `is_clean` is the clean shutdown flag.
+    /// Replaces the shards with new ones, built from the disk and `image`. `is_clean` is the clean shutdown
+    /// flag.
     pub fn boot(&mut self, is_clean: bool) {
         self.jobs.clear();
         self.to_node.clear();
@@ -614,7 +615,8 @@ impl BrokerHost {
         self.send(newest(R::API_KEY), request).response()
     }
 
-    /// Sends a request in the newest version, runs until idle, and returns the response, which must be deferred.
+    /// Sends a request in the newest version, runs until idle, and returns the response, which must be
+    /// deferred.
     #[track_caller]
     pub fn call_deferred<R: Request<Response: Debug>>(&mut self, request: &R) -> R::Response {
         let version = newest(R::API_KEY);

@@ -25,8 +25,8 @@ pub fn listener(name: &str, port: u16) -> Listener {
     Listener { name: name.into(), security_protocol, host: "localhost".into(), port }
 }
 
-/// Returns the setup of a node with one shard. `ports` are those of the broker and of the controller listener,
-/// and `properties` is appended to the configuration.
+/// Returns the setup of a node with one shard. `ports` are those of the broker and of the controller
+/// listener, and `properties` is appended to the configuration.
 pub fn setup(id: i32, roles: &str, ports: [u16; 2], properties: &str) -> NodeSetup {
     let of_role = |role, name, port| Vec::from_iter(roles.contains(role).then(|| listener(name, port)));
     let advertised_listeners = of_role("broker", "PLAINTEXT", ports[0]);

@@ -9,16 +9,16 @@ use ottla_broker::testkit::{BrokerHost, Options};
 use crate::setup;
 
 fn start(topic_configs: Vec<(&'static str, &'static str)>) -> BrokerHost {
-    let mut client =
+    let mut host =
         setup::start(Options { topics: vec![ORDERS, PAYMENTS], topic_configs, ..Options::default() });
-    client.run_until_idle();
-    client.to_node.clear();
-    client
+    host.run_until_idle();
+    host.to_node.clear();
+    host
 }
 
 /// Takes the checkpoint reports, and returns the topics in them; `None` if there was no report.
-fn reported_topics(client: &mut BrokerHost) -> Option<Vec<String>> {
-    let reports = client.to_node.drain(..).filter_map(|input| match input {
+fn reported_topics(host: &mut BrokerHost) -> Option<Vec<String>> {
+    let reports = host.to_node.drain(..).filter_map(|input| match input {
         NodeMessage::Checkpoints { entries, .. } => Some(entries),
         _ => None,
     });
@@ -28,25 +28,25 @@ fn reported_topics(client: &mut BrokerHost) -> Option<Vec<String>> {
 }
 
 #[test]
-fn deleting_a_topic_leaves_the_checkpoints_to_the_periodic_report() {
-    let mut client = start(Vec::new());
-    client.publish(&[metadata::delete(ORDERS)]);
-    assert_eq!(reported_topics(&mut client), None);
-    client.advance(Duration::from_secs(5));
-    assert_eq!(reported_topics(&mut client).unwrap(), ["payments"]);
+fn deleting_topic_leaves_checkpoints_to_periodic_report() {
+    let mut host = start(Vec::new());
+    host.publish(&[metadata::delete(ORDERS)]);
+    assert_eq!(reported_topics(&mut host), None);
+    host.advance(Duration::from_secs(5));
+    assert_eq!(reported_topics(&mut host).unwrap(), ["payments"]);
 }
 
 #[test]
-fn checkpoints_of_a_deleted_topic_are_dropped_before_its_name_is_reused() {
-    let mut client = start(Vec::new());
-    client.publish(&[metadata::delete(ORDERS)]);
-    client.publish(&metadata::create(ORDERS_AGAIN));
-    assert!(!reported_topics(&mut client).unwrap().contains(&"orders".to_owned()));
+fn checkpoints_of_deleted_topic_are_dropped_before_its_name_is_reused() {
+    let mut host = start(Vec::new());
+    host.publish(&[metadata::delete(ORDERS)]);
+    host.publish(&metadata::create(ORDERS_AGAIN));
+    assert!(!reported_topics(&mut host).unwrap().contains(&"orders".to_owned()));
 }
 
 #[test]
-fn checkpoints_of_a_deleted_topic_are_dropped_before_its_renamed_directory_is_removed() {
-    let mut client = start(vec![("file.delete.delay.ms", "100")]);
-    client.publish(&[metadata::delete(ORDERS)]);
-    assert!(!reported_topics(&mut client).unwrap().contains(&"orders".to_owned()));
+fn checkpoints_of_deleted_topic_are_dropped_before_its_renamed_directory_is_removed() {
+    let mut host = start(vec![("file.delete.delay.ms", "100")]);
+    host.publish(&[metadata::delete(ORDERS)]);
+    assert!(!reported_topics(&mut host).unwrap().contains(&"orders".to_owned()));
 }

@@ -15,23 +15,23 @@ fn malformed(frame: Vec<u8>) -> Vec<u8> {
 
 #[test]
 fn strings_that_are_not_utf8_are_replaced() {
-    let mut harness = setup::with_groups();
+    let mut host = setup::with_groups();
     let request = FindCoordinatorRequest { coordinator_keys: vec!["caf~".into()], ..Default::default() };
-    let frame = harness.send_frame(&malformed(encode("caf~", 4, &request))).response();
+    let frame = host.send_frame(&malformed(encode("caf~", 4, &request))).response();
     let found = decode::<FindCoordinatorRequest>(&frame, 4).coordinators.remove(0);
     assert_eq!((found.error_code, &*found.key), (0, "caf\u{fffd}"));
 
     let mut request = produce(1, bytes::Bytes::new());
     request.topic_data[0].name = "caf~".into();
-    let frame = harness.send_frame(&malformed(encode("test", 7, &request))).response();
+    let frame = host.send_frame(&malformed(encode("test", 7, &request))).response();
     assert_eq!(produced(&decode::<ProduceRequest>(&frame, 7)), (3, -1));
 }
 
 #[test]
-fn bytes_after_a_produce_or_fetch_request_are_ignored() {
-    let mut harness = setup::broker();
-    let request = produce(1, batch(harness.now, &["a"]));
+fn bytes_after_produce_or_fetch_request_are_ignored() {
+    let mut host = setup::broker();
+    let request = produce(1, batch(host.now, &["a"]));
     for frame in [encode("test", 7, &request), encode("test", 12, &fetch(0, 0, 1))] {
-        assert!(matches!(harness.send_frame(&[frame, vec![0; 3]].concat()), Outcome::Response(_)));
+        assert!(matches!(host.send_frame(&[frame, vec![0; 3]].concat()), Outcome::Response(_)));
     }
 }

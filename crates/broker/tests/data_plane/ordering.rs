@@ -1,4 +1,4 @@
-//! The requests of one connection that may overlap, and the order in which those take effect.
+//! Overlapping requests on one connection, and the order in which they take effect.
 
 use ottla_broker::request::ordering::RequestClass;
 use ottla_broker::testkit::metadata::ORDERS;
@@ -29,7 +29,7 @@ fn class_of_add_partitions(version: i16, producer_ids: &[i64]) -> RequestClass {
 }
 
 #[test]
-fn of_all_pairs_of_apis_only_writes_of_one_kind_overlap() {
+fn only_writes_of_same_api_overlap() {
     let class = |api: ApiKey| {
         if api == ApiKey::Produce {
             return class_of_produce(&ProduceRequest { acks: -1, ..Default::default() });
@@ -76,15 +76,15 @@ fn add_partitions_to_txn_overlaps_only_for_different_producers() {
 
 #[test]
 fn overlapping_produce_requests_append_in_order_on_every_shard() {
-    let mut client = setup::broker();
+    let mut host = setup::broker();
     let mut waiting = Vec::new();
     for (offset, partition) in (0..10).flat_map(|offset| [(offset, 0), (offset, 1)]) {
-        let request = produce_to(ORDERS, partition, -1, batch(client.now, &["a"]));
-        waiting.push((offset, client.send_in_round(&encode("test", 12, &request)).pending()));
+        let request = produce_to(ORDERS, partition, -1, batch(host.now, &["a"]));
+        waiting.push((offset, host.send_in_round(&encode("test", 12, &request)).pending()));
     }
-    client.drain();
-    client.run_jobs();
+    host.drain();
+    host.run_jobs();
     for (offset, id) in waiting {
-        assert_eq!(produced(&client.take_response::<ProduceRequest>(id, 12).unwrap()), (0, offset));
+        assert_eq!(produced(&host.take_response::<ProduceRequest>(id, 12).unwrap()), (0, offset));
     }
 }

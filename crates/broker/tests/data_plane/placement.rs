@@ -1,4 +1,4 @@
-//! Where replicas lie, and what the control plane is told of it.
+//! Placement of replicas in log directories, and its reports to the control plane.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ fn directory(index: u128) -> DirectoryId {
     DirectoryId(Uuid::from_u128(1000 + index))
 }
 
-/// The records of a new topic whose directories the broker chooses.
+/// Returns the records of a new topic without directory assignments.
 fn create_anywhere(topic: metadata::Topic) -> Vec<MetadataRecord> {
     let mut records = metadata::create(topic);
     for record in &mut records {
@@ -38,18 +38,18 @@ fn create_anywhere(topic: metadata::Topic) -> Vec<MetadataRecord> {
     records
 }
 
-fn placed(client: &mut BrokerHost) -> BTreeMap<PartitionId, DirectoryId> {
-    let told = std::mem::take(&mut client.to_node);
-    let replicas = told.into_iter().filter_map(|input| match input {
+fn placed(host: &mut BrokerHost) -> BTreeMap<PartitionId, DirectoryId> {
+    let messages = std::mem::take(&mut host.to_node);
+    let replicas = messages.into_iter().filter_map(|input| match input {
         NodeMessage::ReplicasPlaced { replicas } => Some(replicas),
         _ => None,
     });
     replicas.flatten().collect()
 }
 
-fn recovered(client: &mut BrokerHost) -> Vec<PartitionId> {
-    let told = std::mem::take(&mut client.to_node);
-    let partitions = told.into_iter().filter_map(|input| match input {
+fn recovered(host: &mut BrokerHost) -> Vec<PartitionId> {
+    let messages = std::mem::take(&mut host.to_node);
+    let partitions = messages.into_iter().filter_map(|input| match input {
         NodeMessage::LeadersRecovered { partitions } => Some(partitions),
         _ => None,
     });
@@ -59,13 +59,13 @@ fn recovered(client: &mut BrokerHost) -> Vec<PartitionId> {
 }
 
 #[test]
-fn the_control_plane_is_told_where_new_replicas_went_until_it_knows() {
-    let mut client = setup::start(Options { topics: vec![PAYMENTS], log_dirs: 2, ..Options::default() });
-    assert_eq!(placed(&mut client), BTreeMap::new(), "what the state names stands where it says");
-    client.publish(&create_anywhere(ORDERS));
-    let first = placed(&mut client);
+fn placement_is_reported_until_image_has_it() {
+    let mut host = setup::start(Options { topics: vec![PAYMENTS], log_dirs: 2, ..Options::default() });
+    assert_eq!(placed(&mut host), BTreeMap::new(), "assigned replicas are not reported");
+    host.publish(&create_anywhere(ORDERS));
+    let first = placed(&mut host);
     assert_eq!(first.keys().copied().collect::<Vec<_>>(), [id(0), id(1)]);
-    assert_eq!(client.call(&DescribeLogDirsRequest { topics: None }).results.len(), 2);
+    assert_eq!(host.call(&DescribeLogDirsRequest { topics: None }).results.len(), 2);
     let assigned = |at: i32| {
         MetadataRecord::PartitionChange(PartitionChangeRecord {
             partition_id: at,
@@ -74,66 +74,65 @@ fn the_control_plane_is_told_where_new_replicas_went_until_it_knows() {
             ..Default::default()
         })
     };
-    client.publish(&[assigned(1)]);
-    assert_eq!(placed(&mut client), [(id(0), first[&id(0)])].into());
-    client.publish(&[assigned(0)]);
-    assert_eq!(placed(&mut client), BTreeMap::new());
+    host.publish(&[assigned(1)]);
+    assert_eq!(placed(&mut host), [(id(0), first[&id(0)])].into());
+    host.publish(&[assigned(0)]);
+    assert_eq!(placed(&mut host), BTreeMap::new());
 }
 
 #[test]
-fn a_replica_is_where_it_was_found() {
-    let mut client = setup::start(Options { log_dirs: 2, ..Options::default() });
-    client.call(&produce(1, batch(client.now, &["a"])));
+fn replica_stays_in_directory_where_boot_finds_it() {
+    let mut host = setup::start(Options { log_dirs: 2, ..Options::default() });
+    host.call(&produce(1, batch(host.now, &["a"])));
     let elsewhere = PartitionChangeRecord {
         partition_id: 0,
         topic_id: ORDERS.id.0,
         directories: Some(vec![directory(1).0]),
         ..Default::default()
     };
-    client.publish(&[MetadataRecord::PartitionChange(elsewhere)]);
-    client.restart();
-    assert_eq!(placed(&mut client), [(id(0), directory(0))].into());
-    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))), (0, 1));
+    host.publish(&[MetadataRecord::PartitionChange(elsewhere)]);
+    host.restart();
+    assert_eq!(placed(&mut host), [(id(0), directory(0))].into());
+    assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["b"])))), (0, 1));
 }
 
 #[test]
-fn a_replica_in_a_directory_that_is_offline_is_not_made_again_elsewhere() {
+fn replica_in_offline_directory_is_not_recreated_elsewhere() {
     let topics = vec![ORDERS, metadata::Topic { log_dir: 1, ..PAYMENTS }];
-    let mut client =
-        setup::start(Options { topics, log_dirs: 2, offline_dir: Some(1), ..Options::default() });
-    let refused = client.call(&produce_to(PAYMENTS, 0, 1, batch(client.now, &["a"])));
-    assert_eq!(produced(&refused).0, ErrorCode::KAFKA_STORAGE_ERROR.0);
-    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["a"])))), (0, 0));
-    assert_eq!(placed(&mut client), BTreeMap::new());
-    let dirs = client.call(&DescribeLogDirsRequest { topics: None }).results;
+    let mut host = setup::start(Options { topics, log_dirs: 2, offline_dir: Some(1), ..Options::default() });
+    let rejected = host.call(&produce_to(PAYMENTS, 0, 1, batch(host.now, &["a"])));
+    assert_eq!(produced(&rejected).0, ErrorCode::KAFKA_STORAGE_ERROR.0);
+    assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["a"])))), (0, 0));
+    assert_eq!(placed(&mut host), BTreeMap::new());
+    let dirs = host.call(&DescribeLogDirsRequest { topics: None }).results;
     let dirs: Vec<_> = dirs.iter().map(|dir| (dir.error_code, dir.topics.len())).collect();
     assert_eq!(dirs, [(0, 1), (ErrorCode::KAFKA_STORAGE_ERROR.0, 0)]);
 }
 
 #[test]
-fn a_directory_that_the_control_plane_finds_failed_is_offline_on_every_shard() {
+fn directory_failure_from_control_plane_applies_to_every_shard() {
     let topics = vec![ORDERS, metadata::Topic { log_dir: 1, ..PAYMENTS }];
-    let mut client = setup::start(Options { topics, log_dirs: 2, ..Options::default() });
-    client.handle_all(|| ShardInput::LogDirFailed { log_dir: 1 });
-    let refused = client.call(&produce_to(PAYMENTS, 0, 1, batch(client.now, &["a"])));
-    assert_eq!(produced(&refused).0, ErrorCode::KAFKA_STORAGE_ERROR.0);
-    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["a"])))), (0, 0));
+    let mut host = setup::start(Options { topics, log_dirs: 2, ..Options::default() });
+    host.handle_all(|| ShardInput::LogDirFailed { log_dir: 1 });
+    let rejected = host.call(&produce_to(PAYMENTS, 0, 1, batch(host.now, &["a"])));
+    assert_eq!(produced(&rejected).0, ErrorCode::KAFKA_STORAGE_ERROR.0);
+    assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["a"])))), (0, 0));
 }
 
 #[test]
-fn cordoned_directories_get_no_new_replicas_and_say_so() {
-    let mut client = setup::start(Options { topics: vec![PAYMENTS], log_dirs: 2, ..Options::default() });
-    client.publish(&[metadata::broker_config("cordoned.log.dirs", Some("/data"))]);
-    client.publish(&create_anywhere(ORDERS));
-    assert_eq!(placed(&mut client), [(id(0), directory(1)), (id(1), directory(1))].into());
-    let dirs = client.call(&DescribeLogDirsRequest { topics: None }).results;
+fn cordoned_directory_gets_no_new_replicas_and_is_described_as_cordoned() {
+    let mut host = setup::start(Options { topics: vec![PAYMENTS], log_dirs: 2, ..Options::default() });
+    host.publish(&[metadata::broker_config("cordoned.log.dirs", Some("/data"))]);
+    host.publish(&create_anywhere(ORDERS));
+    assert_eq!(placed(&mut host), [(id(0), directory(1)), (id(1), directory(1))].into());
+    let dirs = host.call(&DescribeLogDirsRequest { topics: None }).results;
     assert_eq!(dirs.iter().map(|dir| dir.is_cordoned).collect::<Vec<_>>(), [true, false]);
 }
 
 #[test]
-fn leaders_after_an_unclean_election_say_that_they_have_recovered() {
-    let mut client = setup::broker();
-    client.call(&produce(1, batch(client.now, &["a"])));
+fn leader_reports_recovery_after_unclean_election() {
+    let mut host = setup::broker();
+    host.call(&produce(1, batch(host.now, &["a"])));
     let unclean = |partition_id, leader, leader_recovery_state| {
         MetadataRecord::PartitionChange(PartitionChangeRecord {
             partition_id,
@@ -143,47 +142,47 @@ fn leaders_after_an_unclean_election_say_that_they_have_recovered() {
             ..Default::default()
         })
     };
-    client.publish(&[unclean(0, -1, 1), unclean(1, -1, 1)]);
-    client.crash(CrashMode::ProcessKill);
-    client.run_until_idle();
-    assert_eq!(recovered(&mut client), [], "nobody leads");
-    client.publish(&[unclean(0, 1, 1), unclean(1, 1, 1)]);
-    assert_eq!(recovered(&mut client), [id(0), id(1)]);
-    client.publish(&[unclean(0, -2, 0), unclean(1, -2, 0)]);
-    assert_eq!(recovered(&mut client), []);
+    host.publish(&[unclean(0, -1, 1), unclean(1, -1, 1)]);
+    host.crash(CrashMode::ProcessKill);
+    host.run_until_idle();
+    assert_eq!(recovered(&mut host), [], "there is no leader");
+    host.publish(&[unclean(0, 1, 1), unclean(1, 1, 1)]);
+    assert_eq!(recovered(&mut host), [id(0), id(1)]);
+    host.publish(&[unclean(0, -2, 0), unclean(1, -2, 0)]);
+    assert_eq!(recovered(&mut host), []);
 }
 
 /// Topics with one name and different ids.
-fn lives() -> impl Iterator<Item = metadata::Topic> {
-    (1..=6).map(|life| metadata::Topic { id: TopicId(Uuid::from_u128(life)), ..ORDERS })
+fn incarnations() -> impl Iterator<Item = metadata::Topic> {
+    (1..=6).map(|id| metadata::Topic { id: TopicId(Uuid::from_u128(id)), ..ORDERS })
 }
 
 #[test]
-fn a_new_topic_has_nothing_of_a_deleted_one_of_its_name() {
-    let mut client = setup::broker();
-    client.call(&produce(1, batch(client.now, &["a", "b", "c"])));
+fn recreated_topic_inherits_no_state() {
+    let mut host = setup::broker();
+    host.call(&produce(1, batch(host.now, &["a", "b", "c"])));
     let deleted = DeleteRecordsPartition { partition_index: 0, offset: 2 };
     let deleted = DeleteRecordsTopic { name: ORDERS.name.to_owned(), partitions: vec![deleted] };
-    client.call_deferred(&DeleteRecordsRequest { topics: vec![deleted], timeout_ms: 1000 });
-    client.restart();
+    host.call_deferred(&DeleteRecordsRequest { topics: vec![deleted], timeout_ms: 1000 });
+    host.restart();
     let mut last = ORDERS;
-    for topic in lives() {
-        client.publish(&[metadata::delete(last)]);
-        client.publish(&metadata::create(topic));
-        assert_eq!(produced(&client.call(&produce_to(topic, 0, 1, batch(client.now, &["a"])))), (0, 0));
+    for topic in incarnations() {
+        host.publish(&[metadata::delete(last)]);
+        host.publish(&metadata::create(topic));
+        assert_eq!(produced(&host.call(&produce_to(topic, 0, 1, batch(host.now, &["a"])))), (0, 0));
         last = topic;
     }
 }
 
-/// Seed 15 of three nodes.
+/// Seed 15 with three nodes.
 #[test]
-fn a_topic_may_be_deleted_and_created_again_in_one_step() {
-    let mut client = setup::broker();
+fn topic_can_be_deleted_and_recreated_in_one_image() {
+    let mut host = setup::broker();
     let mut last = ORDERS;
-    for topic in lives() {
+    for topic in incarnations() {
         let records = [vec![metadata::delete(last)], metadata::create(topic)].concat();
-        client.publish_shard_by_shard(&records);
-        assert_eq!(produced(&client.call(&produce_to(topic, 0, 1, batch(client.now, &["a"])))), (0, 0));
+        host.publish_shard_by_shard(&records);
+        assert_eq!(produced(&host.call(&produce_to(topic, 0, 1, batch(host.now, &["a"])))), (0, 0));
         last = topic;
     }
 }

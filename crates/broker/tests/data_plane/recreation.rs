@@ -17,13 +17,13 @@ use ottla_storage::io::{Disk, Operation};
 
 use crate::setup;
 
-fn recreate(client: &mut BrokerHost, old: Topic, new: Topic) {
-    client.publish(&[vec![metadata::delete(old)], metadata::create(new)].concat());
+fn recreate(host: &mut BrokerHost, old: Topic, new: Topic) {
+    host.publish(&[vec![metadata::delete(old)], metadata::create(new)].concat());
 }
 
 /// Makes `broker` the only replica of `orders-0`.
-fn reassign(client: &mut BrokerHost, broker: i32) {
-    client.publish(&[MetadataRecord::PartitionChange(PartitionChangeRecord {
+fn reassign(host: &mut BrokerHost, broker: i32) {
+    host.publish(&[MetadataRecord::PartitionChange(PartitionChangeRecord {
         partition_id: 0,
         topic_id: ORDERS.id.0,
         replicas: Some(vec![broker]),
@@ -34,76 +34,76 @@ fn reassign(client: &mut BrokerHost, broker: i32) {
     })]);
 }
 
-fn fail_next_rename_for_lack_of_space(client: &BrokerHost) {
+fn fail_next_rename_for_lack_of_space(host: &BrokerHost) {
     let kind = FaultKind::Full { torn: 0 };
-    client.disk.inject(Fault { operation: Some(Operation::Rename), after: 0, count: 1, kind });
+    host.disk.inject(Fault { operation: Some(Operation::Rename), after: 0, count: 1, kind });
 }
 
 #[test]
-fn a_directory_name_stays_on_one_shard_when_its_topic_is_recreated() {
-    let mut client = setup::broker();
+fn directory_name_stays_on_one_shard_when_its_topic_is_recreated() {
+    let mut host = setup::broker();
     let (mut last, mut owners) = (ORDERS, BTreeSet::new());
     for id in 1..=8 {
         let topic = Topic { id: TopicId(Uuid::from_u128(id)), ..ORDERS };
-        recreate(&mut client, last, topic);
-        client.run_until_idle();
-        client.send(9, &produce(-1, batch(client.now, &["a"]))).pending();
-        owners.extend(client.jobs.iter().map(|(shard, _)| *shard));
+        recreate(&mut host, last, topic);
+        host.run_until_idle();
+        host.send(9, &produce(-1, batch(host.now, &["a"]))).pending();
+        owners.extend(host.jobs.iter().map(|(shard, _)| *shard));
         last = topic;
     }
     assert_eq!(owners.len(), 1, "{owners:?}");
 }
 
 #[test]
-fn a_late_flush_of_a_deleted_topic_does_not_write_into_the_new_directory() {
-    let mut client = setup::broker();
-    client.send(9, &produce(-1, batch(client.now, &["a"]))).pending();
-    let late = std::mem::take(&mut client.jobs);
-    recreate(&mut client, ORDERS, ORDERS_AGAIN);
-    client.run_until_idle();
-    let before = client.disk.list(Path::new("/data/orders-0")).unwrap();
-    client.jobs = late;
-    client.run_jobs();
-    assert_eq!(client.disk.list(Path::new("/data/orders-0")).unwrap(), before);
+fn late_flush_of_deleted_topic_does_not_write_into_new_directory() {
+    let mut host = setup::broker();
+    host.send(9, &produce(-1, batch(host.now, &["a"]))).pending();
+    let late = std::mem::take(&mut host.jobs);
+    recreate(&mut host, ORDERS, ORDERS_AGAIN);
+    host.run_until_idle();
+    let before = host.disk.list(Path::new("/data/orders-0")).unwrap();
+    host.jobs = late;
+    host.run_jobs();
+    assert_eq!(host.disk.list(Path::new("/data/orders-0")).unwrap(), before);
 }
 
 #[test]
-fn a_late_flush_of_a_removed_replica_acknowledges_nothing_in_its_new_log() {
-    let mut client = setup::broker();
-    client.send(9, &produce(-1, batch(client.now, &["a", "b"]))).pending();
-    let late = client.take_job_results();
-    reassign(&mut client, 2);
-    reassign(&mut client, 1);
-    let waiting = client.send(9, &produce(-1, batch(client.now, &["c"]))).pending();
+fn late_flush_of_removed_replica_acknowledges_nothing_in_its_new_log() {
+    let mut host = setup::broker();
+    host.send(9, &produce(-1, batch(host.now, &["a", "b"]))).pending();
+    let late = host.take_job_results();
+    reassign(&mut host, 2);
+    reassign(&mut host, 1);
+    let waiting = host.send(9, &produce(-1, batch(host.now, &["c"]))).pending();
     for (shard, done) in late {
-        client.handle_at(shard, ShardInput::JobDone(done));
+        host.handle_at(shard, ShardInput::JobDone(done));
     }
-    assert_eq!(client.take_response::<ProduceRequest>(waiting, 9), None, "the new log is not synced");
-    client.run_jobs();
-    assert_eq!(produced(&client.take_response::<ProduceRequest>(waiting, 9).unwrap()), (0, 0));
+    assert_eq!(host.take_response::<ProduceRequest>(waiting, 9), None, "the new log is not synced");
+    host.run_jobs();
+    assert_eq!(produced(&host.take_response::<ProduceRequest>(waiting, 9).unwrap()), (0, 0));
 }
 
 #[test]
-fn a_topic_can_be_recreated_after_its_directory_could_not_be_renamed() {
+fn topic_can_be_recreated_after_its_directory_could_not_be_renamed() {
     let single = Topic { partitions: 1, ..ORDERS_AGAIN };
-    let mut client = setup::broker();
-    recreate(&mut client, ORDERS, single);
-    assert_eq!(produced(&client.call(&produce_to(single, 0, 1, batch(client.now, &["old"])))), (0, 0));
-    fail_next_rename_for_lack_of_space(&client);
-    recreate(&mut client, single, ORDERS);
-    assert_eq!(produced(&client.call(&produce_to(ORDERS, 0, 1, batch(client.now, &["new"])))), (0, 0));
+    let mut host = setup::broker();
+    recreate(&mut host, ORDERS, single);
+    assert_eq!(produced(&host.call(&produce_to(single, 0, 1, batch(host.now, &["old"])))), (0, 0));
+    fail_next_rename_for_lack_of_space(&host);
+    recreate(&mut host, single, ORDERS);
+    assert_eq!(produced(&host.call(&produce_to(ORDERS, 0, 1, batch(host.now, &["new"])))), (0, 0));
 }
 
 #[test]
-fn deleting_a_topic_leaves_a_directory_with_another_topic_id_alone() {
-    let mut client = setup::broker();
-    client.call(&produce(1, batch(client.now, &["a"])));
-    client.restart();
+fn deleting_topic_leaves_directory_with_another_topic_id_alone() {
+    let mut host = setup::broker();
+    host.call(&produce(1, batch(host.now, &["a"])));
+    host.restart();
     let metadata = Path::new("/data/orders-0/partition.metadata");
     let other = ottla_storage::partition_metadata::format(ORDERS_AGAIN.id);
-    client.disk.corrupt(metadata, |bytes| *bytes = other.clone().into_bytes());
-    client.publish(&[metadata::delete(ORDERS)]);
-    client.advance(Duration::from_secs(61));
-    client.run_until_idle();
-    assert!(client.disk.exists(metadata).unwrap());
+    host.disk.corrupt(metadata, |bytes| *bytes = other.clone().into_bytes());
+    host.publish(&[metadata::delete(ORDERS)]);
+    host.advance(Duration::from_secs(61));
+    host.run_until_idle();
+    assert!(host.disk.exists(metadata).unwrap());
 }

@@ -1,4 +1,4 @@
-//! Share groups through a shard: from the first heartbeat to what a crash leaves of acknowledgements.
+//! Share groups: heartbeats, fetches, acknowledgements and crashes.
 
 use std::time::Duration;
 
@@ -35,10 +35,10 @@ const GROUP: &str = "workers";
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 
-/// Acknowledgements of partition 0: first and last offset, and a type for all.
-type Said = [(i64, i64, i8)];
+/// Acknowledgement batches for partition 0: first offset, last offset and type.
+type Acknowledgements = [(i64, i64, i8)];
 
-fn beat(member: &str, epoch: i32) -> ShareGroupHeartbeatRequest {
+fn heartbeat(member: &str, epoch: i32) -> ShareGroupHeartbeatRequest {
     ShareGroupHeartbeatRequest {
         group_id: GROUP.to_owned(),
         member_id: member.to_owned(),
@@ -48,8 +48,8 @@ fn beat(member: &str, epoch: i32) -> ShareGroupHeartbeatRequest {
     }
 }
 
-fn share_fetch(member: &str, epoch: i32, said: &Said) -> ShareFetchRequest {
-    let batches = said.iter().map(|(first_offset, last_offset, kind)| AcknowledgementBatch {
+fn share_fetch(member: &str, epoch: i32, acknowledgements: &Acknowledgements) -> ShareFetchRequest {
+    let batches = acknowledgements.iter().map(|(first_offset, last_offset, kind)| AcknowledgementBatch {
         first_offset: *first_offset,
         last_offset: *last_offset,
         acknowledge_types: vec![*kind],
@@ -69,115 +69,115 @@ fn share_fetch(member: &str, epoch: i32, said: &Said) -> ShareFetchRequest {
     }
 }
 
-/// A group that begins with the first record, whose partitions may be fetched.
+/// Starts a broker with an initialized share group that reads from the earliest offset.
 fn start() -> BrokerHost {
-    let mut client = setup::start(Options {
+    let mut host = setup::start(Options {
         topics: vec![ORDERS, OFFSETS, SHARE_STATES],
         broker_configs: vec![("group.share.assignment.interval.ms", "0")],
         ..Options::default()
     });
-    client.publish(&[
+    host.publish(&[
         metadata::feature("share.version", 1),
         metadata::group_config(GROUP, "share.auto.offset.reset", "earliest"),
     ]);
-    client.run_until_idle();
-    let joined = client.call_deferred(&beat("a", 0));
+    host.run_until_idle();
+    let joined = host.call_deferred(&heartbeat("a", 0));
     assert_eq!((joined.error_code, joined.member_epoch), (0, 2), "{joined:?}");
-    client.run_until_idle();
-    let assigned = client.call_deferred(&beat("a", 2));
+    host.run_until_idle();
+    let assigned = host.call_deferred(&heartbeat("a", 2));
     let topics = assigned.assignment.expect("the partitions have a state by now").topic_partitions;
     assert_eq!(topics[0].partitions.len(), 2);
-    client
+    host
 }
 
-fn write(client: &mut BrokerHost, count: usize) {
+fn write(host: &mut BrokerHost, count: usize) {
     let values = vec!["value"; count];
-    let records = batch(client.now, &values);
-    assert_eq!(client.call_deferred(&produce(-1, records)).responses[0].partition_responses[0].error_code, 0);
+    let records = batch(host.now, &values);
+    assert_eq!(host.call_deferred(&produce(-1, records)).responses[0].partition_responses[0].error_code, 0);
 }
 
-fn partition_of(answer: &ShareFetchResponse) -> &PartitionData {
-    assert_eq!(answer.error_code, 0, "{answer:?}");
-    &answer.responses[0].partitions[0]
+fn partition_of(response: &ShareFetchResponse) -> &PartitionData {
+    assert_eq!(response.error_code, 0, "{response:?}");
+    &response.responses[0].partitions[0]
 }
 
-/// First and last offset, and how often they were delivered.
-fn acquired(answer: &ShareFetchResponse) -> Vec<(i64, i64, i16)> {
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+/// Returns the first offset, the last offset and the delivery count of each acquired range.
+fn acquired(response: &ShareFetchResponse) -> Vec<(i64, i64, i16)> {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let records = partitions.flat_map(|partition| &partition.acquired_records);
     records.map(|it| (it.first_offset, it.last_offset, it.delivery_count)).collect()
 }
 
-fn start_of(client: &mut BrokerHost) -> (i64, i64) {
+fn start_of(host: &mut BrokerHost) -> (i64, i64) {
     let group = DescribeShareGroupOffsetsRequestGroup { group_id: GROUP.to_owned(), topics: None };
-    let answer = client.call_deferred(&DescribeShareGroupOffsetsRequest { groups: vec![group] });
-    let partition = &answer.groups[0].topics[0].partitions[0];
+    let response = host.call_deferred(&DescribeShareGroupOffsetsRequest { groups: vec![group] });
+    let partition = &response.groups[0].topics[0].partitions[0];
     (partition.start_offset, partition.lag)
 }
 
 #[test]
-fn what_is_accepted_is_done_with_after_a_crash_too() {
-    let mut client = start();
-    write(&mut client, 10);
-    let got = client.call_deferred(&share_fetch("a", 0, &[]));
-    assert_eq!(acquired(&got), [(0, 9, 1)]);
-    assert!(partition_of(&got).records.len() > 60);
-    let got = client.call_deferred(&share_fetch("a", 1, &[(0, 3, ACCEPT), (4, 5, RELEASE)]));
-    assert_eq!(partition_of(&got).acknowledge_error_code, 0);
-    assert_eq!(acquired(&got), [(4, 5, 2)]);
-    // The start that is known is that of the last write, before it counted.
-    assert_eq!(start_of(&mut client), (0, 6));
-    client.crash(CrashMode::LoseUnsynced);
-    client.connect();
-    client.run_until_idle();
-    let got = client.call_deferred(&share_fetch("b", 0, &[]));
-    assert_eq!(acquired(&got), [(4, 5, 2), (6, 9, 1)], "nobody has said that they are done with");
+fn accepted_records_are_not_redelivered_after_crash() {
+    let mut host = start();
+    write(&mut host, 10);
+    let response = host.call_deferred(&share_fetch("a", 0, &[]));
+    assert_eq!(acquired(&response), [(0, 9, 1)]);
+    assert!(partition_of(&response).records.len() > 60);
+    let response = host.call_deferred(&share_fetch("a", 1, &[(0, 3, ACCEPT), (4, 5, RELEASE)]));
+    assert_eq!(partition_of(&response).acknowledge_error_code, 0);
+    assert_eq!(acquired(&response), [(4, 5, 2)]);
+    // The persisted start offset is the one from before the last write was applied.
+    assert_eq!(start_of(&mut host), (0, 6));
+    host.crash(CrashMode::LoseUnsynced);
+    host.connect();
+    host.run_until_idle();
+    let response = host.call_deferred(&share_fetch("b", 0, &[]));
+    assert_eq!(acquired(&response), [(4, 5, 2), (6, 9, 1)], "unacknowledged records are redelivered");
 }
 
 #[test]
-fn a_fetch_waits_for_records_and_for_what_others_give_back() {
-    let mut client = start();
+fn share_fetch_waits_for_new_or_released_records() {
+    let mut host = start();
     let version = newest(ottla_protocol::api::ApiKey::ShareFetch);
-    let waits = client.send(version, &share_fetch("a", 0, &[])).pending();
-    client.run_until_idle();
-    assert!(client.take_frame(waits).is_none(), "there is nothing yet");
-    write(&mut client, 3);
-    client.run_until_idle();
-    let got = client.take_response::<ShareFetchRequest>(waits, version).expect("records came");
-    assert_eq!(acquired(&got), [(0, 2, 1)]);
+    let pending = host.send(version, &share_fetch("a", 0, &[])).pending();
+    host.run_until_idle();
+    assert!(host.take_frame(pending).is_none(), "there is nothing yet");
+    write(&mut host, 3);
+    host.run_until_idle();
+    let response = host.take_response::<ShareFetchRequest>(pending, version).expect("records came");
+    assert_eq!(acquired(&response), [(0, 2, 1)]);
 
-    let second = client.connect();
-    let begun_anew = client.send(version, &share_fetch("a", 0, &[])).pending();
-    client.run_until_idle();
-    assert!(client.take_frame(begun_anew).is_none(), "the lock still holds");
-    client.connect();
-    let waits = client.send(version, &share_fetch("b", 0, &[])).pending();
-    client.run_until_idle();
-    assert!(client.take_frame(waits).is_none(), "the lock still holds");
-    client.disconnect(second);
-    client.run_until_idle();
-    let got = client.take_response::<ShareFetchRequest>(waits, version).expect("a is gone");
-    assert_eq!(acquired(&got), [(0, 2, 2)]);
+    let second = host.connect();
+    let reopened = host.send(version, &share_fetch("a", 0, &[])).pending();
+    host.run_until_idle();
+    assert!(host.take_frame(reopened).is_none(), "the lock still holds");
+    host.connect();
+    let pending = host.send(version, &share_fetch("b", 0, &[])).pending();
+    host.run_until_idle();
+    assert!(host.take_frame(pending).is_none(), "the lock still holds");
+    host.disconnect(second);
+    host.run_until_idle();
+    let response = host.take_response::<ShareFetchRequest>(pending, version).expect("a is gone");
+    assert_eq!(acquired(&response), [(0, 2, 2)]);
 }
 
 #[test]
-fn a_fetch_without_records_is_answered_when_its_time_is_up() {
-    let mut client = start();
+fn empty_share_fetch_completes_after_max_wait() {
+    let mut host = start();
     let version = newest(ottla_protocol::api::ApiKey::ShareFetch);
-    let waits = client.send(version, &share_fetch("a", 0, &[])).pending();
-    client.run_until_idle();
-    client.advance(Duration::from_millis(500));
-    client.run_until_idle();
-    let got = client.take_response::<ShareFetchRequest>(waits, version).expect("half a second is over");
-    assert_eq!((got.error_code, acquired(&got)), (0, Vec::new()));
-    assert_eq!(got.acquisition_lock_timeout_ms, 30_000);
+    let pending = host.send(version, &share_fetch("a", 0, &[])).pending();
+    host.run_until_idle();
+    host.advance(Duration::from_millis(500));
+    host.run_until_idle();
+    let response = host.take_response::<ShareFetchRequest>(pending, version).expect("half a second is over");
+    assert_eq!((response.error_code, acquired(&response)), (0, Vec::new()));
+    assert_eq!(response.acquisition_lock_timeout_ms, 30_000);
 }
 
 #[test]
-fn acknowledgements_come_alone_too() {
-    let mut client = start();
-    write(&mut client, 4);
-    assert_eq!(acquired(&client.call_deferred(&share_fetch("a", 0, &[]))), [(0, 3, 1)]);
+fn share_acknowledge_works_without_fetch() {
+    let mut host = start();
+    write(&mut host, 4);
+    assert_eq!(acquired(&host.call_deferred(&share_fetch("a", 0, &[]))), [(0, 3, 1)]);
     let mut acknowledge = |epoch: i32, last_offset: i64| {
         let batch = OnlyBatch { first_offset: 0, last_offset, acknowledge_types: vec![ACCEPT] };
         let partition = OnlyPartition { partition_index: 0, acknowledgement_batches: vec![batch] };
@@ -188,9 +188,9 @@ fn acknowledgements_come_alone_too() {
             topics: vec![OnlyTopic { topic_id: ORDERS.id.0, partitions: vec![partition] }],
             ..Default::default()
         };
-        let answer = client.call_deferred(&request);
-        let partition = answer.responses.first().map(|topic| topic.partitions[0].error_code);
-        (answer.error_code, partition)
+        let response = host.call_deferred(&request);
+        let partition = response.responses.first().map(|topic| topic.partitions[0].error_code);
+        (response.error_code, partition)
     };
     assert_eq!(acknowledge(1, 9), (0, Some(ErrorCode::INVALID_REQUEST.0)), "there are only four");
     assert_eq!(acknowledge(2, 3), (0, Some(0)));
@@ -198,23 +198,23 @@ fn acknowledgements_come_alone_too() {
     // The last request of a session.
     assert_eq!(acknowledge(-1, 3), (0, Some(0)));
     assert_eq!(acknowledge(3, 3), (ErrorCode::SHARE_SESSION_NOT_FOUND.0, None));
-    assert_eq!(start_of(&mut client), (0, 0));
+    assert_eq!(start_of(&mut host), (0, 0));
 }
 
 #[test]
-fn an_operator_moves_a_group_and_deletes_it() {
-    let mut client = start();
-    write(&mut client, 10);
-    assert_eq!(client.call_deferred(&beat("a", -1)).error_code, 0);
+fn share_group_offsets_can_be_altered_and_group_deleted() {
+    let mut host = start();
+    write(&mut host, 10);
+    assert_eq!(host.call_deferred(&heartbeat("a", -1)).error_code, 0);
     let partition = AlterShareGroupOffsetsRequestPartition { partition_index: 0, start_offset: 7 };
     let topic = AlterShareGroupOffsetsRequestTopic {
         topic_name: ORDERS.name.to_owned(),
         partitions: vec![partition],
     };
     let request = AlterShareGroupOffsetsRequest { group_id: GROUP.to_owned(), topics: vec![topic] };
-    let altered = client.call_deferred(&request);
+    let altered = host.call_deferred(&request);
     assert_eq!((altered.error_code, altered.responses[0].partitions[0].error_code), (0, 0));
-    assert_eq!(start_of(&mut client), (7, 3));
+    assert_eq!(start_of(&mut host), (7, 3));
     let read = |partition| ReadShareGroupStateRequest {
         group_id: GROUP.to_owned(),
         topics: vec![ReadStateData {
@@ -222,45 +222,41 @@ fn an_operator_moves_a_group_and_deletes_it() {
             partitions: vec![ReadPartition { partition, leader_epoch: 0 }],
         }],
     };
-    assert_eq!(client.call_deferred(&read(0)).results[0].partitions[0].start_offset, 7);
+    assert_eq!(host.call_deferred(&read(0)).results[0].partitions[0].start_offset, 7);
     let delete = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] };
-    assert_eq!(client.call_deferred(&delete).results[0].error_code, 0);
+    assert_eq!(host.call_deferred(&delete).results[0].error_code, 0);
     let described = ShareGroupDescribeRequest { group_ids: vec![GROUP.to_owned()], ..Default::default() };
-    let error = client.call_deferred(&described).groups[0].error_code;
+    let error = host.call_deferred(&described).groups[0].error_code;
     assert_eq!(error, ErrorCode::GROUP_ID_NOT_FOUND.0);
-    assert_ne!(
-        client.call_deferred(&read(0)).results[0].partitions[0].error_code,
-        0,
-        "its state is gone too"
-    );
+    assert_ne!(host.call_deferred(&read(0)).results[0].partitions[0].error_code, 0, "its state is gone too");
 }
 
 #[test]
-fn without_the_feature_there_are_no_share_groups() {
-    let mut client = setup::start(Options { topics: vec![ORDERS, OFFSETS], ..Options::default() });
+fn share_groups_are_unsupported_without_feature() {
+    let mut host = setup::start(Options { topics: vec![ORDERS, OFFSETS], ..Options::default() });
     let unsupported = ErrorCode::UNSUPPORTED_VERSION.0;
-    assert_eq!(client.call_deferred(&beat("a", 0)).error_code, unsupported);
-    assert_eq!(client.call_deferred(&share_fetch("a", 0, &[])).error_code, unsupported);
+    assert_eq!(host.call_deferred(&heartbeat("a", 0)).error_code, unsupported);
+    assert_eq!(host.call_deferred(&share_fetch("a", 0, &[])).error_code, unsupported);
 }
 
 #[test]
 fn backlog_of_one_partition_satisfies_min_bytes() {
-    let mut client = start();
+    let mut host = start();
     for _ in 0..10 {
-        write(&mut client, 100);
+        write(&mut host, 100);
     }
     let request = ShareFetchRequest { min_bytes: 10_000, max_bytes: 10_000, ..share_fetch("a", 0, &[]) };
     let mut topics = request.topics.clone();
     topics[0].partitions.push(FetchPartition { partition_index: 1, ..Default::default() });
-    assert!(!acquired(&client.call_deferred(&ShareFetchRequest { topics, ..request })).is_empty());
+    assert!(!acquired(&host.call_deferred(&ShareFetchRequest { topics, ..request })).is_empty());
 }
 
 #[test]
-fn half_close_ends_the_wait_of_a_share_fetch() {
-    let mut client = start();
-    let (connection, version) = (client.connect(), newest(ottla_protocol::api::ApiKey::ShareFetch));
-    let id = client.send(version, &share_fetch("a", 0, &[])).pending();
-    client.run_until_idle();
-    client.handle_at(connection.shard(), ottla_broker::shard::ShardInput::ConnectionHalfClosed(connection));
-    assert_eq!(acquired(&client.take_response::<ShareFetchRequest>(id, version).unwrap()), []);
+fn half_close_ends_wait_of_share_fetch() {
+    let mut host = start();
+    let (connection, version) = (host.connect(), newest(ottla_protocol::api::ApiKey::ShareFetch));
+    let id = host.send(version, &share_fetch("a", 0, &[])).pending();
+    host.run_until_idle();
+    host.handle_at(connection.shard(), ottla_broker::shard::ShardInput::ConnectionHalfClosed(connection));
+    assert_eq!(acquired(&host.take_response::<ShareFetchRequest>(id, version).unwrap()), []);
 }

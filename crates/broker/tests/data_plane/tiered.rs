@@ -17,53 +17,53 @@ use crate::setup;
 
 const OFFLINE: i16 = ErrorCode::KAFKA_STORAGE_ERROR.0;
 
-fn set_tiered(client: &mut BrokerHost, value: &str) {
-    client.publish(&[topic_config(TOPIC, "remote.storage.enable", Some(value))]);
+fn set_tiered(host: &mut BrokerHost, value: &str) {
+    host.publish(&[topic_config(TOPIC, "remote.storage.enable", Some(value))]);
 }
 
 #[test]
-fn a_replica_is_offline_and_keeps_its_records_while_its_topic_is_tiered() {
-    let mut client = setup::with_configs(&[("retention.ms", "60000")]);
-    let waiting = client.send(9, &produce(-1, batch(client.now, &["a"]))).pending();
-    set_tiered(&mut client, "true");
-    assert_eq!(produced(&client.take_response::<ProduceRequest>(waiting, 9).unwrap()).0, OFFLINE);
-    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))).0, OFFLINE);
-    assert_eq!(fetched(&client.send(12, &fetch(0, 0, 1)).response()).error_code, OFFLINE);
-    client.advance(Duration::from_secs(600));
-    client.run_until_idle();
-    set_tiered(&mut client, "false");
-    assert_eq!(client.call(&list_offsets(0, -2)).topics[0].partitions[0].offset, 0, "retention did not run");
-    assert_eq!(produced(&client.call(&produce(1, batch(client.now, &["b"])))), (0, 1));
+fn replica_is_offline_and_keeps_its_records_while_its_topic_is_tiered() {
+    let mut host = setup::with_configs(&[("retention.ms", "60000")]);
+    let waiting = host.send(9, &produce(-1, batch(host.now, &["a"]))).pending();
+    set_tiered(&mut host, "true");
+    assert_eq!(produced(&host.take_response::<ProduceRequest>(waiting, 9).unwrap()).0, OFFLINE);
+    assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["b"])))).0, OFFLINE);
+    assert_eq!(fetched(&host.send(12, &fetch(0, 0, 1)).response()).error_code, OFFLINE);
+    host.advance(Duration::from_secs(600));
+    host.run_until_idle();
+    set_tiered(&mut host, "false");
+    assert_eq!(host.call(&list_offsets(0, -2)).topics[0].partitions[0].offset, 0, "retention did not run");
+    assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["b"])))), (0, 1));
 }
 
 /// A node whose copy of the metadata log is behind learns only after its start that the topic is tiered.
 #[test]
-fn the_log_start_offset_of_a_tiered_replica_stays_below_its_first_local_segment() {
-    let mut client = setup::with_configs(&[("segment.ms", "1000")]);
+fn log_start_offset_of_tiered_replica_stays_below_its_first_local_segment() {
+    let mut host = setup::with_configs(&[("segment.ms", "1000")]);
     for _ in 0..2 {
-        client.call(&produce(1, batch(client.now, &["a"])));
-        client.advance(Duration::from_secs(2));
+        host.call(&produce(1, batch(host.now, &["a"])));
+        host.advance(Duration::from_secs(2));
     }
-    client.run_until_idle();
-    set_tiered(&mut client, "true");
-    client.restart();
-    client.disk.remove_file(Path::new("/data/orders-0/00000000000000000000.log")).unwrap();
-    client.restart();
-    client.run_until_idle();
-    client.advance(Duration::from_secs(600));
-    let reported = client.to_node.iter().filter_map(|input| match input {
+    host.run_until_idle();
+    set_tiered(&mut host, "true");
+    host.restart();
+    host.disk.remove_file(Path::new("/data/orders-0/00000000000000000000.log")).unwrap();
+    host.restart();
+    host.run_until_idle();
+    host.advance(Duration::from_secs(600));
+    let reported = host.to_node.iter().filter_map(|input| match input {
         NodeMessage::Checkpoints { entries, .. } => entries.iter().find(|entry| entry.partition == 0),
         _ => None,
     });
     let offsets: Vec<_> = reported.map(|entry| (entry.log_start_offset.0, entry.high_watermark.0)).collect();
     assert_eq!(offsets, [(0, 2)]);
-    assert!(client.stop(), "the shutdown is clean");
+    assert!(host.stop(), "the shutdown is clean");
 }
 
 #[test]
-fn the_leader_of_a_tiered_partition_hands_over_unless_it_is_the_last_in_sync_replica() {
+fn leader_of_tiered_partition_hands_over_unless_it_is_last_in_sync_replica() {
     for (isr, expected) in [(vec![1, 2], vec![DirectoryId::LOST]), (vec![1], vec![])] {
-        let mut client = setup::broker();
+        let mut host = setup::broker();
         let change = PartitionChangeRecord {
             topic_id: ORDERS.id.0,
             partition_id: 0,
@@ -72,9 +72,9 @@ fn the_leader_of_a_tiered_partition_hands_over_unless_it_is_the_last_in_sync_rep
             isr: Some(isr),
             ..Default::default()
         };
-        client.publish(&[change.into()]);
-        set_tiered(&mut client, "true");
-        let reported = client.to_node.iter().filter_map(|input| match input {
+        host.publish(&[change.into()]);
+        set_tiered(&mut host, "true");
+        let reported = host.to_node.iter().filter_map(|input| match input {
             NodeMessage::ReplicasPlaced { replicas } => {
                 Some(replicas.iter().map(|(_, directory)| *directory))
             }

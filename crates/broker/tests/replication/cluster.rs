@@ -178,7 +178,8 @@ impl Cluster {
         }
     }
 
-    /// Kills a broker's process, which keeps all written data. With `crash_mode` the machine also loses power.
+    /// Kills a broker's process, which keeps all written data. With `crash_mode` the machine also loses
+    /// power.
     pub fn kill(&mut self, id: i32, crash_mode: Option<CrashMode>) {
         self.broker(id).kill();
         if let Some(crash_mode) = crash_mode {

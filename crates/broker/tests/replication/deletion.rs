@@ -5,7 +5,7 @@ use ottla_protocol::messages::delete_records_request::{
 };
 use ottla_storage::io::simulated::CrashMode;
 
-use super::failing::list_offsets;
+use super::failover::list_offsets;
 use super::*;
 
 /// Deletes the records before `offset` on broker 1. Returns the error code.
@@ -22,7 +22,7 @@ fn delete_before(cluster: &mut Cluster, offset: i64) -> i16 {
 }
 
 #[test]
-fn deletion_survives_power_loss_of_all_replicas_and_a_leader_change() {
+fn deletion_survives_power_loss_of_all_replicas_and_leader_change() {
     on_three_brokers(&[("min.insync.replicas", "2")], |cluster| {
         acknowledged(cluster, 1, &["a", "b", "c"]);
         assert_eq!(delete_before(cluster, 2), 0);
@@ -37,7 +37,7 @@ fn deletion_survives_power_loss_of_all_replicas_and_a_leader_change() {
 }
 
 #[test]
-fn follower_that_missed_a_deletion_joins_the_isr_only_after_it() {
+fn follower_that_missed_deletion_joins_isr_only_after_it() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a", "b", "c"]);
         cluster.kill(2, None);
@@ -58,7 +58,7 @@ fn follower_that_missed_a_deletion_joins_the_isr_only_after_it() {
 }
 
 #[test]
-fn deletion_is_not_acknowledged_while_an_eligible_replica_is_down() {
+fn deletion_is_not_acknowledged_while_eligible_replica_is_down() {
     on_three_brokers(&[("min.insync.replicas", "2")], |cluster| {
         acknowledged(cluster, 1, &["a", "b", "c"]);
         for id in [2, 3] {

@@ -10,7 +10,7 @@ fn assert_rejected(cluster: &mut Cluster, leader: i32) {
 }
 
 #[test]
-fn a_leader_with_a_full_disk_hands_over_and_rejoins_when_there_is_space() {
+fn leader_with_full_disk_hands_over_and_rejoins_when_there_is_space() {
     on_three_brokers(&[("min.insync.replicas", "2")], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         cluster.set_free_space(1, 0);
@@ -31,7 +31,7 @@ fn a_leader_with_a_full_disk_hands_over_and_rejoins_when_there_is_space() {
 }
 
 #[test]
-fn a_leader_with_a_stalled_disk_hands_over_and_rejoins_when_it_recovers() {
+fn leader_with_stalled_disk_hands_over_and_rejoins_when_it_recovers() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         cluster.set_stalled(1, true);
@@ -46,7 +46,7 @@ fn a_leader_with_a_stalled_disk_hands_over_and_rejoins_when_it_recovers() {
 }
 
 #[test]
-fn the_last_in_sync_replica_keeps_its_leadership_on_a_full_disk() {
+fn last_in_sync_replica_keeps_its_leadership_on_full_disk() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         (1..=3).for_each(|broker| cluster.set_free_space(broker, 0));
@@ -60,7 +60,7 @@ fn the_last_in_sync_replica_keeps_its_leadership_on_a_full_disk() {
 }
 
 #[test]
-fn a_broker_opens_at_most_eight_fetch_connections_to_one_leader() {
+fn broker_opens_at_most_eight_fetch_connections_to_one_leader() {
     let mut cluster = Cluster::new(2, 8, &[]);
     // A new partition gets a fetcher of its own while the others wait for records.
     for topic in 0..4 {

@@ -1,4 +1,5 @@
-//! A replica that lacks acknowledged records does not make the others truncate theirs (docs/decisions/0019, 0029).
+//! A replica that lacks acknowledged records does not make the others truncate theirs (docs/decisions/0019,
+//! 0029).
 
 use std::path::Path;
 
@@ -75,7 +76,7 @@ fn synced_records_survive_power_loss_of_all_replicas() {
 }
 
 #[test]
-fn replicas_do_not_sync_while_the_elr_protects_their_records() {
+fn replicas_do_not_sync_while_elr_protects_their_records() {
     on_two_replicas(&[TWO_IN_SYNC], |cluster| {
         cluster.advance(seconds(6));
         assert_eq!([1, 2].map(|id| cluster.recovery_point(id, TOPIC).unwrap().0), [0, 0]);
@@ -140,14 +141,14 @@ fn only_remaining_replica_has_synced_when_its_reassignment_completes() {
     });
 }
 
-/// Ways in which an operator can damage the replica of a broker that is down.
+/// Ways in which an operator can remove the data of a broker that is down.
 const REMOVALS: [fn(&dyn Disk); 2] = [
     |disk| assert!(disk.remove_dir_all(Path::new(DIRECTORY)).unwrap()),
     |disk| assert!(disk.remove_file(Path::new(SEGMENT)).unwrap()),
 ];
 
 #[test]
-fn eligible_replica_with_removed_log_gives_way_to_the_intact_one() {
+fn eligible_replica_with_removed_log_gives_way_to_intact_one() {
     // Without checkpoints, with a checkpointed high watermark, and with a checkpointed recovery point.
     for (durability, age) in [("auto", 0), ("auto", 6), ("synced", 6)] {
         for remove in REMOVALS {
@@ -168,7 +169,7 @@ fn eligible_replica_with_removed_log_gives_way_to_the_intact_one() {
 }
 
 #[test]
-fn eligible_replica_with_shortened_log_gives_way_to_the_intact_one() {
+fn eligible_replica_with_shortened_log_gives_way_to_intact_one() {
     on_two_replicas(&[TWO_IN_SYNC], |cluster| {
         cluster.advance(seconds(6));
         cluster.kill(1, None);
@@ -181,7 +182,7 @@ fn eligible_replica_with_shortened_log_gives_way_to_the_intact_one() {
 }
 
 #[test]
-fn elected_replica_with_removed_log_serves_nothing_until_the_controller_knows() {
+fn elected_replica_with_removed_log_serves_nothing_until_controller_knows() {
     for remove in REMOVALS {
         on_two_replicas(&[TWO_IN_SYNC], |cluster| {
             [2, 1].into_iter().for_each(|id| take_down(cluster, id));
@@ -222,7 +223,7 @@ fn only_eligible_replica_does_not_lead_without_its_synced_records() {
 }
 
 #[test]
-fn partition_gets_a_leader_if_no_replica_has_created_its_log() {
+fn partition_gets_leader_if_no_replica_has_created_its_log() {
     let mut cluster = Cluster::new(2, 1, &[]);
     [1, 2].into_iter().for_each(|id| cluster.kill(id, None));
     create(&mut cluster, &[1, 2], &[TWO_IN_SYNC]);

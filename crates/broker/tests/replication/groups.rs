@@ -50,18 +50,18 @@ fn commit(cluster: &mut Cluster, to: i32, offset: i64) {
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
 
-/// The committed offset as a broker tells it, or its error.
+/// Returns the committed offset that a broker reports, or its error.
 fn committed(cluster: &mut Cluster, from: i32, require_stable: bool) -> Result<i64, ErrorCode> {
-    let ticket = ask_committed(cluster, from, require_stable);
+    let ticket = send_offset_fetch(cluster, from, require_stable);
     cluster.advance(millis(100));
-    let response = cluster.take::<OffsetFetchRequest>(ticket).expect("an answer");
+    let response = cluster.take::<OffsetFetchRequest>(ticket).expect("a response");
     match ErrorCode(response.groups[0].error_code) {
         ErrorCode::NONE => Ok(response.groups[0].topics[0].partitions[0].committed_offset),
         error => Err(error),
     }
 }
 
-fn ask_committed(cluster: &mut Cluster, from: i32, require_stable: bool) -> Ticket {
+fn send_offset_fetch(cluster: &mut Cluster, from: i32, require_stable: bool) -> Ticket {
     let topic =
         OffsetFetchRequestTopics { name: TOPIC.to_owned(), partition_indexes: vec![0], ..Default::default() };
     let group = OffsetFetchRequestGroup {
@@ -74,20 +74,20 @@ fn ask_committed(cluster: &mut Cluster, from: i32, require_stable: bool) -> Tick
     cluster.send(from, 9, &request)
 }
 
-/// How a broker answers the heartbeat of a member that it does not know.
+/// Returns a broker's error for the heartbeat of an unknown member.
 fn heartbeat(cluster: &mut Cluster, to: i32) -> ErrorCode {
     let request = HeartbeatRequest {
         group_id: GROUP.to_owned(),
-        member_id: "somebody".to_owned(),
+        member_id: "unknown".to_owned(),
         ..Default::default()
     };
     let ticket = cluster.send(to, 4, &request);
     cluster.advance(millis(100));
-    ErrorCode(cluster.take::<HeartbeatRequest>(ticket).expect("an answer").error_code)
+    ErrorCode(cluster.take::<HeartbeatRequest>(ticket).expect("a response").error_code)
 }
 
 #[test]
-fn a_coordinator_that_was_replaced_leaves_members_to_the_new_one() {
+fn replaced_coordinator_stops_serving_heartbeats() {
     on_three_brokers(&[], |cluster| {
         with_offsets(cluster);
         commit(cluster, 1, 7);
@@ -95,12 +95,16 @@ fn a_coordinator_that_was_replaced_leaves_members_to_the_new_one() {
         [0, 2, 3].into_iter().for_each(|other| cluster.partition(1, other));
         cluster.fence(1);
         cluster.advance(seconds(2));
-        assert_eq!(heartbeat(cluster, 1), ErrorCode::UNKNOWN_MEMBER_ID, "one may be silent for a while");
+        assert_eq!(heartbeat(cluster, 1), ErrorCode::UNKNOWN_MEMBER_ID, "the grace period has not ended");
         cluster.advance(seconds(10));
         assert_eq!(heartbeat(cluster, 1), ErrorCode::COORDINATOR_NOT_AVAILABLE, "long enough to be replaced");
         cluster.heal();
         cluster.partition(0, 1);
-        assert_eq!(heartbeat(cluster, 1), ErrorCode::NOT_COORDINATOR, "others know better");
+        assert_eq!(
+            heartbeat(cluster, 1),
+            ErrorCode::NOT_COORDINATOR,
+            "another replica reports a newer epoch"
+        );
         assert_eq!(heartbeat(cluster, 2), ErrorCode::UNKNOWN_MEMBER_ID);
     });
 }
@@ -118,7 +122,7 @@ fn call<R: ottla_protocol::message::Request>(
 }
 
 #[test]
-fn paused_follower_does_not_evict_a_classic_member() {
+fn paused_follower_does_not_evict_classic_member() {
     on_three_brokers(&[], |cluster| {
         with_offsets(cluster);
         let join = JoinGroupRequest {
@@ -147,7 +151,7 @@ fn paused_follower_does_not_evict_a_classic_member() {
 }
 
 #[test]
-fn consumer_heartbeat_does_not_wait_for_a_paused_follower_to_replicate_offset_commits() {
+fn consumer_heartbeat_does_not_wait_for_paused_follower_to_replicate_offset_commits() {
     on_three_brokers(&[], |cluster| {
         let feature = FeatureLevelRecord { name: "group.version".to_owned(), feature_level: 1 };
         cluster.controller().append(&[feature.into()]);
@@ -171,11 +175,11 @@ fn consumer_heartbeat_does_not_wait_for_a_paused_follower_to_replicate_offset_co
 
 /// A held OffsetFetch also delays the heartbeats that follow it on its connection.
 #[test]
-fn offset_fetch_waits_for_a_paused_follower_only_once() {
+fn offset_fetch_waits_for_paused_follower_only_once() {
     on_three_brokers(&[], |cluster| {
         with_offsets(cluster);
         cluster.pause(3);
-        let tickets = [ask_committed(cluster, 1, true), ask_committed(cluster, 1, true)];
+        let tickets = [send_offset_fetch(cluster, 1, true), send_offset_fetch(cluster, 1, true)];
         cluster.advance(millis(2_100));
         for ticket in tickets {
             let response = cluster.take::<OffsetFetchRequest>(ticket).expect("a response after one timeout");
@@ -189,18 +193,18 @@ fn offset_fetch_waits_for_a_paused_follower_only_once() {
 }
 
 #[test]
-fn a_quiet_time_is_no_silence_of_other_replicas() {
+fn idle_time_does_not_count_against_leadership_check() {
     on_three_brokers(&[], |cluster| {
         with_offsets(cluster);
         assert_eq!(heartbeat(cluster, 1), ErrorCode::UNKNOWN_MEMBER_ID);
         cluster.advance(seconds(20));
         cluster.partition(1, 3);
-        assert_eq!(heartbeat(cluster, 1), ErrorCode::UNKNOWN_MEMBER_ID, "nobody was asked for so long");
+        assert_eq!(heartbeat(cluster, 1), ErrorCode::UNKNOWN_MEMBER_ID, "no check was sent while idle");
     });
 }
 
 #[test]
-fn a_coordinator_that_was_replaced_does_not_tell_old_offsets() {
+fn replaced_coordinator_returns_no_stable_offsets() {
     on_three_brokers(&[], |cluster| {
         with_offsets(cluster);
         commit(cluster, 1, 7);
@@ -212,19 +216,23 @@ fn a_coordinator_that_was_replaced_does_not_tell_old_offsets() {
         assert_eq!(
             committed(cluster, 1, true),
             Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
-            "nobody can tell"
+            "leadership cannot be confirmed"
         );
-        assert_eq!(committed(cluster, 1, false), Ok(7), "who does not care gets what there is");
+        assert_eq!(committed(cluster, 1, false), Ok(7), "unstable reads need no check");
         cluster.heal();
         cluster.partition(0, 1);
-        assert_eq!(committed(cluster, 1, true), Err(ErrorCode::NOT_COORDINATOR), "others know better");
+        assert_eq!(
+            committed(cluster, 1, true),
+            Err(ErrorCode::NOT_COORDINATOR),
+            "another replica reports a newer epoch"
+        );
         assert_eq!(committed(cluster, 2, true), Ok(9));
     });
 }
 
-/// Seed 30257 of three leisurely nodes.
+/// Seed 30257 with three nodes and long think times.
 #[test]
-fn a_replica_that_is_only_eligible_may_have_taken_the_place_of_a_coordinator() {
+fn leadership_check_includes_eligible_leader_replicas() {
     on_three_brokers(&[], |cluster| {
         with_offsets(cluster);
         commit(cluster, 1, 7);
@@ -256,31 +264,35 @@ fn a_replica_that_is_only_eligible_may_have_taken_the_place_of_a_coordinator() {
         cluster.publish();
         cluster.heal();
         cluster.partition(0, 1);
-        assert_eq!(committed(cluster, 1, true), Err(ErrorCode::NOT_COORDINATOR), "it knows better");
+        assert_eq!(
+            committed(cluster, 1, true),
+            Err(ErrorCode::NOT_COORDINATOR),
+            "the ELR member reports a newer epoch"
+        );
     });
 }
 
 #[test]
-fn questions_that_come_while_others_are_asked_share_the_next_round() {
+fn requests_during_leadership_check_share_next_round() {
     on_three_brokers(&[], |cluster| {
         with_offsets(cluster);
         commit(cluster, 1, 7);
         cluster.delivered.clear();
         cluster.batches_requests = true;
-        let tickets: Vec<Ticket> = (0..5).map(|_| ask_committed(cluster, 1, true)).collect();
+        let tickets: Vec<Ticket> = (0..5).map(|_| send_offset_fetch(cluster, 1, true)).collect();
         cluster.batches_requests = false;
         cluster.advance(millis(100));
         for ticket in tickets {
-            let response = cluster.take::<OffsetFetchRequest>(ticket).expect("an answer");
+            let response = cluster.take::<OffsetFetchRequest>(ticket).expect("a response");
             assert_eq!(response.groups[0].error_code, 0);
         }
         assert_eq!(cluster.delivered[&ApiKey::OffsetForLeaderEpoch], 4, "two rounds to two replicas");
     });
 }
 
-/// Only what is on the disk may be compacted: else the log of a busy group grows for ever.
+/// Only synced segments are compacted, so without the sync the log of a busy group would grow without bound.
 #[test]
-fn the_coordinators_complete_segments_are_synced() {
+fn rolled_segments_of_coordinator_are_synced() {
     on_three_brokers(&[], |cluster| {
         let configs = [
             ("cleanup.policy", Some("compact")),

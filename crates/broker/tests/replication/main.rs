@@ -1,13 +1,13 @@
-//! Partitions with several replicas, on brokers as values: what is acknowledged stays, whoever fails.
+//! Tests of replicated partitions: acknowledged records survive the failure of any broker.
 
 mod cluster;
 mod deletion;
 mod disks;
 mod durability;
-mod failing;
-mod following;
+mod failover;
+mod follower;
 mod groups;
-mod leading;
+mod leader;
 #[path = "../../../metadata/tests/scenario/mod.rs"]
 mod scenario;
 mod share_groups;
@@ -30,7 +30,7 @@ use scenario::{assigned, with_configs};
 const PRODUCE_VERSION: i16 = 13;
 const FETCH_VERSION: i16 = 17;
 
-/// Runs a scenario on three brokers of one shard, and on three of three.
+/// Runs a scenario on three brokers, first with one shard each, then with three.
 fn on_three_brokers(configs: &[(&str, &str)], scenario: impl Fn(&mut Cluster)) {
     for shard_count in [1, 3] {
         let mut cluster = Cluster::new(3, shard_count, &[]);
@@ -39,7 +39,7 @@ fn on_three_brokers(configs: &[(&str, &str)], scenario: impl Fn(&mut Cluster)) {
     }
 }
 
-/// Creates the topic with one partition on these replicas, of which the first leads.
+/// Creates the topic with one partition on `replicas`. The first one leads.
 fn create(cluster: &mut Cluster, replicas: &[i32], configs: &[(&str, &str)]) {
     let configs: Vec<_> = configs.iter().map(|(name, value)| (*name, Some(*value))).collect();
     cluster.controller().create_ok(with_configs(assigned(TOPIC, &[replicas]), &configs));
@@ -58,7 +58,7 @@ fn produce(cluster: &mut Cluster, to: i32, acks: i16, values: &[&str]) -> Ticket
     cluster.send(to, PRODUCE_VERSION, &request)
 }
 
-/// Error and base offset of a Produce, if it is answered.
+/// Returns the error code and the base offset of a Produce, if its response has arrived.
 fn produced(cluster: &mut Cluster, ticket: Ticket) -> Option<(i16, i64)> {
     let response = cluster.take::<ProduceRequest>(ticket)?;
     let partition = &response.responses[0].partition_responses[0];
@@ -74,12 +74,12 @@ fn acknowledged(cluster: &mut Cluster, to: i32, values: &[&str]) -> i64 {
     offset
 }
 
-/// What a consumer gets that fetches from a broker without waiting.
+/// Fetches from a broker as a consumer, without waiting.
 fn fetch(cluster: &mut Cluster, from: i32, offset: i64) -> PartitionData {
     fetch_with(cluster, from, offset, FetchRequest::default())
 }
 
-/// The same, with the isolation level and the rack of `consumer`.
+/// Like [`fetch`], with the isolation level and the rack of `consumer`.
 fn fetch_with(cluster: &mut Cluster, from: i32, offset: i64, consumer: FetchRequest) -> PartitionData {
     let partition =
         FetchPartition { fetch_offset: offset, partition_max_bytes: 1 << 20, ..Default::default() };
@@ -101,14 +101,14 @@ fn fetch_with(cluster: &mut Cluster, from: i32, offset: i64, consumer: FetchRequ
     response.responses.into_iter().next().unwrap().partitions.into_iter().next().unwrap()
 }
 
-/// The values that a consumer reads from a broker.
+/// Returns the values that a consumer reads from a broker.
 fn read(cluster: &mut Cluster, from: i32) -> Vec<String> {
     let data = fetch(cluster, from, 0);
     assert_eq!(data.error_code, 0);
     values(&data)
 }
 
-/// The values of the records that clients see.
+/// Returns the values of all records except control records.
 fn values(data: &PartitionData) -> Vec<String> {
     let records_bytes = data.records.clone().unwrap_or_default();
     let mut bytes = &records_bytes[..];
@@ -125,7 +125,7 @@ fn values(data: &PartitionData) -> Vec<String> {
     values
 }
 
-/// `leader / isr` as the controller has it.
+/// Returns `leader / isr` from the controller's image.
 fn state(cluster: &mut Cluster) -> String {
     let id = cluster.id(0);
     let partition = cluster.controller().image().topics.partition(id).unwrap().clone();
@@ -135,7 +135,7 @@ fn state(cluster: &mut Cluster) -> String {
     format!("{} / {}", partition.leader, isr.join(","))
 }
 
-/// All logs are the same, byte for byte. Zeros that are written ahead of records do not count.
+/// Asserts that the logs are byte-identical, ignoring preallocated zeros.
 #[track_caller]
 fn assert_equal_logs(cluster: &Cluster, brokers: &[i32]) {
     let records = |mut log: Vec<u8>| {

@@ -1,4 +1,4 @@
-//! Share groups whose records, members and deliveries are kept by three different brokers.
+//! Share groups whose partition leader, group coordinator and share coordinator are three different brokers.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
@@ -21,9 +21,11 @@ const GROUP: &str = "workers";
 const GROUP_CONFIG: i8 = 32;
 const ACCEPT: i8 = 1;
 
-/// Broker 1 has the records, 2 the group, 3 what was delivered.
+/// Runs a scenario in which broker 1 leads the partition, 2 is the group coordinator, and 3 the share
+/// coordinator.
 fn on_three_brokers(scenario: impl Fn(&mut Cluster)) {
-    // Every request comes by a connection of its own, and sessions live on the shards of their connections: one shard each.
+    // One shard per broker: each request uses a new connection, and a share session belongs to its
+    // connection's shard.
     let mut cluster = Cluster::new(3, 1, &[("group.share.assignment.interval.ms", "0")]);
     create(&mut cluster, &[1, 2, 3], &[]);
     let compacted = [("cleanup.policy", Some("compact"))];
@@ -43,21 +45,22 @@ fn on_three_brokers(scenario: impl Fn(&mut Cluster)) {
     ]);
     cluster.publish();
     cluster.advance(seconds(1));
-    let (error, epoch, _) = beat(&mut cluster, 0);
+    let (error, epoch, _) = heartbeat(&mut cluster, 0);
     assert_eq!(error, 0);
-    let (error, _, partitions) = beat(&mut cluster, epoch);
+    let (error, _, partitions) = heartbeat(&mut cluster, epoch);
     assert_eq!((error, partitions), (0, Some(1)), "the state is made by now");
     scenario(&mut cluster);
 }
 
-fn ask<R: Request>(cluster: &mut Cluster, to: i32, request: &R) -> Option<R::Response> {
+fn call<R: Request>(cluster: &mut Cluster, to: i32, request: &R) -> Option<R::Response> {
     let ticket = cluster.send(to, R::API_KEY.max_stable_version(), request);
     cluster.advance(seconds(1));
     cluster.take::<R>(ticket)
 }
 
-/// Error, epoch, and how many partitions the member has if it is told.
-fn beat(cluster: &mut Cluster, epoch: i32) -> (i16, i32, Option<usize>) {
+/// Sends a heartbeat. Returns the error code, the member epoch, and the partition count if the response has
+/// an assignment.
+fn heartbeat(cluster: &mut Cluster, epoch: i32) -> (i16, i32, Option<usize>) {
     let request = ShareGroupHeartbeatRequest {
         group_id: GROUP.to_owned(),
         member_id: "a".to_owned(),
@@ -65,10 +68,10 @@ fn beat(cluster: &mut Cluster, epoch: i32) -> (i16, i32, Option<usize>) {
         subscribed_topic_names: (epoch == 0).then(|| vec![TOPIC.to_owned()]),
         ..Default::default()
     };
-    let answer = ask(cluster, 2, &request).expect("a coordinator that serves");
+    let response = call(cluster, 2, &request).expect("a coordinator that serves");
     let partitions =
-        answer.assignment.map(|it| it.topic_partitions.iter().map(|it| it.partitions.len()).sum());
-    (answer.error_code, answer.member_epoch, partitions)
+        response.assignment.map(|it| it.topic_partitions.iter().map(|it| it.partitions.len()).sum());
+    (response.error_code, response.member_epoch, partitions)
 }
 
 fn share_fetch(cluster: &Cluster, member: &str, epoch: i32, accepted: &[(i64, i64)]) -> ShareFetchRequest {
@@ -92,10 +95,10 @@ fn share_fetch(cluster: &Cluster, member: &str, epoch: i32, accepted: &[(i64, i6
     }
 }
 
-/// First and last offset, and how often these were delivered.
+/// First offset, last offset and delivery count.
 type Acquired = (i64, i64, i16);
 
-/// What a member is given by the partition's leader, and the error of its acknowledgements.
+/// Sends a ShareFetch to the leader. Returns the acquired ranges and the acknowledgement error code.
 fn fetch(
     cluster: &mut Cluster,
     member: &str,
@@ -103,12 +106,12 @@ fn fetch(
     accepted: &[(i64, i64)],
 ) -> Option<(Vec<Acquired>, i16)> {
     let request = share_fetch(cluster, member, epoch, accepted);
-    let answer = ask(cluster, 1, &request)?;
-    assert_eq!(answer.error_code, 0, "{answer:?}");
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+    let response = call(cluster, 1, &request)?;
+    assert_eq!(response.error_code, 0, "{response:?}");
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let (mut acquired, mut error) = (Vec::new(), 0);
     for partition in partitions {
-        assert_eq!(partition.error_code, 0, "{answer:?}");
+        assert_eq!(partition.error_code, 0, "{response:?}");
         error = partition.acknowledge_error_code;
         let records = partition.acquired_records.iter();
         acquired.extend(records.map(|it| (it.first_offset, it.last_offset, it.delivery_count)));
@@ -116,12 +119,12 @@ fn fetch(
     Some((acquired, error))
 }
 
-/// Where the group is, and how much is left.
+/// Returns the group's start offset and lag.
 fn progress(cluster: &mut Cluster) -> (i64, i64) {
     let group = DescribeShareGroupOffsetsRequestGroup { group_id: GROUP.to_owned(), topics: None };
-    let answer = ask(cluster, 2, &DescribeShareGroupOffsetsRequest { groups: vec![group] }).unwrap();
-    let partition = &answer.groups[0].topics[0].partitions[0];
-    assert_eq!(partition.error_code, 0, "{answer:?}");
+    let response = call(cluster, 2, &DescribeShareGroupOffsetsRequest { groups: vec![group] }).unwrap();
+    let partition = &response.groups[0].topics[0].partitions[0];
+    assert_eq!(partition.error_code, 0, "{response:?}");
     (partition.start_offset, partition.lag)
 }
 
@@ -132,28 +135,28 @@ fn write(cluster: &mut Cluster, values: &[&str]) {
 }
 
 #[test]
-fn deliveries_are_kept_by_the_broker_that_leads_their_log() {
+fn delivery_state_survives_leader_change() {
     on_three_brokers(|cluster| {
         write(cluster, &["a", "b", "c"]);
         assert_eq!(fetch(cluster, "a", 0, &[]), Some((vec![(0, 2, 1)], 0)));
         assert_eq!(fetch(cluster, "a", 1, &[(0, 1)]), Some((vec![], 0)));
-        // The start that is known is that of the last write, before it counted.
+        // The persisted start offset is the one from before the last write was applied.
         assert_eq!(progress(cluster), (0, 1));
-        // Whoever leads the partition next knows it from there.
+        // The next leader reads the state from the share coordinator.
         cluster.kill(1, None);
         cluster.fence(1);
         cluster.start(1);
         cluster.advance(seconds(2));
         let leader = state(cluster).split(' ').next().unwrap().parse().unwrap();
         let request = share_fetch(cluster, "b", 0, &[]);
-        let answer = ask(cluster, leader, &request).unwrap();
-        let record = &answer.responses[0].partitions[0].acquired_records[0];
+        let response = call(cluster, leader, &request).unwrap();
+        let record = &response.responses[0].partitions[0].acquired_records[0];
         assert_eq!((record.first_offset, record.last_offset, record.delivery_count), (2, 2, 1));
     });
 }
 
 #[test]
-fn acknowledgements_wait_for_a_share_coordinator_that_cannot_be_reached() {
+fn acknowledgements_wait_for_unreachable_share_coordinator() {
     on_three_brokers(|cluster| {
         write(cluster, &["a"]);
         assert_eq!(fetch(cluster, "a", 0, &[]), Some((vec![(0, 0, 1)], 0)));
@@ -161,17 +164,17 @@ fn acknowledgements_wait_for_a_share_coordinator_that_cannot_be_reached() {
         let request = share_fetch(cluster, "a", 1, &[(0, 0)]);
         let ticket = cluster.send(1, ShareFetchRequest::API_KEY.max_stable_version(), &request);
         cluster.advance(seconds(3));
-        assert!(cluster.take::<ShareFetchRequest>(ticket).is_none(), "nobody has written it");
+        assert!(cluster.take::<ShareFetchRequest>(ticket).is_none(), "the acknowledgement is not written");
         cluster.heal();
         cluster.advance(seconds(10));
-        let answer = cluster.take::<ShareFetchRequest>(ticket).expect("it is written");
-        assert_eq!(answer.responses[0].partitions[0].acknowledge_error_code, 0);
+        let response = cluster.take::<ShareFetchRequest>(ticket).expect("it is written");
+        assert_eq!(response.responses[0].partitions[0].acknowledge_error_code, 0);
         assert_eq!(progress(cluster), (0, 0));
     });
 }
 
 #[test]
-fn a_broker_that_stops_confirms_no_acknowledgement_that_is_not_written() {
+fn stopping_broker_fails_unwritten_acknowledgements() {
     on_three_brokers(|cluster| {
         write(cluster, &["a"]);
         assert_eq!(fetch(cluster, "a", 0, &[]), Some((vec![(0, 0, 1)], 0)));
@@ -181,8 +184,9 @@ fn a_broker_that_stops_confirms_no_acknowledgement_that_is_not_written() {
         let ticket = cluster.send(1, ShareFetchRequest::API_KEY.max_stable_version(), &request);
         cluster.advance(seconds(1));
         cluster.stop(1);
-        let answer = cluster.take::<ShareFetchRequest>(ticket).expect("whoever waits is answered");
-        let error = ErrorCode(answer.responses[0].partitions[0].acknowledge_error_code);
+        let response =
+            cluster.take::<ShareFetchRequest>(ticket).expect("the stop completes pending requests");
+        let error = ErrorCode(response.responses[0].partitions[0].acknowledge_error_code);
         assert_eq!(error, ErrorCode::REQUEST_TIMED_OUT);
     });
 }

@@ -17,7 +17,7 @@ fn set_tiered(cluster: &mut Cluster, value: &str) {
 }
 
 #[test]
-fn a_follower_does_not_replicate_a_tiered_topic() {
+fn follower_does_not_replicate_tiered_topic() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         let before = cluster.log(3, 0);

@@ -11,7 +11,7 @@ use super::*;
 
 const ID: &str = "x";
 
-/// A producer of transactions, whose coordinator is on broker 2; the partition is led by broker 1.
+/// A transactional producer. Broker 2 is its coordinator, and broker 1 leads the partition.
 struct Producer {
     id: i64,
     epoch: i16,
@@ -41,7 +41,7 @@ fn begin(cluster: &mut Cluster) -> Producer {
 }
 
 impl Producer {
-    /// Adds the partition to the transaction, as clients do that know the protocol's first version.
+    /// Adds the partition to the transaction, as clients before transaction version 2 do.
     fn add(&self, cluster: &mut Cluster, coordinator: i32) {
         let topic = AddPartitionsToTxnTopic { name: TOPIC.to_owned(), partitions: vec![0] };
         let request = AddPartitionsToTxnRequest {
@@ -58,7 +58,7 @@ impl Producer {
         assert_eq!(partition.partition_error_code, 0);
     }
 
-    /// The error of a batch of the transaction.
+    /// Produces a batch in the transaction, and returns the error code.
     fn write(&mut self, cluster: &mut Cluster, value: &str) -> i16 {
         let records = transactional(cluster.now, (self.id, self.epoch), self.sequence, &[value]);
         self.sequence += 1;
@@ -89,7 +89,7 @@ impl Producer {
     }
 }
 
-/// What a consumer reads that wants committed records alone.
+/// Returns the values and the number of aborted transactions in a `read_committed` fetch.
 fn committed(cluster: &mut Cluster, from: i32) -> (Vec<String>, usize) {
     let consumer = FetchRequest { isolation_level: 1, ..Default::default() };
     let data = fetch_with(cluster, from, 0, consumer);
@@ -97,7 +97,7 @@ fn committed(cluster: &mut Cluster, from: i32) -> (Vec<String>, usize) {
 }
 
 #[test]
-fn a_transaction_ends_on_every_broker_that_it_wrote_to() {
+fn transaction_markers_reach_every_replica() {
     on_three_brokers(&[], |cluster| {
         let mut producer = begin(cluster);
         producer.add(cluster, 2);
@@ -116,7 +116,7 @@ fn a_transaction_ends_on_every_broker_that_it_wrote_to() {
 }
 
 #[test]
-fn a_write_to_a_partition_outside_the_transaction_is_refused_by_its_coordinator() {
+fn write_outside_transaction_is_rejected_by_remote_coordinator() {
     on_three_brokers(&[], |cluster| {
         let mut producer = begin(cluster);
         assert_eq!(producer.write(cluster, "a"), 120, "TRANSACTION_ABORTABLE");
@@ -124,8 +124,8 @@ fn a_write_to_a_partition_outside_the_transaction_is_refused_by_its_coordinator(
 }
 
 #[test]
-fn markers_wait_for_a_partition_without_a_leader() {
-    // KAFKA-20734: no leader was taken for deleted, and committed records vanished.
+fn markers_wait_for_partition_without_leader() {
+    // KAFKA-20734: a partition without a leader was treated as deleted, and committed records vanished.
     for shard_count in [1, 3] {
         let mut cluster = Cluster::new(3, shard_count, &[]);
         create(&mut cluster, &[1], &[]);
@@ -144,7 +144,7 @@ fn markers_wait_for_a_partition_without_a_leader() {
 }
 
 #[test]
-fn markers_wait_for_a_leader_that_cannot_be_reached() {
+fn markers_wait_for_unreachable_leader() {
     on_three_brokers(&[], |cluster| {
         let mut producer = begin(cluster);
         producer.add(cluster, 2);
@@ -159,7 +159,7 @@ fn markers_wait_for_a_leader_that_cannot_be_reached() {
 }
 
 #[test]
-fn another_coordinator_ends_what_the_last_one_began() {
+fn new_coordinator_completes_prepared_transaction() {
     on_three_brokers(&[], |cluster| {
         let mut producer = begin(cluster);
         producer.add(cluster, 2);
@@ -176,7 +176,7 @@ fn another_coordinator_ends_what_the_last_one_began() {
 }
 
 #[test]
-fn coordinators_use_the_request_timeout_and_fetchers_the_replica_socket_timeout() {
+fn coordinators_use_request_timeout_and_fetchers_replica_socket_timeout() {
     let mut cluster =
         Cluster::new(3, 1, &[("request.timeout.ms", "7000"), ("replica.socket.timeout.ms", "8000")]);
     create(&mut cluster, &[1, 2, 3], &[]);

@@ -1,4 +1,4 @@
-//! A transactional producer as a client library is one, and a consumer that reads what is committed.
+//! A transactional producer and a `read_committed` consumer that behave like client libraries.
 
 use ottla_broker::testkit::metadata::{OFFSETS, ORDERS, TRANSACTIONS, Topic, feature};
 use ottla_broker::testkit::requests::{fetch_from, fetched, produce_to, produced, transactional};
@@ -27,106 +27,107 @@ use crate::setup;
 pub const TRANSACTIONAL_ID: &str = "billing";
 pub const GROUP: &str = "readers";
 
-/// A broker whose cluster is at this level of `transaction.version`.
+/// Starts a broker at this level of `transaction.version`.
 pub fn broker(level: i16) -> BrokerHost {
     broker_with(level, &[])
 }
 
 pub fn broker_with(level: i16, configs: &[(&'static str, &'static str)]) -> BrokerHost {
-    let mut client = setup::start(Options {
+    let mut host = setup::start(Options {
         topics: vec![ORDERS, OFFSETS, TRANSACTIONS],
         broker_configs: configs.to_vec(),
         ..Options::default()
     });
-    client.publish(&[feature("transaction.version", level)]);
-    settle(&mut client);
-    client
+    host.publish(&[feature("transaction.version", level)]);
+    run_briefly(&mut host);
+    host
 }
 
-/// Lets everything happen that need not wait: on the disk, in the control plane, and what is tried again soon.
-pub fn settle(client: &mut BrokerHost) {
+/// Runs the broker for 200 ms, which covers jobs, producer id allocation and short retry backoffs.
+pub fn run_briefly(host: &mut BrokerHost) {
     for _ in 0..20 {
-        client.grant_producer_ids(1000);
-        client.run_until_idle();
-        client.advance(std::time::Duration::from_millis(10));
+        host.grant_producer_ids(1000);
+        host.run_until_idle();
+        host.advance(std::time::Duration::from_millis(10));
     }
-    client.run_until_idle();
+    host.run_until_idle();
 }
 
-/// Sends a request and waits for its answer.
-pub fn ask<R: Request>(client: &mut BrokerHost, version: i16, request: &R) -> R::Response
+/// Sends a request and waits for its response.
+pub fn call<R: Request>(host: &mut BrokerHost, version: i16, request: &R) -> R::Response
 where
     R::Response: std::fmt::Debug,
 {
-    match client.send(version, request) {
+    match host.send(version, request) {
         Outcome::Response(response) => response,
         Outcome::Pending(id) => {
-            settle(client);
-            client.take_response::<R>(id, version).expect("answered when everything has happened")
+            run_briefly(host);
+            host.take_response::<R>(id, version).expect("a response within 200 ms")
         }
         other => panic!("{other:?}"),
     }
 }
 
-pub fn init(client: &mut BrokerHost, transactional_id: &str, timeout_ms: i32) -> InitProducerIdResponse {
+pub fn init(host: &mut BrokerHost, transactional_id: &str, timeout_ms: i32) -> InitProducerIdResponse {
     let request = InitProducerIdRequest {
         transactional_id: Some(transactional_id.to_owned()),
         transaction_timeout_ms: timeout_ms,
         ..Default::default()
     };
-    ask(client, 5, &request)
+    call(host, 5, &request)
 }
 
 pub struct Producer {
     pub transactional_id: String,
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// What the client speaks: 2 lets the broker add partitions, and takes its next epoch from the end of a transaction.
+    /// The client's transaction version. With 2, the broker adds partitions, and EndTxn returns the next
+    /// epoch.
     level: i16,
     sequences: [i32; 2],
     added: Vec<i32>,
 }
 
 impl Producer {
-    pub fn new(client: &mut BrokerHost, level: i16) -> Self {
-        Self::named(client, level, TRANSACTIONAL_ID)
+    pub fn new(host: &mut BrokerHost, level: i16) -> Self {
+        Self::named(host, level, TRANSACTIONAL_ID)
     }
 
-    pub fn named(client: &mut BrokerHost, level: i16, transactional_id: &str) -> Self {
-        Self::make(client, level, transactional_id, 60_000)
+    pub fn named(host: &mut BrokerHost, level: i16, transactional_id: &str) -> Self {
+        Self::make(host, level, transactional_id, 60_000)
     }
 
-    pub fn with_timeout(client: &mut BrokerHost, level: i16, timeout_ms: i32) -> Self {
-        Self::make(client, level, TRANSACTIONAL_ID, timeout_ms)
+    pub fn with_timeout(host: &mut BrokerHost, level: i16, timeout_ms: i32) -> Self {
+        Self::make(host, level, TRANSACTIONAL_ID, timeout_ms)
     }
 
-    fn make(client: &mut BrokerHost, level: i16, transactional_id: &str, timeout_ms: i32) -> Self {
-        let mut answer = init(client, transactional_id, timeout_ms);
-        while answer.error_code == ErrorCode::CONCURRENT_TRANSACTIONS.0 {
-            settle(client);
-            answer = init(client, transactional_id, timeout_ms);
+    fn make(host: &mut BrokerHost, level: i16, transactional_id: &str, timeout_ms: i32) -> Self {
+        let mut response = init(host, transactional_id, timeout_ms);
+        while response.error_code == ErrorCode::CONCURRENT_TRANSACTIONS.0 {
+            run_briefly(host);
+            response = init(host, transactional_id, timeout_ms);
         }
-        assert_eq!(answer.error_code, 0);
+        assert_eq!(response.error_code, 0);
         Self {
             transactional_id: transactional_id.to_owned(),
-            producer_id: answer.producer_id,
-            producer_epoch: answer.producer_epoch,
+            producer_id: response.producer_id,
+            producer_epoch: response.producer_epoch,
             level,
             sequences: [0; 2],
             added: Vec::new(),
         }
     }
 
-    /// Version of Produce.
+    /// Returns the Produce version for the client's transaction version.
     pub fn produce_version(&self) -> i16 {
         if self.level >= 2 { newest(ApiKey::Produce) } else { 11 }
     }
 
-    /// A batch for `orders`, as the next of the producer.
-    pub fn produce(&self, client: &BrokerHost, topic: Topic, index: i32, values: &[&str]) -> ProduceRequest {
+    /// Returns a Produce with the producer's next batch.
+    pub fn produce(&self, host: &BrokerHost, topic: Topic, index: i32, values: &[&str]) -> ProduceRequest {
         let sequence = self.sequences[usize::try_from(index).unwrap()];
         let producer = (self.producer_id, self.producer_epoch);
-        let records = transactional(client.now, producer, sequence, values);
+        let records = transactional(host.now, producer, sequence, values);
         ProduceRequest {
             transactional_id: Some(self.transactional_id.clone()),
             ..produce_to(topic, index, -1, records)
@@ -134,7 +135,7 @@ impl Producer {
     }
 
     /// Adds a partition as clients before transaction version 2 do.
-    pub fn add(&mut self, client: &mut BrokerHost, index: i32) -> i16 {
+    pub fn add(&mut self, host: &mut BrokerHost, index: i32) -> i16 {
         let topic = AddPartitionsToTxnTopic { name: ORDERS.name.to_owned(), partitions: vec![index] };
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.transactional_id.clone(),
@@ -143,33 +144,34 @@ impl Producer {
             v3_and_below_topics: vec![topic],
             ..Default::default()
         };
-        let answer = ask(client, 3, &request);
+        let response = call(host, 3, &request);
         self.added.push(index);
-        answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
     }
 
-    /// Error and base offset of a batch to a partition of `orders`. The sequence moves on if it is written.
-    pub fn send(&mut self, client: &mut BrokerHost, index: i32, values: &[&str]) -> (i16, i64) {
+    /// Produces to a partition of `orders`, and returns the error code and the base offset. Success advances
+    /// the sequence.
+    pub fn send(&mut self, host: &mut BrokerHost, index: i32, values: &[&str]) -> (i16, i64) {
         if self.level < 2 && !self.added.contains(&index) {
-            let error = self.add(client, index);
+            let error = self.add(host, index);
             if error != 0 && error != ErrorCode::PRODUCER_FENCED.0 {
                 return (error, -1);
             }
         }
-        let request = self.produce(client, ORDERS, index, values);
-        let result = produced(&ask(client, self.produce_version(), &request));
+        let request = self.produce(host, ORDERS, index, values);
+        let result = produced(&call(host, self.produce_version(), &request));
         if result.0 == 0 {
             self.advance(index, values.len());
         }
         result
     }
 
-    /// A batch of so many records is written.
+    /// Advances the sequence of a partition by `count` records.
     pub fn advance(&mut self, index: i32, count: usize) {
         self.sequences[usize::try_from(index).unwrap()] += i32::try_from(count).unwrap();
     }
 
-    /// An EndTxn in the version that the client speaks.
+    /// Returns an EndTxn and its version.
     pub fn end_request(&self, committed: bool) -> (i16, EndTxnRequest) {
         let request = EndTxnRequest {
             transactional_id: self.transactional_id.clone(),
@@ -181,31 +183,31 @@ impl Producer {
     }
 
     /// Ends the transaction. Returns the error.
-    pub fn end(&mut self, client: &mut BrokerHost, committed: bool) -> i16 {
+    pub fn end(&mut self, host: &mut BrokerHost, committed: bool) -> i16 {
         let (version, request) = self.end_request(committed);
-        let answer = ask(client, version, &request);
-        if answer.error_code == 0 {
+        let response = call(host, version, &request);
+        if response.error_code == 0 {
             self.added.clear();
             if version >= 5 {
-                (self.producer_id, self.producer_epoch) = (answer.producer_id, answer.producer_epoch);
+                (self.producer_id, self.producer_epoch) = (response.producer_id, response.producer_epoch);
                 self.sequences = [0; 2];
             }
         }
-        answer.error_code
+        response.error_code
     }
 
-    pub fn commit(&mut self, client: &mut BrokerHost) {
-        assert_eq!(self.end(client, true), 0);
-        settle(client);
+    pub fn commit(&mut self, host: &mut BrokerHost) {
+        assert_eq!(self.end(host, true), 0);
+        run_briefly(host);
     }
 
-    pub fn abort(&mut self, client: &mut BrokerHost) {
-        assert_eq!(self.end(client, false), 0);
-        settle(client);
+    pub fn abort(&mut self, host: &mut BrokerHost) {
+        assert_eq!(self.end(host, false), 0);
+        run_briefly(host);
     }
 
     /// Commits an offset of `orders-0` for the group in the transaction. Returns the error.
-    pub fn commit_offset(&mut self, client: &mut BrokerHost, offset: i64) -> i16 {
+    pub fn commit_offset(&mut self, host: &mut BrokerHost, offset: i64) -> i16 {
         if self.level < 2 {
             let request = AddOffsetsToTxnRequest {
                 transactional_id: self.transactional_id.clone(),
@@ -213,17 +215,17 @@ impl Producer {
                 producer_epoch: self.producer_epoch,
                 group_id: GROUP.to_owned(),
             };
-            let error = ask(client, 3, &request).error_code;
+            let error = call(host, 3, &request).error_code;
             if error != 0 {
                 return error;
             }
         }
         let version = if self.level >= 2 { 5 } else { 4 };
-        let answer = ask(client, version, &self.offset_commit(offset));
-        answer.topics[0].partitions[0].error_code
+        let response = call(host, version, &self.offset_commit(offset));
+        response.topics[0].partitions[0].error_code
     }
 
-    /// A TxnOffsetCommit.
+    /// Returns a TxnOffsetCommit for `orders-0`.
     pub fn offset_commit(&self, offset: i64) -> TxnOffsetCommitRequest {
         let partition = TxnOffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
         let topic = TxnOffsetCommitRequestTopic {
@@ -242,24 +244,24 @@ impl Producer {
     }
 }
 
-/// High watermark and last stable offset of a partition of `orders`.
-pub fn end_offsets(client: &mut BrokerHost, index: i32) -> (i64, i64) {
-    let answer = ask(client, 12, &fetch_from(ORDERS, &[(index, 0)], 0, 1));
-    let partition = fetched(&answer);
+/// Returns the high watermark and the last stable offset of a partition of `orders`.
+pub fn end_offsets(host: &mut BrokerHost, index: i32) -> (i64, i64) {
+    let response = call(host, 12, &fetch_from(ORDERS, &[(index, 0)], 0, 1));
+    let partition = fetched(&response);
     (partition.high_watermark, partition.last_stable_offset)
 }
 
-/// What a consumer of `orders-0` sees that reads what is committed.
-pub fn committed(client: &mut BrokerHost) -> Vec<String> {
-    committed_of(client, 0)
+/// Returns the values that a `read_committed` consumer reads from `orders-0`.
+pub fn committed(host: &mut BrokerHost) -> Vec<String> {
+    committed_of(host, 0)
 }
 
-/// What a consumer sees that reads what is committed, as client libraries find it out: records of aborted transactions
-/// are those of a producer in the list, from the first offset there up to the next abort marker.
-pub fn committed_of(client: &mut BrokerHost, index: i32) -> Vec<String> {
+/// Returns the values that a `read_committed` consumer reads. Like client libraries, it skips the records of
+/// each listed aborted transaction, from its first offset to the producer's next abort marker.
+pub fn committed_of(host: &mut BrokerHost, index: i32) -> Vec<String> {
     let request = FetchRequest { isolation_level: 1, ..fetch_from(ORDERS, &[(index, 0)], 0, 1) };
-    let answer = ask(client, 12, &request);
-    let partition = fetched(&answer);
+    let response = call(host, 12, &request);
+    let partition = fetched(&response);
     assert_eq!(partition.error_code, 0);
     let mut aborted: Vec<(i64, i64)> = partition
         .aborted_transactions

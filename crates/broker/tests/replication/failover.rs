@@ -1,4 +1,4 @@
-//! Leaders fail, and come back with what nobody else has.
+//! Leaders that fail, and return with unreplicated records.
 
 use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -9,7 +9,7 @@ use ottla_storage::io::simulated::CrashMode;
 use super::*;
 
 #[test]
-fn another_leader_has_all_that_was_acknowledged() {
+fn new_leader_has_all_acknowledged_records() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         acknowledged(cluster, 1, &["b"]);
@@ -27,7 +27,7 @@ fn another_leader_has_all_that_was_acknowledged() {
 }
 
 #[test]
-fn what_a_former_leader_has_alone_is_cut() {
+fn former_leader_truncates_unreplicated_records() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         cluster.partition(1, 2);
@@ -47,7 +47,7 @@ fn what_a_former_leader_has_alone_is_cut() {
 }
 
 #[test]
-fn a_leader_that_does_not_know_that_it_was_replaced_acknowledges_nothing() {
+fn replaced_leader_acknowledges_nothing() {
     on_three_brokers(&[("min.insync.replicas", "2")], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         for other in [0, 2, 3] {
@@ -68,20 +68,20 @@ fn a_leader_that_does_not_know_that_it_was_replaced_acknowledges_nothing() {
     });
 }
 
-/// What a consumer is told that asks where the records from `timestamp` on begin: error and offset.
+/// Sends a consumer's ListOffsets, and returns the error code and the offset.
 pub fn list_offsets(cluster: &mut Cluster, from: i32, timestamp: i64) -> (i16, i64) {
     let partition = ListOffsetsPartition { timestamp, current_leader_epoch: -1, ..Default::default() };
     let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions: vec![partition] }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
     let ticket = cluster.send(from, 10, &request);
-    let response = cluster.take::<ListOffsetsRequest>(ticket).expect("an answer at once");
+    let response = cluster.take::<ListOffsetsRequest>(ticket).expect("a response at once");
     let partition = &response.topics[0].partitions[0];
     (partition.error_code, partition.offset)
 }
 
 /// Source: Kafka `Partition.fetchOffsetForTimestamp`.
 #[test]
-fn a_leader_that_does_not_know_all_that_is_committed_finds_what_it_knows() {
+fn new_leader_lists_only_offsets_below_its_high_watermark() {
     on_three_brokers(&[], |cluster| {
         let first = cluster.now.wall.0;
         acknowledged(cluster, 1, &["a"]);
@@ -100,7 +100,7 @@ fn a_leader_that_does_not_know_all_that_is_committed_finds_what_it_knows() {
 }
 
 #[test]
-fn two_fast_failovers_leave_no_difference() {
+fn two_fast_failovers_leave_logs_equal() {
     // KAFKA-6361.
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a"]);
@@ -128,7 +128,7 @@ fn two_fast_failovers_leave_no_difference() {
 }
 
 #[test]
-fn the_power_of_any_one_node_may_fail() {
+fn records_survive_power_loss_of_any_one_node() {
     // KIP-966: the replica that lost its tail must not lead before it has it again.
     for victim in [1, 2, 3] {
         on_three_brokers(&[("min.insync.replicas", "2")], |cluster| {
@@ -148,7 +148,7 @@ fn the_power_of_any_one_node_may_fail() {
 }
 
 #[test]
-fn a_replica_whose_directory_failed_does_not_pass_for_one_in_sync() {
+fn replica_in_failed_directory_does_not_rejoin_isr() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         cluster.advance(seconds(3));
@@ -162,7 +162,7 @@ fn a_replica_whose_directory_failed_does_not_pass_for_one_in_sync() {
 }
 
 #[test]
-fn whoever_waits_while_another_leader_comes_is_told_which() {
+fn delayed_produce_gets_new_leader_on_leader_change() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         [2, 3].into_iter().for_each(|other| cluster.partition(1, other));
@@ -173,7 +173,7 @@ fn whoever_waits_while_another_leader_comes_is_told_which() {
             PartitionChangeRecord { partition_id: 0, topic_id: id.topic_id.0, leader, ..Default::default() };
         cluster.controller().append(&[change.into()]);
         cluster.publish();
-        let response = cluster.take::<ProduceRequest>(waiting).expect("an answer");
+        let response = cluster.take::<ProduceRequest>(waiting).expect("a response");
         let partition = &response.responses[0].partition_responses[0];
         assert_eq!((partition.error_code, partition.current_leader.leader_id), (6, leader));
         assert_eq!(response.node_endpoints[0].node_id, leader);

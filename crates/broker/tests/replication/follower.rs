@@ -1,9 +1,9 @@
-//! What a follower has, shows and cuts.
+//! Followers: reads, truncation, throttling and backoff.
 
 use super::*;
 
 #[test]
-fn consumers_may_read_from_a_follower_what_it_knows_to_be_committed() {
+fn follower_serves_committed_records() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a", "b"]);
         cluster.advance(seconds(1));
@@ -12,9 +12,9 @@ fn consumers_may_read_from_a_follower_what_it_knows_to_be_committed() {
     });
 }
 
-/// After a power cut it may have again what it had cut off, below the high watermark of its checkpoint.
+/// After a power loss, truncated records can reappear below the checkpointed high watermark.
 #[test]
-fn a_follower_that_has_started_serves_consumers_once_its_leader_has_seen_its_log() {
+fn restarted_follower_serves_consumers_only_after_divergence_check() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a", "b"]);
         cluster.advance(seconds(6));
@@ -30,7 +30,7 @@ fn a_follower_that_has_started_serves_consumers_once_its_leader_has_seen_its_log
 }
 
 #[test]
-fn a_follower_that_was_away_for_long_begins_where_the_leader_does() {
+fn follower_behind_log_start_restarts_at_leaders_log_start() {
     on_three_brokers(&[("segment.bytes", "1048576"), ("retention.ms", "60000")], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         cluster.partition(1, 3);
@@ -50,7 +50,7 @@ fn a_follower_that_was_away_for_long_begins_where_the_leader_does() {
 }
 
 #[test]
-fn a_consumer_is_sent_to_the_replica_in_its_rack() {
+fn consumer_is_redirected_to_replica_in_its_rack() {
     // KIP-392.
     for shard_count in [1, 3] {
         let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -68,21 +68,22 @@ fn a_consumer_is_sent_to_the_replica_in_its_rack() {
         assert_eq!(nearest(1, ""), (-1, true));
         cluster.advance(seconds(1));
         let data = fetch(&mut cluster, 3, 0);
-        assert_eq!(values(&data), ["a"], "the replica serves whoever was sent to it");
+        assert_eq!(values(&data), ["a"], "the replica serves redirected consumers");
     }
 }
 
 #[test]
-fn who_stops_is_not_woken_to_fetch() {
+fn stopped_follower_has_no_fetch_deadline() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         cluster.stop(2);
-        // Panics if a deadline that is due does not pass.
+        // Panics if a shard spins on an expired deadline.
         cluster.advance(seconds(60));
     });
 }
 
-/// Has a throttled replica fetch so many batches of 10 KB. It is not in sync after `too_soon` seconds, and is after `enough`.
+/// Lets a throttled replica catch up on `batches` batches of 10 KB. It must be out of sync after `too_soon`
+/// seconds, and in sync after `enough`.
 fn copy_throttled(side: &str, rate: &'static str, batches: usize, [too_soon, enough]: [u64; 2]) {
     let (rate_config, replicas_config) = match side {
         "leader" => ("leader.replication.throttled.rate", "leader.replication.throttled.replicas"),
@@ -110,21 +111,21 @@ fn copy_throttled(side: &str, rate: &'static str, batches: usize, [too_soon, eno
 }
 
 #[test]
-fn a_replica_on_the_move_is_copied_as_fast_as_the_broker_may() {
+fn follower_throttle_limits_catch_up_rate() {
     // 100 KB take ten seconds.
     copy_throttled("follower", "10000", 10, [7, 15]);
 }
 
 #[test]
-fn a_leader_sends_throttled_replicas_as_much_as_it_may_and_no_less() {
+fn leader_throttle_limits_catch_up_rate() {
     // 500 KB take five seconds.
     copy_throttled("leader", "100000", 50, [4, 7]);
 }
 
 #[test]
-fn followers_that_know_of_a_partition_before_its_leader_ask_again_soon_and_then_less_often() {
+fn followers_back_off_until_leader_has_partition() {
     let fetch = ottla_protocol::api::ApiKey::Fetch;
-    for (late, patience) in [(millis(10), millis(60)), (seconds(5), millis(1100))] {
+    for (late, timeout) in [(millis(10), millis(60)), (seconds(5), millis(1100))] {
         let mut cluster = Cluster::new(3, 1, &[]);
         cluster.partition(0, 1);
         create(&mut cluster, &[1, 2, 3], &[]);
@@ -133,7 +134,7 @@ fn followers_that_know_of_a_partition_before_its_leader_ask_again_soon_and_then_
         cluster.heal();
         cluster.publish();
         let ticket = produce(&mut cluster, 1, -1, &["a"]);
-        cluster.advance(patience);
+        cluster.advance(timeout);
         assert_eq!(produced(&mut cluster, ticket), Some((0, 0)), "the leader is {late:?} late");
     }
 }

@@ -1,4 +1,4 @@
-//! What a leader with followers acknowledges, and whom it holds in sync.
+//! Leaders: acknowledgements and ISR changes.
 
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -8,7 +8,7 @@ use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use super::*;
 
 #[test]
-fn what_is_acknowledged_is_on_every_in_sync_replica() {
+fn acknowledged_records_are_on_every_in_sync_replica() {
     on_three_brokers(&[], |cluster| {
         assert_eq!(acknowledged(cluster, 1, &["a", "b"]), 0);
         assert_eq!(acknowledged(cluster, 1, &["c"]), 2);
@@ -18,13 +18,13 @@ fn what_is_acknowledged_is_on_every_in_sync_replica() {
 }
 
 #[test]
-fn a_record_that_a_follower_lacks_is_neither_acknowledged_nor_read() {
+fn unreplicated_record_is_neither_acknowledged_nor_read() {
     on_three_brokers(&[], |cluster| {
         cluster.partition(1, 3);
         cluster.advance(seconds(1));
         let ticket = produce(cluster, 1, -1, &["a"]);
         let fast = produce(cluster, 1, 1, &["b"]);
-        assert_eq!(produced(cluster, fast), Some((0, 1)), "acks=1 waits for nobody");
+        assert_eq!(produced(cluster, fast), Some((0, 1)), "acks=1 does not wait for followers");
         cluster.advance(seconds(2));
         assert_eq!(produced(cluster, ticket), None);
         assert_eq!(read(cluster, 1), [""; 0]);
@@ -37,7 +37,7 @@ fn a_record_that_a_follower_lacks_is_neither_acknowledged_nor_read() {
 }
 
 #[test]
-fn a_follower_that_lags_leaves_and_comes_back() {
+fn lagging_follower_leaves_and_rejoins_isr() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         cluster.partition(1, 3);
@@ -53,7 +53,7 @@ fn a_follower_that_lags_leaves_and_comes_back() {
 }
 
 #[test]
-fn a_follower_that_is_killed_holds_writes_up_for_a_moment() {
+fn killed_follower_delays_writes_only_briefly() {
     on_three_brokers(&[("min.insync.replicas", "2")], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         cluster.kill(3, None);
@@ -70,7 +70,7 @@ fn a_follower_that_is_killed_holds_writes_up_for_a_moment() {
 }
 
 #[test]
-fn too_few_replicas_take_no_write_that_wants_all() {
+fn acks_all_is_rejected_below_min_insync_replicas() {
     on_three_brokers(&[("min.insync.replicas", "2")], |cluster| {
         acknowledged(cluster, 1, &["a"]);
         for id in [2, 3] {
@@ -82,7 +82,7 @@ fn too_few_replicas_take_no_write_that_wants_all() {
         assert_eq!(produced(cluster, ticket), Some((19, -1)), "NOT_ENOUGH_REPLICAS");
         let ticket = produce(cluster, 1, 1, &["c"]);
         assert_eq!(produced(cluster, ticket), Some((0, 1)));
-        assert_eq!(read(cluster, 1), ["a"], "what one replica has is not committed");
+        assert_eq!(read(cluster, 1), ["a"], "records below min.insync.replicas are not committed");
         cluster.start(2);
         cluster.advance(seconds(2));
         assert_eq!(read(cluster, 1), ["a", "c"]);
@@ -90,7 +90,7 @@ fn too_few_replicas_take_no_write_that_wants_all() {
 }
 
 #[test]
-fn deleted_records_are_gone_from_every_replica_before_that_is_said() {
+fn delete_records_waits_for_every_replica() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a", "b"]);
         acknowledged(cluster, 1, &["c"]);
@@ -99,30 +99,30 @@ fn deleted_records_are_gone_from_every_replica_before_that_is_said() {
             let topic = DeleteRecordsTopic { name: TOPIC.to_owned(), partitions: vec![partition] };
             cluster.send(1, 2, &DeleteRecordsRequest { topics: vec![topic], timeout_ms: 5_000 })
         };
-        let answer = |cluster: &mut Cluster, ticket| {
+        let result = |cluster: &mut Cluster, ticket| {
             let response = cluster.take::<DeleteRecordsRequest>(ticket)?;
             let partition = &response.topics[0].partitions[0];
             Some((partition.error_code, partition.low_watermark))
         };
         let ticket = delete(cluster, 2);
-        assert_eq!(answer(cluster, ticket), None);
+        assert_eq!(result(cluster, ticket), None);
         cluster.advance(seconds(1));
-        assert_eq!(answer(cluster, ticket), Some((0, 2)));
+        assert_eq!(result(cluster, ticket), Some((0, 2)));
         for broker in [1, 2, 3] {
             assert_eq!(fetch(cluster, broker, 1).error_code, 1, "OFFSET_OUT_OF_RANGE");
         }
         cluster.partition(1, 3);
         cluster.advance(seconds(1));
         let ticket = delete(cluster, 3);
-        assert_eq!(answer(cluster, ticket), None);
+        assert_eq!(result(cluster, ticket), None);
         cluster.advance(seconds(6));
-        assert_eq!(answer(cluster, ticket), Some((7, 2)), "REQUEST_TIMED_OUT");
+        assert_eq!(result(cluster, ticket), Some((7, 2)), "REQUEST_TIMED_OUT");
     });
 }
 
-/// What waited for the others waits for the disk then.
+/// Requests that waited for followers then wait for the sync.
 #[test]
-fn who_waits_for_replicas_that_are_taken_away_is_answered() {
+fn delayed_requests_complete_when_followers_are_removed() {
     on_three_brokers(&[], |cluster| {
         acknowledged(cluster, 1, &["a", "b"]);
         cluster.partition(1, 2);
@@ -144,7 +144,7 @@ fn who_waits_for_replicas_that_are_taken_away_is_answered() {
         cluster.publish();
         cluster.advance(millis(100));
         assert_eq!(produced(cluster, written), Some((0, 2)));
-        let response = cluster.take::<DeleteRecordsRequest>(deleted).expect("nobody else has to delete");
+        let response = cluster.take::<DeleteRecordsRequest>(deleted).expect("no other replica remains");
         assert_eq!(response.topics[0].partitions[0].low_watermark, 1);
     });
 }
