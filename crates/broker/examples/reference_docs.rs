@@ -1,8 +1,7 @@
-//! Writes the reference pages that are derived from tables in the code. `cargo xtask docs` runs it, and a
-//! test checks that the pages are up to date. It is not part of `xtask`, which must build even when the
-//! broker does not.
+//! Generates the reference pages from tables in the code. `cargo xtask docs` runs it, and a test checks that
+//! the pages are up to date. It is not part of `xtask`, which must build even when the broker does not.
 
-#![allow(clippy::disallowed_methods)] // A development tool that writes files; not part of the core.
+#![allow(clippy::disallowed_methods)] // A development tool, not part of the core: it writes files.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -30,7 +29,7 @@ pub fn pages() -> [(&'static str, String); 3] {
     ]
 }
 
-/// Returns the location of a page, given its path relative to the repository root.
+/// Returns the absolute path of a page.
 pub fn file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }

@@ -1,44 +1,45 @@
-//! What a fuzzer needs of a shard: scripts of requests and events, run on a simulated disk against the rules that hold for
-//! whatever a peer sends.
+//! Fuzz target for the shards: scripts of requests and events, run on a simulated disk and checked against
+//! invariants that hold for any input.
 //!
 //! ```text
 //! script:   item*
 //! item:     opcode u8 | size u16 | bytes        opcode: a frame on one of four connections, or an event
 //! ```
-//! The rules: nothing panics; every request is answered once, in one whole frame with its own correlation id, or its
-//! connection is closed; what waits has a deadline; a stop answers everybody.
+//! The invariants: nothing panics; every request gets one response, in one complete frame with its
+//! correlation id, or its connection is closed; every pending request has a deadline; a stop completes all
+//! pending requests.
 //!
 //! Only built for tests and with the feature `fuzzing`.
 
 pub mod amplification;
+mod execution;
 mod requests;
-mod world;
 
 use ottla_protocol::fuzzing::{Random, Target};
 
-use world::World;
+use execution::Execution;
 
 /// The targets of this crate.
 pub const TARGETS: &[Target] = &[Target { name: "dispatch", run, seed, memory_max }];
 
-/// What a shard on a simulated disk is made of, and what its answers may take: an answer may list all that there is for
-/// every name in the request.
+/// Returns the memory limit in bytes for a script of `size` bytes. It covers the shards, the simulated disk,
+/// and responses that list all state for every name in a request.
 fn memory_max(size: usize) -> u64 {
     (8 << 20) + 256 * size as u64
 }
 
-/// What an item of a script is.
+/// The kind of a script item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Opcode {
     /// A frame on the connection of this index.
     Frame(u8),
     /// The end of a run of frames.
     EndRound,
-    /// Jobs are run.
+    /// Runs the queued jobs.
     RunJobs,
-    /// Time passes; the bytes say how much.
-    Pass,
-    /// Something happens; the bytes say what.
+    /// Advances the clock by the amount in the item's bytes.
+    Advance,
+    /// Injects the event that the item's bytes encode.
     Event,
 }
 
@@ -48,32 +49,32 @@ impl Opcode {
             0..=9 => Self::Frame(byte >> 6),
             10 => Self::EndRound,
             11 | 12 => Self::RunJobs,
-            13 => Self::Pass,
+            13 => Self::Advance,
             _ => Self::Event,
         }
     }
 }
 
-/// Runs a script. Whether every request of it was answered. Panics if a rule is broken.
+/// Runs a script. Returns `true` if no connection was closed. Panics if an invariant is violated.
 fn run(script: &[u8]) -> bool {
-    let mut world = World::new();
+    let mut execution = Execution::new();
     let mut rest = script;
     while let Some(([opcode, high, low], after)) = rest.split_first_chunk() {
         let size = usize::from(u16::from_be_bytes([*high, *low])).min(after.len());
         let (bytes, after) = after.split_at(size);
         match Opcode::of(*opcode) {
-            Opcode::Frame(connection) => world.request(connection.into(), bytes),
-            Opcode::EndRound => world.end_round(),
-            Opcode::RunJobs => world.run_jobs(),
-            Opcode::Pass => world.pass(bytes),
-            Opcode::Event => world.event(bytes),
+            Opcode::Frame(connection) => execution.request(connection.into(), bytes),
+            Opcode::EndRound => execution.end_round(),
+            Opcode::RunJobs => execution.run_jobs(),
+            Opcode::Advance => execution.advance(bytes),
+            Opcode::Event => execution.event(bytes),
         }
         rest = after;
     }
-    world.finish()
+    execution.finish()
 }
 
-/// A script of a few requests, most of them about what exists.
+/// Generates a script of a few requests, most of which refer to existing state.
 fn seed(random: &mut Random) -> Vec<u8> {
     let mut script = Vec::new();
     while script.is_empty() || !random.one_in(5) {
@@ -108,18 +109,18 @@ fn push(script: &mut Vec<u8>, opcode: u8, bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    /// As many as a debug build runs in a few seconds.
+    /// Number of scripts that a debug build runs in a few seconds.
     const EXECUTIONS: u64 = 3000;
 
     #[test]
-    fn whatever_is_sent_is_answered_once_or_the_connection_is_closed() {
-        let mut answered = 0;
+    fn every_request_gets_one_response_or_closes_its_connection() {
+        let mut completed = 0;
         for number in 0..EXECUTIONS {
             let script = seed(&mut Random::new(number / 4));
             let mut random = Random::new(!number);
             let script = if number % 4 == 0 { script } else { random.mutated(script) };
-            answered += u64::from(run(&script));
+            completed += u64::from(run(&script));
         }
-        assert!(answered > EXECUTIONS / 4, "only {answered} scripts were answered in full");
+        assert!(completed > EXECUTIONS / 4, "only {completed} scripts kept all connections open");
     }
 }

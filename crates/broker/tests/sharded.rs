@@ -1,6 +1,6 @@
-//! The scenarios of `data_plane` once more, on a broker of three shards: no client sees a difference.
+//! Runs the scenarios of `data_plane` on a broker with three shards. No client may see a difference.
 
 #[path = "data_plane/main.rs"]
 mod data_plane;
 
-use data_plane::harness;
+use data_plane::setup;

@@ -1,4 +1,4 @@
-//! Random requests, most of them about what the world of the fuzzer has.
+//! Random requests, most of which refer to topics, groups and producers that exist.
 
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
@@ -11,11 +11,12 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{ProducerEpoch, ProducerId, Uuid};
 use ottla_protocol::wire::Writer;
 
-use super::world::{NOW, TOPICS};
+use super::execution::TOPICS;
+use crate::testkit::START;
 
 const NAMES: &[&str] = &["a", "", "b", "a-0"];
 
-/// The bytes of a request's frame, without their length.
+/// Returns a random request frame without its length prefix.
 pub(super) fn frame(random: &mut Random) -> Vec<u8> {
     match random.below(35) {
         0..=4 => known(random, produce),
@@ -40,7 +41,7 @@ pub(super) fn frame(random: &mut Random) -> Vec<u8> {
     }
 }
 
-/// The frames of a transaction, most of them about the same one.
+/// Returns the frames of a transaction. Most of them use the same transactional id.
 pub(super) fn transaction(random: &mut Random) -> Vec<Vec<u8>> {
     let mut frames = vec![known(random, init_producer_id)];
     for _ in 0..=random.below(3) {
@@ -63,7 +64,7 @@ fn known<R: Request>(random: &mut Random, make: fn(&mut Random) -> R) -> Vec<u8>
     writer.into_vec().split_off(4)
 }
 
-/// A random request of any API.
+/// Returns a random request of any API.
 fn any(random: &mut Random) -> Vec<u8> {
     let api = *random.choose(ApiKey::ALL);
     let version = version(random, api);
@@ -81,7 +82,7 @@ fn version(random: &mut Random, api: ApiKey) -> i16 {
 fn begin(random: &mut Random, api: ApiKey, version: i16) -> Writer {
     let mut writer = Writer::new();
     let client_id = *random.choose(&[None, Some("fuzzer"), Some("__admin_client")]);
-    // The length in front is cut off again.
+    // The caller removes the length prefix.
     let _ = frame::begin_request(&mut writer, api, version, random.i32(), client_id);
     writer
 }
@@ -90,8 +91,8 @@ fn topic(random: &mut Random) -> (String, Uuid) {
     if random.one_in(8) {
         return (random.string(), random.uuid());
     }
-    let (name, id, _) = random.choose(TOPICS);
-    ((*name).to_owned(), id.0)
+    let topic = random.choose(TOPICS);
+    (topic.name.to_owned(), topic.id.0)
 }
 
 fn partition(random: &mut Random) -> i32 {
@@ -115,7 +116,7 @@ fn transactional_id(random: &mut Random) -> String {
     if random.one_in(8) { random.string() } else { (*random.choose(&["t", "t", "t", "u"])).to_owned() }
 }
 
-/// The worlds give ids from 0 on.
+/// Returns a producer id that probably exists: ids are allocated from 0.
 fn producer_id(random: &mut Random) -> ProducerId {
     ProducerId(*random.choose(&[0, 0, 0, 1, 2]))
 }
@@ -136,12 +137,12 @@ fn batch(random: &mut Random, is_transactional: bool) -> Bytes {
     };
     let mut builder = BatchBuilder::new(options);
     for _ in 0..=random.below(4) {
-        let timestamp = if random.one_in(8) { random.below(1 << 40) as i64 } else { NOW.wall.0 };
+        let timestamp = if random.one_in(8) { random.below(1 << 40) as i64 } else { START.wall.0 };
         let (key, value) = (random.bytes(), random.bytes());
         let key = random.bool().then_some(&key[..]);
         let headers = [RecordHeader { key: b"h", value: Some(b"v") }];
         let headers = if random.one_in(4) { &headers[..] } else { &[] };
-        // What does not fit is left out.
+        // A record that does not fit is skipped.
         let _ = builder.append(Timestamp(timestamp), key, Some(&value), headers);
     }
     builder.build().into()
@@ -200,7 +201,7 @@ fn list_offsets(random: &mut Random) -> list_offsets_request::ListOffsetsRequest
             partitions: list(random, |random| list_offsets_request::ListOffsetsPartition {
                 partition_index: partition(random),
                 current_leader_epoch: *random.choose(&[-1, 0, 5]),
-                timestamp: *random.choose(&[-1, -2, -3, -4, -5, -6, -7, 0, NOW.wall.0, i64::MAX]),
+                timestamp: *random.choose(&[-1, -2, -3, -4, -5, -6, -7, 0, START.wall.0, i64::MAX]),
             }),
         }),
         timeout_ms: 1000,

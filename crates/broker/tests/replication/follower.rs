@@ -1,0 +1,140 @@
+//! Followers: reads, truncation, throttling and backoff.
+
+use super::*;
+
+#[test]
+fn follower_serves_committed_records() {
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a", "b"]);
+        cluster.advance(seconds(1));
+        assert_eq!(read(cluster, 2), ["a", "b"]);
+        assert_eq!(fetch(cluster, 2, 3).error_code, 1, "OFFSET_OUT_OF_RANGE sends them back to the leader");
+    });
+}
+
+/// After a power loss, truncated records can reappear below the checkpointed high watermark.
+#[test]
+fn restarted_follower_serves_consumers_only_after_divergence_check() {
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a", "b"]);
+        cluster.advance(seconds(6));
+        cluster.kill(2, None);
+        cluster.partition(1, 2);
+        cluster.start(2);
+        cluster.advance(seconds(1));
+        assert_eq!(fetch(cluster, 2, 0).error_code, 6, "NOT_LEADER_OR_FOLLOWER sends them to the leader");
+        cluster.heal();
+        cluster.advance(seconds(5));
+        assert_eq!(read(cluster, 2), ["a", "b"]);
+    });
+}
+
+#[test]
+fn follower_behind_log_start_restarts_at_leaders_log_start() {
+    on_three_brokers(&[("segment.bytes", "1048576"), ("retention.ms", "60000")], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        cluster.partition(1, 3);
+        produce(cluster, 1, 1, &["b"]);
+        cluster.advance(seconds(50));
+        let large = "x".repeat(300_000);
+        for _ in 0..8 {
+            acknowledged(cluster, 1, &[&large]);
+        }
+        cluster.advance(seconds(600));
+        assert!(fetch(cluster, 1, 0).error_code == 1, "the first segments are gone");
+        cluster.heal();
+        cluster.advance(seconds(5));
+        assert_eq!(state(cluster), "1 / 1,2,3");
+        assert_eq!(fetch(cluster, 3, 0).error_code, 1);
+    });
+}
+
+#[test]
+fn consumer_is_redirected_to_replica_in_its_rack() {
+    // KIP-392.
+    for shard_count in [1, 3] {
+        let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+        let mut cluster = Cluster::new(3, shard_count, &[("replica.selector.class", selector)]);
+        create(&mut cluster, &[1, 2, 3], &[]);
+        acknowledged(&mut cluster, 1, &["a"]);
+        let mut nearest = |from: i32, rack: &str| {
+            let consumer = FetchRequest { rack_id: rack.to_owned(), ..Default::default() };
+            let data = fetch_with(&mut cluster, from, 0, consumer);
+            (data.preferred_read_replica, data.records.is_some_and(|records| !records.is_empty()))
+        };
+        assert_eq!(nearest(1, "rack3"), (3, false));
+        assert_eq!(nearest(1, "rack1"), (-1, true));
+        assert_eq!(nearest(1, "elsewhere"), (-1, true));
+        assert_eq!(nearest(1, ""), (-1, true));
+        cluster.advance(seconds(1));
+        let data = fetch(&mut cluster, 3, 0);
+        assert_eq!(values(&data), ["a"], "the replica serves redirected consumers");
+    }
+}
+
+#[test]
+fn stopped_follower_has_no_fetch_deadline() {
+    on_three_brokers(&[], |cluster| {
+        acknowledged(cluster, 1, &["a"]);
+        cluster.stop(2);
+        // Panics if a shard spins on an expired deadline.
+        cluster.advance(seconds(60));
+    });
+}
+
+/// Lets a throttled replica catch up on `batches` batches of 10 KB. It must be out of sync after `too_soon`
+/// seconds, and in sync after `enough`.
+fn copy_throttled(side: &str, rate: &'static str, batches: usize, [too_soon, enough]: [u64; 2]) {
+    let (rate_config, replicas_config) = match side {
+        "leader" => ("leader.replication.throttled.rate", "leader.replication.throttled.replicas"),
+        _ => ("follower.replication.throttled.rate", "follower.replication.throttled.replicas"),
+    };
+    // KIP-73: the rate is the broker's, however many shards it has.
+    for shard_count in [1, 3] {
+        let mut cluster =
+            Cluster::new(3, shard_count, &[(rate_config, rate), ("replica.fetch.max.bytes", "1000")]);
+        create(&mut cluster, &[1, 2, 3], &[(replicas_config, "*")]);
+        acknowledged(&mut cluster, 1, &["a"]);
+        cluster.partition(1, 3);
+        produce(&mut cluster, 1, 1, &["b"]);
+        cluster.advance(seconds(50));
+        for _ in 0..batches {
+            acknowledged(&mut cluster, 1, &[&"x".repeat(10_000)]);
+        }
+        assert_eq!(state(&mut cluster), "1 / 1,2");
+        cluster.heal();
+        cluster.advance(seconds(too_soon));
+        assert_eq!(state(&mut cluster), "1 / 1,2");
+        cluster.advance(seconds(enough - too_soon));
+        assert_eq!(state(&mut cluster), "1 / 1,2,3");
+    }
+}
+
+#[test]
+fn follower_throttle_limits_catch_up_rate() {
+    // 100 KB take ten seconds.
+    copy_throttled("follower", "10000", 10, [7, 15]);
+}
+
+#[test]
+fn leader_throttle_limits_catch_up_rate() {
+    // 500 KB take five seconds.
+    copy_throttled("leader", "100000", 50, [4, 7]);
+}
+
+#[test]
+fn followers_back_off_until_leader_has_partition() {
+    let fetch = ottla_protocol::api::ApiKey::Fetch;
+    for (late, timeout) in [(millis(10), millis(60)), (seconds(5), millis(1100))] {
+        let mut cluster = Cluster::new(3, 1, &[]);
+        cluster.partition(0, 1);
+        create(&mut cluster, &[1, 2, 3], &[]);
+        cluster.advance(late);
+        assert!((2..=20).contains(&cluster.delivered[&fetch]), "{} fetches", cluster.delivered[&fetch]);
+        cluster.heal();
+        cluster.publish();
+        let ticket = produce(&mut cluster, 1, -1, &["a"]);
+        cluster.advance(timeout);
+        assert_eq!(produced(&mut cluster, ticket), Some((0, 0)), "the leader is {late:?} late");
+    }
+}
