@@ -202,7 +202,7 @@ impl Shard {
         match input {
             ShardInput::Publish { image, changes } => self.on_metadata(image, &changes, now),
             ShardInput::NodeResponse(NodeResponse { request, frame, .. }) => match frame {
-                frame if request.connection.is_own() => cx.rpc.complete_with_frame(request.sequence, frame),
+                frame if request.connection.is_internal() => cx.rpc.complete_with_frame(request.sequence, frame),
                 Some(bytes) => cx.respond(request, ResponseSink { bytes, ..ResponseSink::default() }),
                 None => cx.rpc.close(request.connection),
             },
@@ -316,7 +316,7 @@ impl Shard {
                         self.coordinators.on_share_job_done(partition, job, outcomes, now);
                     }
                     ShareEvent::Summaries { waiter, summaries } => {
-                        api::share::offsets::summarized(&mut self.apis(), waiter, summaries);
+                        api::share::offsets::on_summaries(&mut self.apis(), waiter, summaries);
                     }
                 }
             } else {
@@ -379,17 +379,17 @@ impl Shard {
             },
             InterShardMessage::Response { id, response } => apis.cx.rpc.reply(id, *response),
             InterShardMessage::Close(connection) => apis.cx.rpc.close(connection),
-            InterShardMessage::Append(append) => api::produce::append_for_peer(apis, from, append, now),
-            InterShardMessage::Appended { waiter, results } => api::produce::appended(apis, waiter, results),
-            InterShardMessage::Read(read) => api::fetch::read_for_peer(apis, from, *read, now),
+            InterShardMessage::Append(append) => api::produce::append_for_shard(apis, from, append, now),
+            InterShardMessage::Appended { waiter, results } => api::produce::on_appended(apis, waiter, results),
+            InterShardMessage::Read(read) => api::fetch::read_for_shard(apis, from, *read, now),
             InterShardMessage::ReadDone { waiter, fetched } => {
-                api::fetch::read_by_peer(apis, waiter, from, fetched, now)
+                api::fetch::on_read_done(apis, waiter, from, fetched, now)
             }
             InterShardMessage::Watch { waiter, reader, seen, until } => {
-                api::fetch::watch_for_peer(apis, from, waiter, reader, &seen, until);
+                api::fetch::watch_for_shard(apis, from, waiter, reader, &seen, until);
             }
             InterShardMessage::Changed { waiter } => api::fetch::changed(apis, waiter, from, now),
-            InterShardMessage::ShareRecordsAvailable { waiter } => api::share::fetch::news(apis, waiter, now),
+            InterShardMessage::ShareRecordsAvailable { waiter } => api::share::fetch::on_records_available(apis, waiter, now),
             InterShardMessage::ShareSessionOpened(member) => apis.state.forget_share_session(&member),
             InterShardMessage::ShareSessionClosed(member) => apis.share.release_member(apis.cx, &member),
             InterShardMessage::DirectoryFailed { dir_index } => {
@@ -427,7 +427,7 @@ impl Shard {
             }
             OutboundRequestKind::Verify(producer_id) => {
                 let response = decode_response::<AddPartitionsToTxnRequest>(response);
-                api::verification::answered(&mut self.apis(), producer_id, response.as_ref(), now);
+                api::verification::on_response(&mut self.apis(), producer_id, response.as_ref(), now);
             }
             OutboundRequestKind::ShareStates(part) => {
                 share.on_broker_states(cx, replicas, part, response, now)
@@ -436,7 +436,7 @@ impl Shard {
                 share.on_start_offset(cx, replicas, &key, offsets().as_ref())
             }
             OutboundRequestKind::ShareEnds(waiter) => {
-                api::share::offsets::ends_found(&mut self.apis(), waiter, offsets().as_ref());
+                api::share::offsets::on_end_offsets(&mut self.apis(), waiter, offsets().as_ref());
             }
         }
     }
@@ -464,7 +464,7 @@ impl Shard {
             JobDone::ShareWarmed { waiter, is_read } => share.resume(cx, replicas, waiter, is_read, now),
             JobDone::Warmed { waiter, result } => delayed::on_warmed(&mut self.apis(), waiter, result, now),
             JobDone::Searched { waiter, index, result } => {
-                api::list_offsets::searched(&mut self.apis(), waiter, index, result)
+                api::list_offsets::on_search_done(&mut self.apis(), waiter, index, result)
             }
             JobDone::Validated(validated) => api::produce::validated(&mut self.apis(), validated, now),
             JobDone::Described { request, frame } => {

@@ -177,7 +177,7 @@ pub(crate) fn on_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now
 
 /// Reports the end of a connection that a follower fetched on, or that a broker sent heartbeats on.
 fn on_broker_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) {
-    apis.replicas.follower_closed(apis.cx, connection, now);
+    apis.replicas.on_connection_closed(apis.cx, connection, now);
     if apis.state.heartbeat_connections.remove(&connection) {
         apis.cx.rpc.push(ShardEffect::ToNode(NodeMessage::HeartbeatsEnded { connection }));
     }

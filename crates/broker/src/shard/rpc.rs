@@ -197,7 +197,7 @@ impl Rpc {
                 .send_to_shard(shard, InterShardMessage::Response { id, response: Box::new(response) });
         }
         match response {
-            SubResponse::Api(response) if !id.connection.is_own() => {
+            SubResponse::Api(response) if !id.connection.is_internal() => {
                 self.push(ShardEffect::Respond { request: id, response });
             }
             SubResponse::Api(response) if self.outbound.contains_key(&id.sequence) => {
@@ -210,7 +210,7 @@ impl Rpc {
     /// Closes a client's connection, on whichever shard it is.
     pub fn close(&mut self, connection: ConnectionId) {
         match connection.shard() {
-            _ if connection.is_own() => {}
+            _ if connection.is_internal() => {}
             shard if shard == self.shard => self.push(ShardEffect::Close(connection)),
             shard => self.send_to_shard(shard, InterShardMessage::Close(connection)),
         }
@@ -224,6 +224,6 @@ impl Rpc {
     }
 
     fn request_id(&self, sequence: u64) -> RequestId {
-        RequestId { connection: ConnectionId::own(self.shard), sequence }
+        RequestId { connection: ConnectionId::internal(self.shard), sequence }
     }
 }

@@ -24,7 +24,7 @@ use ottla_storage::partition_metadata::{self, PartitionMetadata};
 use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_points, repair_topic_id};
 use super::version_check::{check_compatibility, reject_tiered_replicas};
 use super::{AutoFormat, BootError, NodeSetup};
-use crate::message::{BootedLogDir, ReplicaFolder};
+use crate::message::{BootedLogDir, ReplicaDir};
 use crate::node::format::{FormatOptions, InitialQuorum, create_durably, format_dirs};
 
 /// One log directory that is online.
@@ -387,12 +387,12 @@ fn has_records(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
     Ok(false)
 }
 
-fn booted_replica(name: &ReplicaDirName, checkpoints: &Checkpoints) -> ReplicaFolder {
+fn booted_replica(name: &ReplicaDirName, checkpoints: &Checkpoints) -> ReplicaDir {
     let partition = &name.topic_partition;
     let offset = |offsets: &std::collections::BTreeMap<TopicPartition, Offset>| {
         offsets.get(partition).copied().unwrap_or(Offset::ZERO)
     };
-    ReplicaFolder {
+    ReplicaDir {
         name: name.to_string(),
         topic: partition.topic.to_string(),
         partition: partition.partition,

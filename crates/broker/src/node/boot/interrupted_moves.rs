@@ -17,7 +17,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId};
 use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
 
-use crate::message::{BootedLogDir, ReplicaFolder};
+use crate::message::{BootedLogDir, ReplicaDir};
 
 /// Promotes copies that have no original, and leaves the others to the shards. Returns the replica
 /// directories to delete.
@@ -30,7 +30,7 @@ pub fn recover_interrupted_moves(
     dirs: &mut [BootedLogDir],
 ) -> Result<Vec<PathBuf>, StorageError> {
     let has_offline = dirs.iter().any(|dir| dir.is_offline);
-    let key = |replica: &ReplicaFolder| (replica.topic.clone(), replica.partition);
+    let key = |replica: &ReplicaDir| (replica.topic.clone(), replica.partition);
     let mut present: BTreeSet<_> = dirs.iter().flat_map(|dir| dir.replicas.iter().map(key)).collect();
     let (mut copied, mut to_remove) = (BTreeSet::new(), Vec::new());
     let known: Vec<_> = dirs.iter().map(|dir| dir.directory_id).collect();
@@ -112,7 +112,7 @@ mod tests {
             let disk = SimulatedDisk::new(0);
             let name = "orders-0.00000000000000000000000000000009-future".to_owned();
             disk.create_dir_all(&Path::new("/new").join(&name)).unwrap();
-            let copy = ReplicaFolder {
+            let copy = ReplicaDir {
                 name,
                 topic: "orders".into(),
                 partition: 0,

@@ -489,7 +489,7 @@ impl Node {
         let shard = shard.unwrap_or(OWN);
         let request = NodeRequest {
             shard,
-            request: RequestId { connection: ConnectionId::own(OWN), sequence: 0 },
+            request: RequestId { connection: ConnectionId::internal(OWN), sequence: 0 },
             context: RequestContext {
                 api_key: R::API_KEY,
                 api_version: version,
@@ -508,7 +508,7 @@ impl Node {
     /// Handles the response to a forwarded request, or its failure.
     fn forwarded(&mut self, forwarded: Forwarded) {
         let Forwarded { request, result } = forwarded;
-        if request.request.connection == ConnectionId::own(OWN) {
+        if request.request.connection == ConnectionId::internal(OWN) {
             if request.context.api_key == ApiKey::AllocateProducerIds {
                 let block = result.and_then(|frame| producer_ids(&request.context, &frame));
                 self.effects.push_back(NodeEffect::ProducerIds { shard: request.shard, block });
@@ -523,7 +523,7 @@ impl Node {
         let Some(channel) = &mut self.controller_channel else { return Ok(()) };
         for request in channel.forwarder.take_unsent() {
             match request.context.api_key {
-                ApiKey::AllocateProducerIds if request.request.connection == ConnectionId::own(OWN) => {
+                ApiKey::AllocateProducerIds if request.request.connection == ConnectionId::internal(OWN) => {
                     self.allocate_producer_ids(request.shard)?;
                 }
                 _ => self.request(request)?,

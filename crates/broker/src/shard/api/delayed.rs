@@ -14,7 +14,7 @@ use super::{
     verification,
 };
 use crate::request::{ConnectionId, RequestOrigin};
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::partition::PartitionWaiters;
 use crate::shard::rpc::fan_out::SubResponse;
 use crate::shard::rpc::fetch::ReaderKind;
@@ -64,7 +64,7 @@ pub(crate) fn expire_all(apis: &mut Apis<'_>, now: Now) {
     }
 }
 
-fn expire(apis: &mut Apis<'_>, id: ParkedId, now: Now) {
+fn expire(apis: &mut Apis<'_>, id: DelayedOperationId, now: Now) {
     if produce::is_due(apis, id, now) || share::fetch::is_due(apis, id, now) || fetch::is_due(apis, id, now) {
         return;
     }
@@ -111,7 +111,7 @@ pub(crate) fn complete_producer_ids(apis: &mut Apis<'_>) {
 }
 
 /// Resumes a Fetch whose records a job has read into the page cache.
-pub(crate) fn on_warmed(apis: &mut Apis<'_>, waiter: ParkedId, result: Result<(), StorageError>, now: Now) {
+pub(crate) fn on_warmed(apis: &mut Apis<'_>, waiter: DelayedOperationId, result: Result<(), StorageError>, now: Now) {
     let Err(error) = result else { return fetch::warmed(apis, waiter, now) };
     tracing::error!(%error, "read failed");
     if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.take(waiter) {
@@ -122,7 +122,7 @@ pub(crate) fn on_warmed(apis: &mut Apis<'_>, waiter: ParkedId, result: Result<()
 /// Passes the responses of a fan-out to the operation that started it, if that still waits.
 pub(crate) fn on_fan_out_completed(
     apis: &mut Apis<'_>,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     responses: Vec<SubResponse>,
     now: Now,
 ) {

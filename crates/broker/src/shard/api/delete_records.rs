@@ -21,7 +21,7 @@ use super::delayed::DelayedOperation;
 use crate::config::internal_topics;
 use crate::request::RequestOrigin;
 use crate::shard::context::ShardContext;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::partition::{LogState, Partition};
 
 /// The offset that stands for the high watermark.
@@ -125,13 +125,13 @@ pub(crate) fn advance(apis: &mut Apis<'_>, id: PartitionId) {
 }
 
 /// Fails a partition that was deleted or has another leader.
-pub(crate) fn fail(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: ErrorCode) {
+pub(crate) fn fail(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: PartitionId, error: ErrorCode) {
     complete_partition(apis, waiter, id, -1, error);
 }
 
 fn complete_partition(
     apis: &mut Apis<'_>,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     id: PartitionId,
     low_watermark: i64,
     error: ErrorCode,
@@ -169,14 +169,14 @@ fn delete(
     if internal_topics::is_internal(topic) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
-    let policy = partition.settings.topic.cleanup_policy;
+    let policy = partition.topic_config.topic.cleanup_policy;
     if policy.compact && !policy.delete {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     // Opening the log initializes the high watermark.
-    partition.log(&disk, now)?;
+    partition.get_or_open_log(&disk, now)?;
     let high_watermark = partition.high_watermark;
-    let log = partition.log(&disk, now)?;
+    let log = partition.get_or_open_log(&disk, now)?;
     let offset = if offset == HIGH_WATERMARK { high_watermark } else { Offset(offset) };
     if offset.0 < 0 || offset > high_watermark {
         let retriable = apis.cx.beyond_log_end_error(now).filter(|_| offset > high_watermark);
@@ -189,7 +189,7 @@ fn delete(
     if is_raised {
         notify_followers(apis, id, now);
     }
-    apis.replicas.touch(id);
+    apis.replicas.mark_changed(id);
     Ok(log_start)
 }
 

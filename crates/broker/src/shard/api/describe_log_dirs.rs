@@ -39,7 +39,7 @@ pub(crate) fn handle(
     // The size of a log is unknown until it is opened. A failure takes it offline, which the response shows.
     let disk = Arc::clone(&cx.disk);
     for partition in replicas.partitions_mut().filter(|partition| is_requested(partition)) {
-        let _ = partition.log(&disk, now);
+        let _ = partition.get_or_open_log(&disk, now);
     }
     let mut topics = BTreeMap::<(usize, &str), Vec<DescribeLogDirsPartition>>::new();
     for partition in replicas.partitions().filter(|partition| is_requested(partition)) {

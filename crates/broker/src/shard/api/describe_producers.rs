@@ -68,7 +68,7 @@ fn producers(
     if !partition.is_leader {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    let producers = partition.log(&disk, now)?.producers();
+    let producers = partition.get_or_open_log(&disk, now)?.producers();
     let states = producers.into_iter().map(|producer| ProducerState {
         producer_id: producer.producer_id.0,
         producer_epoch: producer.producer_epoch.0.into(),

@@ -20,7 +20,7 @@ use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, ReaderKind};
 use crate::shard::rpc::{InterShardMessage, ShardEffect};
@@ -51,7 +51,7 @@ pub(crate) struct DelayedFetch {
 /// The receiver of a fetch's results.
 enum Requester {
     Client(RequestOrigin, FetchContext),
-    Shard(ShardId, ParkedId),
+    Shard(ShardId, DelayedOperationId),
 }
 
 /// Maximum bytes that one shard copies into memory for a response while file descriptors are scarce.
@@ -88,7 +88,7 @@ pub(crate) fn handle(
     let connection = origin.request.connection;
     let (mut params, session) = fetch_request::read(request, origin.context.api_version, connection);
     if params.reader() == ReaderKind::Follower {
-        apis.replicas.note_follower(connection);
+        apis.replicas.track_follower_connection(connection);
     }
     params.bytes_max = params.bytes_max.min(apis.cx.config.network.fetch_bytes_max).min(RESPONSE_BYTES_MAX);
     params.bytes_min = params.bytes_min.min(params.bytes_max);
@@ -160,7 +160,7 @@ impl DelayedFetch {
     }
 }
 
-fn park(apis: &mut Apis<'_>, mut delayed: DelayedFetch, cold: Option<ColdRead>, now: Now) -> ParkedId {
+fn park(apis: &mut Apis<'_>, mut delayed: DelayedFetch, cold: Option<ColdRead>, now: Now) -> DelayedOperationId {
     delayed.is_warming = cold.is_some();
     let (deadline, reader) = (delayed.next_check(now), delayed.params.reader());
     let (connection, ids) = match &delayed.requester {
@@ -192,7 +192,7 @@ fn local_partitions(
 }
 
 /// Retries a fetch whose records are now in the page cache.
-pub(crate) fn warmed(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
+pub(crate) fn warmed(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
     if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) {
         delayed.is_warming = false;
         retry(apis, waiter, now);
@@ -200,7 +200,7 @@ pub(crate) fn warmed(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
 }
 
 /// Completes a delayed fetch if it is satisfied, or triggers a watch. Returns `true` if it still waits.
-pub(crate) fn retry(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
+pub(crate) fn retry(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -> bool {
     let entry = match apis.state.purgatory.get_mut(waiter) {
         Some(DelayedOperation::Fetch(entry)) => entry,
         Some(DelayedOperation::Watch(_)) => {
@@ -245,7 +245,7 @@ pub(crate) fn retry(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
 
 /// Retries a fetch whose purgatory deadline has passed. Returns `false` if `waiter` is not a Fetch, or if it
 /// must expire.
-pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
+pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -> bool {
     let is_stopping = apis.cx.is_stopping;
     match apis.state.purgatory.get_mut(waiter) {
         Some(DelayedOperation::Fetch(delayed)) if delayed.deadline > now.mono && !is_stopping => {
@@ -262,7 +262,7 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
 }
 
 /// Moves the deadline of a delayed Fetch forward to `deadline`, unless it is earlier already.
-pub(crate) fn limit_wait(apis: &mut Apis<'_>, waiter: ParkedId, deadline: Monotonic, now: Now) {
+pub(crate) fn limit_wait(apis: &mut Apis<'_>, waiter: DelayedOperationId, deadline: Monotonic, now: Now) {
     if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter)
         && deadline < delayed.deadline
     {
@@ -274,7 +274,7 @@ pub(crate) fn limit_wait(apis: &mut Apis<'_>, waiter: ParkedId, deadline: Monoto
 
 /// Completes a fetch with the available records, for example because one of its partitions was deleted or has
 /// another leader. Reads in flight end first.
-pub(crate) fn force_complete(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
+pub(crate) fn force_complete(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
     match apis.state.purgatory.get_mut(waiter) {
         Some(DelayedOperation::Fetch(delayed)) if delayed.is_blocked() => delayed.deadline = now.mono,
         Some(DelayedOperation::Fetch(_)) => {
@@ -350,7 +350,7 @@ fn read_all(
                 fetched.omitted_bytes = size;
                 all.is_urgent = true;
             }
-            all.is_urgent |= fetched.is_special() || fetched.is_at_border;
+            all.is_urgent |= fetched.is_special() || fetched.is_at_segment_end;
             fetched
         } else {
             let copy_max = COPIED_BYTES_MAX.saturating_sub(copied);
@@ -370,7 +370,7 @@ fn read_all(
             copied += fetched.region.as_ref().map_or(0, |region| region.file.memory_size() as u64);
             // Waiting for `min_bytes` would bring no more.
             all.is_urgent |= copied > COPIED_BYTES_MAX / 2;
-            all.is_urgent |= id.is_ok() && (fetched.is_special() || fetched.is_at_border);
+            all.is_urgent |= id.is_ok() && (fetched.is_special() || fetched.is_at_segment_end);
             fetched
         };
         let size = fetched.region.as_ref().map_or(0, |region| u64::from(region.size));

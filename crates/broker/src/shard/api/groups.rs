@@ -31,7 +31,7 @@ use crate::request::response::Dispatch;
 use crate::request::route::GroupApi;
 use crate::security::operations;
 use crate::shard::context::ShardContext;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use offsets::{RejectedCommits, RejectedDeletes, UnknownTopics};
 
 mod consumer;
@@ -65,9 +65,9 @@ pub(crate) enum MergeState {
     /// ShareGroupDescribe: one part per partition; the order of the ids in the request.
     ShareDescribe { order: Vec<String>, include_operations: bool },
     /// DescribeShareGroupOffsets: one part for each of these groups of a delayed request.
-    ShareOffsets { waiter: ParkedId, slots: Vec<usize> },
+    ShareOffsets { waiter: DelayedOperationId, slots: Vec<usize> },
     /// WriteTxnMarkers: one part for each of these slots of a delayed request.
-    Markers { waiter: ParkedId, slots: Vec<usize> },
+    Markers { waiter: DelayedOperationId, slots: Vec<usize> },
 }
 
 /// Handles a request for group coordinators. Errors: the body is malformed.

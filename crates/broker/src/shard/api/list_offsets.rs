@@ -22,8 +22,8 @@ use super::Apis;
 use super::delayed::DelayedOperation;
 use crate::request::RequestOrigin;
 use crate::shard::context::ShardContext;
-use crate::shard::job::{Job, Place};
-use crate::shard::purgatory::ParkedId;
+use crate::shard::job::{Job, ResponseIndex};
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::ShardEffect;
 
@@ -49,7 +49,7 @@ pub(crate) struct DelayedListOffsets {
     pub origin: RequestOrigin,
     response: ListOffsetsResponse,
     /// The bound of each search in flight, by its index in the response.
-    waiting: std::collections::BTreeMap<Place, Bound>,
+    waiting: std::collections::BTreeMap<ResponseIndex, Bound>,
 }
 
 /// The range of a log that the client may read.
@@ -109,7 +109,7 @@ pub(crate) fn handle(
     let waiter =
         apis.state.purgatory.park(DelayedOperation::ListOffsets(delayed), deadline, Some(connection));
     for (index, lookup, _) in searches {
-        apis.cx.rpc.push(ShardEffect::Run(Job::Search { waiter, place: index, lookup }));
+        apis.cx.rpc.push(ShardEffect::Run(Job::Search { waiter, index: index, lookup }));
     }
     None
 }
@@ -117,8 +117,8 @@ pub(crate) fn handle(
 /// Stores the result of a search, and responds if it was the last.
 pub(crate) fn on_search_done(
     apis: &mut Apis<'_>,
-    waiter: ParkedId,
-    index: Place,
+    waiter: DelayedOperationId,
+    index: ResponseIndex,
     result: Result<Option<TimestampedOffset>, StorageError>,
 ) {
     let Some(DelayedOperation::ListOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
@@ -183,14 +183,14 @@ fn find(
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     // Opening the log initializes the high watermark.
-    partition.log(&disk, now)?;
+    partition.get_or_open_log(&disk, now)?;
     let high_watermark = partition.high_watermark;
     // A new leader's high watermark is only a lower bound of the committed offsets.
     let stale_error = (request.replica_id == -1 && !partition.knows_committed_end()).then(|| {
         let is_known = origin.context.api_version >= NOT_AVAILABLE_FROM;
         if is_known { ErrorCode::OFFSET_NOT_AVAILABLE } else { ErrorCode::LEADER_NOT_AVAILABLE }
     });
-    let log = partition.log(&disk, now)?;
+    let log = partition.get_or_open_log(&disk, now)?;
     let end = match (request.replica_id, request.isolation_level) {
         (-1, 1) => log.last_stable_offset(high_watermark),
         (-1, _) => high_watermark,

@@ -26,11 +26,11 @@ use crate::config::internal_topics;
 use crate::request::response::{Dispatch, FrameWriter, ResponseSink, THROTTLE_TIME_MS};
 use crate::request::{RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::InterShardMessage;
 use crate::shard::rpc::fetch::TopicKey;
-use crate::shard::rpc::produce::{AppendParams, PeerAppend, PeerBatch};
+use crate::shard::rpc::produce::{AppendParams, ShardAppend, ShardBatch};
 use append::{Rejection, append, rejected};
 use pending_verification::Writer;
 
@@ -73,7 +73,7 @@ pub(crate) struct DelayedProduce {
 /// The receiver of the outcomes.
 enum Requester {
     Client(RequestOrigin),
-    Shard(ShardId, ParkedId),
+    Shard(ShardId, DelayedOperationId),
 }
 
 /// The result for one partition's batch.
@@ -119,7 +119,7 @@ pub(crate) fn handle(
         Err(error) => return Ok(reject_all(apis.cx, &origin, &request, &topics, error, sink)),
     };
     let mut outcomes = Vec::with_capacity(1);
-    let mut by_shard = BTreeMap::<ShardId, Vec<PeerBatch>>::new();
+    let mut by_shard = BTreeMap::<ShardId, Vec<ShardBatch>>::new();
     let (mut unverified, mut queued) = (Vec::new(), Vec::new());
     let partitions = distinct_partitions(&request, &topics);
     let mut params = AppendParams {
@@ -142,16 +142,16 @@ pub(crate) fn handle(
             Err(error) => (Rejection::Code(error).response(apis.cx, apis.replicas, id), Pending::Nothing),
             Ok(()) if !apis.cx.is_owner(id) => {
                 let records = Bytes::copy_from_slice(records);
-                by_shard.entry(apis.cx.owner(id)).or_default().push(PeerBatch {
-                    place: request_index,
+                by_shard.entry(apis.cx.owner(id)).or_default().push(ShardBatch {
+                    index: request_index,
                     id,
                     records,
                 });
                 (PartitionProduceResponse::default(), Pending::Shard)
             }
             Ok(()) if writer.as_ref().is_some_and(|writer| writer.needs_verification(apis, id, records)) => {
-                unverified.push(PeerBatch {
-                    place: request_index,
+                unverified.push(ShardBatch {
+                    index: request_index,
                     id,
                     records: Bytes::copy_from_slice(records),
                 });
@@ -161,7 +161,7 @@ pub(crate) fn handle(
         };
         if pending == Pending::Validation {
             queued.push((
-                PeerBatch { place: request_index, id, records: Bytes::copy_from_slice(records) },
+                ShardBatch { index: request_index, id, records: Bytes::copy_from_slice(records) },
                 VerificationResult::Unchecked,
             ));
         }
@@ -186,7 +186,7 @@ pub(crate) fn handle(
     let waiter = park(apis, delayed, now.mono + timeout);
     for (other, batches) in by_shard {
         let transactional_id = writer.as_ref().map(|writer| Arc::clone(&writer.transactional_id));
-        let append = PeerAppend { waiter, params, timeout, transactional_id, batches };
+        let append = ShardAppend { waiter, params, timeout, transactional_id, batches };
         apis.cx.rpc.send_to_shard(other, InterShardMessage::Append(append));
     }
     if let Some(writer) = &writer {
@@ -235,13 +235,13 @@ fn build_response(
 }
 
 /// Appends this shard's part of another shard's Produce.
-pub(crate) fn append_for_shard(apis: &mut Apis<'_>, from: ShardId, request: PeerAppend, now: Now) {
-    let PeerAppend { waiter, mut params, timeout, transactional_id, batches } = request;
+pub(crate) fn append_for_shard(apis: &mut Apis<'_>, from: ShardId, request: ShardAppend, now: Now) {
+    let ShardAppend { waiter, mut params, timeout, transactional_id, batches } = request;
     let writer = transactional_id.and_then(|id| Writer::of_batches(id, &batches, params.version));
     let mut outcomes = Vec::with_capacity(batches.len());
     let (mut unverified, mut queued) = (Vec::new(), Vec::new());
     for batch in batches {
-        let (request_index, id) = (batch.place, batch.id);
+        let (request_index, id) = (batch.index, batch.id);
         let needs_verification =
             writer.as_ref().is_some_and(|writer| writer.needs_verification(apis, id, &batch.records));
         let (response, pending) = if needs_verification {
@@ -279,7 +279,7 @@ pub(crate) fn append_for_shard(apis: &mut Apis<'_>, from: ShardId, request: Peer
 /// Handles another shard's results for its part of a Produce.
 pub(crate) fn on_appended(
     apis: &mut Apis<'_>,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     results: Vec<(usize, PartitionProduceResponse)>,
 ) {
     let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
@@ -296,7 +296,7 @@ pub(crate) fn on_appended(
 /// Stores the result of a batch that waited for verification or validation, unless the request has timed out.
 fn update_outcome(
     apis: &mut Apis<'_>,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     request_index: usize,
     (response, pending): (PartitionProduceResponse, Pending),
 ) {
@@ -400,7 +400,7 @@ fn may_append(
     Ok(())
 }
 
-fn park(apis: &mut Apis<'_>, mut delayed: DelayedProduce, deadline: Monotonic) -> ParkedId {
+fn park(apis: &mut Apis<'_>, mut delayed: DelayedProduce, deadline: Monotonic) -> DelayedOperationId {
     let pending =
         delayed.outcomes.iter().enumerate().filter(|(_, outcome)| outcome.pending != Pending::Nothing);
     delayed.by_partition = pending.map(|(index, outcome)| (outcome.id, index)).collect();
@@ -428,7 +428,7 @@ fn park(apis: &mut Apis<'_>, mut delayed: DelayedProduce, deadline: Monotonic) -
 
 /// Handles the end of the flush that `flush.messages` required for the records below `end`. An acks=all
 /// request keeps waiting for the replicas.
-pub(crate) fn flushed(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, end: Offset) {
+pub(crate) fn flushed(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: PartitionId, end: Offset) {
     let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     match apis.replicas.partition_mut(id) {
         Some(partition) if delayed.acks == -1 => partition.await_ack(end, waiter),
@@ -437,16 +437,16 @@ pub(crate) fn flushed(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, en
 }
 
 /// Completes a partition whose batch is durable, and responds if it was the last.
-pub(crate) fn advance(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId) {
+pub(crate) fn advance(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: PartitionId) {
     complete_partition(apis, waiter, id, None);
 }
 
 /// Fails a partition that was deleted or has another leader.
-pub(crate) fn fail(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: ErrorCode) {
+pub(crate) fn fail(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: PartitionId, error: ErrorCode) {
     complete_partition(apis, waiter, id, Some(error));
 }
 
-fn complete_partition(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: Option<ErrorCode>) {
+fn complete_partition(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: PartitionId, error: Option<ErrorCode>) {
     // The error response names the new leader, if there is one.
     let rejected = error.map(|error| Rejection::Code(error).response(apis.cx, apis.replicas, id));
     let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
@@ -463,7 +463,7 @@ fn complete_partition(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, er
     respond_if_done(apis, waiter);
 }
 
-fn respond_if_done(apis: &mut Apis<'_>, waiter: ParkedId) {
+fn respond_if_done(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
     if let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter)
         && delayed.waiting == 0
         && let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.take(waiter)
@@ -474,7 +474,7 @@ fn respond_if_done(apis: &mut Apis<'_>, waiter: ParkedId) {
 
 /// Handles the client's timeout of a delayed Produce: partitions that wait for followers time out, the others
 /// keep waiting. Returns `false` if `waiter` is not a Produce, or if it must [`expire`] as a whole.
-pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
+pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -> bool {
     let is_stopping = apis.cx.is_stopping;
     let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return false };
     let final_deadline = delayed.final_deadline;

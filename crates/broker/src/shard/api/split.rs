@@ -26,7 +26,7 @@ use crate::request::response::ResponseSink;
 use crate::request::route::SplitApi;
 use crate::request::{RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::fan_out::{FanOutPurpose, SubRequest};
 
 mod log_dirs;
@@ -133,7 +133,7 @@ fn send_parts<R: Split>(
 }
 
 /// Merges the shards' responses, and sends the result.
-pub(super) fn finish(apis: &mut Apis<'_>, waiter: ParkedId, frames: &[ResponseSink]) {
+pub(super) fn finish(apis: &mut Apis<'_>, waiter: DelayedOperationId, frames: &[ResponseSink]) {
     let Some(DelayedOperation::Split(delayed)) = apis.state.purgatory.take(waiter) else { return };
     let api = delayed.origin.context.api_key;
     let merged = for_request_of!(delayed.api, merge(apis.cx, &delayed, frames));

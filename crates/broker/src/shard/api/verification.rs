@@ -32,7 +32,7 @@ use super::transactions::offsets::{self, UnverifiedCommit};
 use crate::peer::{PeerBody, PeerChannel};
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
-use crate::shard::replica::verification::{Beginner, Guard};
+use crate::shard::replica::verification::{VerificationRequest, VerificationGuard};
 use crate::shard::rpc::outbound::OutboundRequestKind;
 
 /// First version of AddPartitionsToTxn that brokers send.
@@ -102,7 +102,7 @@ pub(crate) enum VerificationResult {
     /// The transaction is already open on the partition.
     Open,
     /// The partition is part of the transaction, and may be written while the guard is valid.
-    Verified(Guard),
+    Verified(VerificationGuard),
     /// The partition is not part of the transaction, or the verification failed.
     Rejected(ErrorCode),
 }
@@ -226,7 +226,7 @@ fn check_locally(
         return VerificationResult::Unchecked;
     };
     let (producer_id, producer_epoch) = (write.producer_id, write.producer_epoch);
-    let log = match partition.log(&disk, now) {
+    let log = match partition.get_or_open_log(&disk, now) {
         Ok(log) => log,
         Err(error) => return VerificationResult::Rejected(error),
     };
@@ -237,7 +237,7 @@ fn check_locally(
         return VerificationResult::Open;
     }
     let adds = write.operation == Operation::Add;
-    let request = Beginner { producer_id, producer_epoch, sequence: target.sequence, adds };
+    let request = VerificationRequest { producer_id, producer_epoch, sequence: target.sequence, adds };
     VerificationResult::Verified(partition.verifications.begin(&request, now.wall))
 }
 
@@ -313,7 +313,7 @@ pub(crate) fn on_response(
             if !is_transient(error)
                 && let Some(partition) = apis.replicas.partition_mut(target.id)
             {
-                partition.verifications.refuse(producer_id, guard);
+                partition.verifications.reject(producer_id, guard);
             }
         }
     }

@@ -44,7 +44,7 @@ impl Coordinator for ShareStateCoordinator {
     }
 
     fn reject(_request: &ShareStateRequest, error: ErrorCode, (): &()) -> ShareStateResponse {
-        ShareStateResponse::Refused(error, error.message().to_owned())
+        ShareStateResponse::Rejected(error, error.message().to_owned())
     }
 
     fn request(

@@ -186,9 +186,9 @@ impl CoordinatorRuntime {
         for partition in &markers.partitions {
             let topic = cx.image.topics.by_name(&partition.topic);
             match topic.and_then(|topic| topic.partition(partition.partition)) {
-                None => outcomes.push((partition.clone(), MarkerOutcome::Gone)),
+                None => outcomes.push((partition.clone(), MarkerOutcome::UnknownPartition)),
                 Some(registration) if !registration.has_leader() => {
-                    outcomes.push((partition.clone(), MarkerOutcome::Unanswered));
+                    outcomes.push((partition.clone(), MarkerOutcome::NoResponse));
                 }
                 Some(registration) => {
                     by_leader.entry(registration.leader).or_default().push(partition.clone());
@@ -228,7 +228,7 @@ impl CoordinatorRuntime {
         let outcome = |partition: TopicPartition| {
             let error = errors.get(&(&*partition.topic, partition.partition));
             let outcome =
-                error.map_or(MarkerOutcome::Unanswered, |error| MarkerOutcome::Answered((*error).into()));
+                error.map_or(MarkerOutcome::NoResponse, |error| MarkerOutcome::Response((*error).into()));
             (partition, outcome)
         };
         let outcomes = part.partitions.into_iter().map(outcome).collect();

@@ -107,7 +107,7 @@ pub(super) fn decode_responses(
 }
 
 fn error_response(error: ErrorCode, text: Option<String>) -> ShareStateResponse {
-    ShareStateResponse::Refused(error, text.unwrap_or_else(|| error.message().to_owned()))
+    ShareStateResponse::Rejected(error, text.unwrap_or_else(|| error.message().to_owned()))
 }
 
 fn results(body: &PeerResponseBody) -> Result<Results, DecodeError> {

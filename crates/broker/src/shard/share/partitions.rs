@@ -158,7 +158,7 @@ pub(super) fn loaded(
 ) {
     let state = match response {
         ShareStateResponse::State(state) => state,
-        ShareStateResponse::Refused(error, text) => return fail(share, cx, key, &to_client(error, text)),
+        ShareStateResponse::Rejected(error, text) => return fail(share, cx, key, &to_client(error, text)),
         _ => return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_SERVER_ERROR)),
     };
     if state.start_offset != Offset::UNKNOWN {
@@ -268,7 +268,7 @@ pub(super) fn written(
     now: Now,
 ) {
     let error = match response {
-        ShareStateResponse::Refused(error, text) => Some((error, to_client(error, text))),
+        ShareStateResponse::Rejected(error, text) => Some((error, to_client(error, text))),
         _ => None,
     };
     let Some(entry) = share.share_partitions.entry(key) else { return };

@@ -265,7 +265,7 @@ pub(super) fn finished(
         Purpose::Job(coordinator, job) => {
             let outcomes = responses.map(|(request, response)| {
                 let error = match response {
-                    ShareStateResponse::Refused(error, _) => error,
+                    ShareStateResponse::Rejected(error, _) => error,
                     _ => ErrorCode::NONE,
                 };
                 ((request.key.topic_id, request.key.partition), error)
@@ -282,7 +282,7 @@ pub(super) fn finished(
 fn is_retriable(response: &ShareStateResponse) -> bool {
     matches!(
         response,
-        ShareStateResponse::Refused(
+        ShareStateResponse::Rejected(
             ErrorCode::NOT_COORDINATOR
                 | ErrorCode::COORDINATOR_NOT_AVAILABLE
                 | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,

@@ -19,10 +19,10 @@ use crate::request::ShardId;
 use crate::shard::api::Apis;
 use crate::shard::api::delayed::DelayedOperation;
 use crate::shard::context::ShardContext;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::InterShardMessage;
-use crate::shard::rpc::fetch::{FetchTarget, Fetched, PeerRead, ReaderKind};
+use crate::shard::rpc::fetch::{FetchTarget, Fetched, ShardRead, ReaderKind};
 
 /// The part of a fetch that one other shard reads.
 pub(super) struct ShardPart {
@@ -39,7 +39,7 @@ pub(super) struct ShardPart {
 #[derive(Clone, Copy)]
 pub(crate) struct Watch {
     shard: ShardId,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
 }
 
 /// Maximum duration of a watch.
@@ -71,7 +71,7 @@ pub(super) fn parts(cx: &ShardContext, replicas: &ReplicaManager, targets: &[Fet
 }
 
 /// Sends a `Read` to every other shard that has partitions of a delayed fetch.
-pub(super) fn send_reads(apis: &mut Apis<'_>, waiter: ParkedId) {
+pub(super) fn send_reads(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
     let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let reads: Vec<_> =
         delayed.shard_parts.iter().map(|part| (part.shard, part.read(waiter, delayed))).collect();
@@ -90,16 +90,16 @@ impl DelayedFetch {
 }
 
 impl ShardPart {
-    fn read(&self, waiter: ParkedId, delayed: &DelayedFetch) -> PeerRead {
+    fn read(&self, waiter: DelayedOperationId, delayed: &DelayedFetch) -> ShardRead {
         let targets = self.indexes.iter().map(|index| delayed.targets[*index].clone());
-        PeerRead { waiter, params: delayed.params.clone(), targets: targets.collect() }
+        ShardRead { waiter, params: delayed.params.clone(), targets: targets.collect() }
     }
 }
 
 /// Reads this shard's partitions for another shard. The results are sent once the records are in the page
 /// cache.
-pub(crate) fn read_for_shard(apis: &mut Apis<'_>, from: ShardId, request: PeerRead, now: Now) {
-    let PeerRead { waiter, params, targets } = request;
+pub(crate) fn read_for_shard(apis: &mut Apis<'_>, from: ShardId, request: ShardRead, now: Now) {
+    let ShardRead { waiter, params, targets } = request;
     let requester = Requester::Shard(from, waiter);
     let mut delayed = DelayedFetch {
         requester,
@@ -122,7 +122,7 @@ pub(crate) fn read_for_shard(apis: &mut Apis<'_>, from: ShardId, request: PeerRe
 /// Handles another shard's results for its part of a fetch.
 pub(crate) fn on_read_done(
     apis: &mut Apis<'_>,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     from: ShardId,
     fetched: Vec<Fetched>,
     now: Now,
@@ -161,7 +161,7 @@ pub(super) fn take_fetched(
 pub(super) fn keep(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     delayed: &mut DelayedFetch,
     mut fetched: Vec<Fetched>,
     now: Now,
@@ -188,7 +188,7 @@ pub(super) fn keep(
 pub(crate) fn watch_for_shard(
     apis: &mut Apis<'_>,
     from: ShardId,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     reader: ReaderKind,
     seen: &[(PartitionId, Offset)],
     until: Monotonic,
@@ -215,7 +215,7 @@ pub(crate) fn notify_watcher(cx: &mut ShardContext, watch: Watch) {
 }
 
 /// Handles a `Changed` from another shard by reading its partitions again.
-pub(crate) fn changed(apis: &mut Apis<'_>, waiter: ParkedId, from: ShardId, now: Now) {
+pub(crate) fn changed(apis: &mut Apis<'_>, waiter: DelayedOperationId, from: ShardId, now: Now) {
     let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let Some(at) = delayed.shard_parts.iter().position(|part| part.shard == from) else { return };
     delayed.shard_parts[at].is_watching = false;
@@ -223,7 +223,7 @@ pub(crate) fn changed(apis: &mut Apis<'_>, waiter: ParkedId, from: ShardId, now:
 }
 
 /// Sends another `Read` to one shard of a delayed fetch.
-pub(super) fn read_again(apis: &mut Apis<'_>, waiter: ParkedId, shard: ShardId, now: Now) {
+pub(super) fn read_again(apis: &mut Apis<'_>, waiter: DelayedOperationId, shard: ShardId, now: Now) {
     let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let Some(at) = delayed.shard_parts.iter().position(|part| part.shard == shard) else { return };
     if delayed.deadline <= now.mono {

@@ -107,7 +107,7 @@ pub(super) fn read_one(
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     let access = if is_stalled { Access::Overdue } else { reader.access };
     // Opening the log initializes the high watermark.
-    let log = partition.log(&disk, reader.now)?;
+    let log = partition.get_or_open_log(&disk, reader.now)?;
     if let Some(error) = beyond_log_end_error
         && (target.fetch_offset > log.log_end_offset()
             || target.last_fetched_epoch > log.latest_epoch().unwrap_or(LeaderEpoch::UNKNOWN))
@@ -117,11 +117,11 @@ pub(super) fn read_one(
     let diverging_epoch = divergence(log, target)?;
     if kind == ReaderKind::Follower && reader.params.is_new && diverging_epoch.is_none() {
         update_follower_state(partition, target, reader)?;
-        replicas.touch(id);
+        replicas.mark_changed(id);
     }
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     let (high_watermark, end) = (partition.high_watermark, partition.readable_end(kind));
-    let log = partition.log(&disk, reader.now)?;
+    let log = partition.get_or_open_log(&disk, reader.now)?;
     let log_start_offset = log.log_start_offset();
     let last_stable_offset = log.last_stable_offset(high_watermark);
     if let Some(diverging_epoch) = diverging_epoch {
@@ -149,7 +149,7 @@ pub(super) fn read_one(
         };
         return Ok(Read::Done(Fetched { partition, end, ..Fetched::default() }));
     }
-    let log = partition.log(&disk, reader.now)?;
+    let log = partition.get_or_open_log(&disk, reader.now)?;
     let upper_bound = match reader.params.isolation {
         _ if kind == ReaderKind::Follower => end,
         Isolation::ReadUncommitted => high_watermark,
@@ -211,7 +211,7 @@ pub(super) fn read_one(
         aborted_transactions: aborted,
         ..PartitionData::default()
     };
-    Ok(Read::Done(Fetched { partition, region, omitted_bytes, end, is_throttled, held_until, is_at_border }))
+    Ok(Read::Done(Fetched { partition, region, omitted_bytes, end, is_throttled, held_until, is_at_segment_end: is_at_border }))
 }
 
 /// Returns the preferred read replica for a consumer: the most caught-up replica in its rack, unless the
@@ -246,7 +246,7 @@ fn update_follower_state(
     target: &FetchTarget,
     reader: &Reader<'_>,
 ) -> Result<(), ErrorCode> {
-    let Some(log) = partition.open_log() else { return Err(ErrorCode::KAFKA_STORAGE_ERROR) };
+    let Some(log) = partition.log_if_open() else { return Err(ErrorCode::KAFKA_STORAGE_ERROR) };
     let offset = target.fetch_offset;
     if offset < log.log_start_offset() || offset > log.log_end_offset() {
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);

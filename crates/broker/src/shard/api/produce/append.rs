@@ -35,7 +35,7 @@ pub(super) fn append(
 ) -> (PartitionProduceResponse, Pending) {
     match append_to(apis, id, params, records, verification_result, validated, now) {
         Ok(written) => {
-            apis.replicas.touch(id);
+            apis.replicas.mark_changed(id);
             written
         }
         Err(rejection) => {
@@ -77,7 +77,7 @@ fn append_to(
     if !partition.is_leader {
         return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
-    let (settings, log_dir) = (Arc::clone(&partition.settings), partition.log_dir);
+    let (settings, log_dir) = (Arc::clone(&partition.topic_config), partition.log_dir);
     if acks == -1 && !partition.has_enough_replicas() {
         return Err(Rejection::Code(ErrorCode::NOT_ENOUGH_REPLICAS));
     }
@@ -106,12 +106,12 @@ fn append_to(
         return Err(Rejection::Code(ErrorCode::KAFKA_STORAGE_ERROR));
     }
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
-    partition.log(&disk, now).map_err(Rejection::Code)?;
+    partition.get_or_open_log(&disk, now).map_err(Rejection::Code)?;
     if header.attributes.is_transactional() {
         check_verified(partition, &header, verifies, verification_result)?;
     }
     let topic = Arc::clone(&partition.topic);
-    let is_empty = partition.log(&disk, now).map_err(Rejection::Code)?.log_end_offset().0 == 0;
+    let is_empty = partition.get_or_open_log(&disk, now).map_err(Rejection::Code)?.log_end_offset().0 == 0;
     // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the
     // producers of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
     if is_empty && header.has_producer_id() && header.base_sequence != 0 && !apis.replicas.was_deleted(&topic)
@@ -119,7 +119,7 @@ fn append_to(
         return Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
     }
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
-    let log = partition.log(&disk, now).map_err(Rejection::Code)?;
+    let log = partition.get_or_open_log(&disk, now).map_err(Rejection::Code)?;
     let rolled = match log.append_as_leader(std::slice::from_mut(&mut batch), &context) {
         Ok(written) => written.rolled,
         Err(error) => {
@@ -135,7 +135,7 @@ fn append_to(
     let end = appended.last_offset.next();
     if rolled {
         // A rolled segment is flushed, as in Kafka.
-        partition.sync_up_to(appended.base_offset);
+        partition.request_flush(appended.base_offset);
     }
     // Kafka syncs inside the append when `flush.messages` is reached, so even acks=1 waits for that sync.
     let is_flushed = acks == 0 || !partition.is_flush_due(end);

@@ -12,15 +12,15 @@ use super::append::append;
 use super::{Pending, respond_if_done, update_outcome, validation};
 use crate::shard::api::Apis;
 use crate::shard::api::verification::{self, Operation, PendingWrite, Target, VerificationResult, Work};
-use crate::shard::purgatory::ParkedId;
-use crate::shard::rpc::produce::{AppendParams, PeerBatch};
+use crate::shard::purgatory::DelayedOperationId;
+use crate::shard::rpc::produce::{AppendParams, ShardBatch};
 
 /// The batches of one request that wait for verification.
 pub(crate) struct UnverifiedBatches {
     /// The delayed Produce that waits for the outcomes.
-    pub(in crate::shard::api) waiter: ParkedId,
+    pub(in crate::shard::api) waiter: DelayedOperationId,
     pub(super) params: AppendParams,
-    pub(super) batches: Vec<PeerBatch>,
+    pub(super) batches: Vec<ShardBatch>,
 }
 
 /// The producer of a request's transactional batches, and the verification that its version requires.
@@ -51,7 +51,7 @@ impl Writer {
     /// Returns the producer of the transactional batches that another shard has sent.
     pub(super) fn of_batches(
         transactional_id: Arc<str>,
-        batches: &[PeerBatch],
+        batches: &[ShardBatch],
         version: i16,
     ) -> Option<Self> {
         let (producer_id, producer_epoch, _) =
@@ -112,7 +112,7 @@ pub(crate) fn verified(
     for (batch, verification_result) in batches.into_iter().zip(verification_results) {
         match append(apis, batch.id, &mut params, &batch.records, *verification_result, None, now) {
             (_, Pending::Validation) => queued.push((batch, *verification_result)),
-            outcome => update_outcome(apis, waiter, batch.place, outcome),
+            outcome => update_outcome(apis, waiter, batch.index, outcome),
         }
     }
     validation::enqueue(apis, waiter, params, queued, now);

@@ -22,9 +22,9 @@ use crate::shard::api::verification::VerificationResult;
 use crate::shard::api::{Apis, request_memory};
 use crate::shard::job::Job;
 use crate::shard::job::validation::{Validated, Validation, ValidationJob, validate_within};
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::ShardEffect;
-use crate::shard::rpc::produce::{AppendParams, PeerBatch};
+use crate::shard::rpc::produce::{AppendParams, ShardBatch};
 
 /// Work that a shard spends on the validation of one request, in compressed bytes.
 pub(super) const INLINE_WORK_MAX: usize = 2 << 20;
@@ -49,9 +49,9 @@ pub(crate) struct ValidationQueue {
 }
 
 struct QueuedBatch {
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     params: AppendParams,
-    batch: PeerBatch,
+    batch: ShardBatch,
     verification_result: VerificationResult,
     settings: Arc<EffectiveTopicConfig>,
     /// Set if the batch failed to decompress within [`UNRESERVED_BYTES_MAX`].
@@ -94,9 +94,9 @@ impl ValidationQueue {
 /// Queues batches of a delayed Produce. Those that exceed the broker's budget get a retriable error.
 pub(super) fn enqueue(
     apis: &mut Apis<'_>,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     params: AppendParams,
-    batches: Vec<(PeerBatch, VerificationResult)>,
+    batches: Vec<(ShardBatch, VerificationResult)>,
     now: Now,
 ) {
     if batches.is_empty() {
@@ -105,11 +105,11 @@ pub(super) fn enqueue(
     let limit = apis.cx.budgets.process_memory.0 / 8;
     for (batch, verification_result) in batches {
         let bytes = size_of::<QueuedBatch>() + batch.records.len();
-        let settings = apis.replicas.partition(batch.id).map(|partition| Arc::clone(&partition.settings));
+        let settings = apis.replicas.partition(batch.id).map(|partition| Arc::clone(&partition.topic_config));
         let reservation = apis.cx.budgets.validation_queue_bytes.try_reserve(bytes, limit);
         let Some((settings, _reservation)) = settings.zip(reservation) else {
             let response = super::append::rejected(batch.id.partition, ErrorCode::REQUEST_TIMED_OUT);
-            update_outcome(apis, waiter, batch.place, (response, Pending::Nothing));
+            update_outcome(apis, waiter, batch.index, (response, Pending::Nothing));
             continue;
         };
         let queue = &mut apis.state.validation_queue;
@@ -182,7 +182,7 @@ pub(crate) fn validated(apis: &mut Apis<'_>, validated: Validated, now: Now) {
         let QueuedBatch { waiter, mut params, batch, verification_result, .. } = it;
         let outcome =
             append(apis, batch.id, &mut params, &batch.records, verification_result, Some(result), now);
-        update_outcome(apis, waiter, batch.place, outcome);
+        update_outcome(apis, waiter, batch.index, outcome);
         respond_if_done(apis, waiter);
     }
     if let Some(next) = queued.front_mut() {

@@ -23,10 +23,10 @@ use crate::shard::api::Apis;
 use crate::shard::api::delayed::DelayedOperation;
 use crate::shard::api::request_memory::{self, BYTES_PER_ELEMENT};
 use crate::shard::context::ShardContext;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::InterShardMessage;
 use crate::shard::rpc::fan_out::{FanOutPurpose, SubRequest};
-use crate::shard::rpc::share::{Acknowledge, Given, Member, Reading, Refused, refused};
+use crate::shard::rpc::share::{Acknowledge, AcquiredPartition, Member, ShareReadRequest, ShareError, share_error};
 
 /// The `ShareAcquireMode` in which `max_records` is a strict limit.
 const RECORD_LIMIT: i8 = 1;
@@ -60,9 +60,9 @@ struct Fetch {
     /// Set while a shard's read is in flight.
     is_visiting: bool,
     /// The results of this round's visits.
-    results: Vec<Given>,
+    results: Vec<AcquiredPartition>,
     /// Errors of partitions that do not exist.
-    missing: Vec<Given>,
+    missing: Vec<AcquiredPartition>,
     /// Set if this round only measures the available bytes, without acquiring records.
     is_probe: bool,
     /// Set if a shard has reported new records since the round began.
@@ -103,9 +103,9 @@ fn try_fetch(
     origin: &RequestOrigin,
     request: &ShareFetchRequest,
     now: Now,
-) -> Result<(), Refused> {
+) -> Result<(), ShareError> {
     if !apis.cx.has_share_groups() {
-        return Err(refused(ErrorCode::UNSUPPORTED_VERSION));
+        return Err(share_error(ErrorCode::UNSUPPORTED_VERSION));
     }
     let version = origin.context.api_version;
     let member = request::member(request.group_id.as_deref(), request.member_id.as_deref())?;
@@ -139,7 +139,7 @@ fn try_fetch(
             apis.state.purgatory.park(rejection, deadline, Some(origin.request.connection));
             return Ok(());
         }
-        Err(error) => return Err(refused(error)),
+        Err(error) => return Err(share_error(error)),
     };
     if request.share_session_epoch == INITIAL_EPOCH {
         // The end of the member's previous session, on whichever shard, must not release its records.
@@ -185,13 +185,13 @@ fn try_acknowledge(
     origin: &RequestOrigin,
     request: &ShareAcknowledgeRequest,
     now: Now,
-) -> Result<(), Refused> {
+) -> Result<(), ShareError> {
     if !apis.cx.has_share_groups() {
-        return Err(refused(ErrorCode::UNSUPPORTED_VERSION));
+        return Err(share_error(ErrorCode::UNSUPPORTED_VERSION));
     }
     let member = request::member(request.group_id.as_deref(), request.member_id.as_deref())?;
     let epoch = request.share_session_epoch;
-    apis.state.share_sessions.acknowledge(&member, epoch).map_err(refused)?;
+    apis.state.share_sessions.acknowledge(&member, epoch).map_err(share_error)?;
     let delayed = DelayedShareFetch {
         origin: origin.clone(),
         member,
@@ -221,7 +221,7 @@ fn begin(
             Err(error) => Err(error),
         };
         match read {
-            Err(error) => drop(delayed.outcomes.insert(*id, Some(refused(error)))),
+            Err(error) => drop(delayed.outcomes.insert(*id, Some(share_error(error)))),
             Ok(valid) if valid.is_empty() => drop(delayed.outcomes.insert(*id, None)),
             Ok(valid) => {
                 acknowledged.push((*id, valid));
@@ -261,8 +261,8 @@ impl Fetch {
         let (mut parts, mut missing) = (Vec::<(ShardId, Vec<PartitionId>)>::new(), Vec::new());
         for id in targets {
             if let Err(error) = exists(cx, id) {
-                let error = Some(refused(error));
-                missing.push(Given {
+                let error = Some(share_error(error));
+                missing.push(AcquiredPartition {
                     partition: id,
                     error,
                     available: 0,
@@ -339,7 +339,7 @@ impl Fetch {
 }
 
 /// Advances a request: visits the next shard, waits, or responds.
-fn advance(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
+fn advance(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
     let own = apis.cx.id;
     loop {
         let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
@@ -358,19 +358,19 @@ fn advance(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
             }
             return;
         };
-        let reading = Reading {
+        let reading = ShareReadRequest {
             from: own,
             waiter,
             member: member.clone(),
-            is_look: fetch.is_probe,
+            is_probe: fetch.is_probe,
             records_max: fetch.records_left(),
             is_record_limit_strict: fetch.params.is_record_limit_strict,
             batch_size: fetch.params.batch_size,
             bytes_max: if fetch.is_probe { fetch.params.bytes_min } else { fetch.params.bytes_max }
                 .saturating_sub(fetch.bytes()),
             targets: targets.clone(),
-            at: 0,
-            given: Vec::new(),
+            next_target: 0,
+            results: Vec::new(),
         };
         let owner = *owner;
         fetch.is_visiting = true;
@@ -388,7 +388,7 @@ fn advance(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
 }
 
 /// Handles the result of a shard's read.
-pub(crate) fn on_read(apis: &mut Apis<'_>, waiter: ParkedId, results: Vec<Given>, now: Now) {
+pub(crate) fn on_read(apis: &mut Apis<'_>, waiter: DelayedOperationId, results: Vec<AcquiredPartition>, now: Now) {
     if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
         && let Some(fetch) = &mut delayed.fetch
     {
@@ -399,7 +399,7 @@ pub(crate) fn on_read(apis: &mut Apis<'_>, waiter: ParkedId, results: Vec<Given>
 }
 
 /// Handles a shard's notification that it may have records now.
-pub(crate) fn on_records_available(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
+pub(crate) fn on_records_available(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
     if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
         && let Some(fetch) = &mut delayed.fetch
     {
@@ -411,9 +411,9 @@ pub(crate) fn on_records_available(apis: &mut Apis<'_>, waiter: ParkedId, now: N
 /// Handles the result of a partition's acknowledgements.
 pub(crate) fn acknowledged(
     apis: &mut Apis<'_>,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     partition: PartitionId,
-    error: Option<Refused>,
+    error: Option<ShareError>,
     now: Now,
 ) {
     if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter) {
@@ -425,7 +425,7 @@ pub(crate) fn acknowledged(
 
 /// Handles the deadline of a ShareFetch. Returns `true` if the request may first complete its reads and
 /// acknowledgements in flight, and `false` if it must expire.
-pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
+pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -> bool {
     let is_stopping = apis.cx.is_stopping;
     let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter) else { return false };
     let has_timed_out = delayed.deadline + IN_FLIGHT_TIMEOUT <= now.mono;
@@ -439,7 +439,7 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
 }
 
 /// Ends a ShareFetch's wait for records. Reads and acknowledgements in flight still complete.
-pub(crate) fn end_wait(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
+pub(crate) fn end_wait(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
     if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
         && delayed.fetch.is_some()
         && now.mono < delayed.deadline
@@ -456,13 +456,13 @@ pub(crate) fn expire(cx: &mut ShardContext, delayed: DelayedShareFetch) {
 
 /// Sends the delayed error of a ShareFetch that exceeded the session limit.
 pub(crate) fn reject_session(cx: &mut ShardContext, rejection: &SessionLimitRejection) {
-    response::reject_fetch(cx, &rejection.origin, refused(rejection.error));
+    response::reject_fetch(cx, &rejection.origin, share_error(rejection.error));
 }
 
 fn respond(cx: &mut ShardContext, delayed: DelayedShareFetch) {
     let DelayedShareFetch { origin, member, mut outcomes, unacknowledged, fetch, .. } = delayed;
     // Omitting acknowledgements that are still in flight would report them as successful.
-    outcomes.extend(unacknowledged.into_iter().map(|id| (id, Some(refused(ErrorCode::REQUEST_TIMED_OUT)))));
+    outcomes.extend(unacknowledged.into_iter().map(|id| (id, Some(share_error(ErrorCode::REQUEST_TIMED_OUT)))));
     match fetch {
         Some(mut fetch) => {
             fetch.results.append(&mut fetch.missing);

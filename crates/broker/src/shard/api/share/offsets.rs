@@ -31,7 +31,7 @@ use crate::shard::api::delayed::DelayedOperation;
 use crate::shard::api::groups::MergeState;
 use crate::shard::api::{Apis, coordinators};
 use crate::shard::context::ShardContext;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::outbound::OutboundRequestKind;
 
 /// `ListOffsetsRequest.LATEST_TIMESTAMP`.
@@ -152,7 +152,7 @@ fn named(cx: &ShardContext, topic: DescribeShareGroupOffsetsRequestTopic) -> Top
 }
 
 /// Handles the groups' partition lists, and requests their state summaries.
-pub(crate) fn listed(apis: &mut Apis<'_>, waiter: ParkedId, slots: &[usize], parts: Vec<GroupResponse>) {
+pub(crate) fn listed(apis: &mut Apis<'_>, waiter: DelayedOperationId, slots: &[usize], parts: Vec<GroupResponse>) {
     let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     for (slot, part) in slots.iter().zip(parts) {
         let GroupResponse::SharePartitions(partitions) = part else { continue };
@@ -171,7 +171,7 @@ pub(crate) fn listed(apis: &mut Apis<'_>, waiter: ParkedId, slots: &[usize], par
     read_summaries(apis, waiter);
 }
 
-fn read_summaries(apis: &mut Apis<'_>, waiter: ParkedId) {
+fn read_summaries(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
     let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let mut requests = Vec::new();
     for group in &delayed.groups {
@@ -196,7 +196,7 @@ fn read_summaries(apis: &mut Apis<'_>, waiter: ParkedId) {
 /// Handles the state summaries, and requests the log end offsets.
 pub(crate) fn on_summaries(
     apis: &mut Apis<'_>,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     responses: Vec<(ShareStateRequest, ShareStateResponse)>,
 ) {
     let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
@@ -251,7 +251,7 @@ fn end_of(partition_index: i32) -> ListOffsetsPartition {
 }
 
 /// Handles one broker's log end offsets; `response` is `None` if the request failed.
-pub(crate) fn on_end_offsets(apis: &mut Apis<'_>, waiter: ParkedId, response: Option<&ListOffsetsResponse>) {
+pub(crate) fn on_end_offsets(apis: &mut Apis<'_>, waiter: DelayedOperationId, response: Option<&ListOffsetsResponse>) {
     let mut ends = BTreeMap::new();
     for topic in response.iter().flat_map(|response| &response.topics) {
         for partition in &topic.partitions {
@@ -279,7 +279,7 @@ pub(crate) fn on_end_offsets(apis: &mut Apis<'_>, waiter: ParkedId, response: Op
     }
 }
 
-fn respond(apis: &mut Apis<'_>, waiter: ParkedId) {
+fn respond(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
     if let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.take(waiter) {
         send(apis.cx, *delayed);
     }

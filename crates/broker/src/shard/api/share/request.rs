@@ -9,7 +9,7 @@ use ottla_protocol::messages::share_acknowledge_request::ShareAcknowledgeRequest
 use ottla_protocol::messages::share_fetch_request::ShareFetchRequest;
 use ottla_protocol::types::{Offset, PartitionId, TopicId};
 
-use crate::shard::rpc::share::{Member, Refused};
+use crate::shard::rpc::share::{Member, ShareError};
 
 /// First version that supports lock renewal.
 const RENEWALS_FROM: i16 = 2;
@@ -28,7 +28,7 @@ pub(crate) fn is_member_id(id: &str) -> bool {
 }
 
 /// Returns the member that sent a request. Errors: the group id is null, or the member id is invalid.
-pub(super) fn member(group: Option<&str>, id: Option<&str>) -> Result<Member, Refused> {
+pub(super) fn member(group: Option<&str>, id: Option<&str>) -> Result<Member, ShareError> {
     let invalid = |text: &str| (ErrorCode::INVALID_REQUEST, text.to_owned());
     let group = group.ok_or_else(|| invalid("Invalid group id in the request."))?;
     let id = id.filter(|id| is_member_id(id)).ok_or_else(|| invalid("Invalid member id in the request."))?;
@@ -36,7 +36,7 @@ pub(super) fn member(group: Option<&str>, id: Option<&str>) -> Result<Member, Re
 }
 
 /// Checks that a request that renews locks does not also fetch.
-pub(super) fn check_renewal(request: &ShareFetchRequest, version: i16) -> Result<(), Refused> {
+pub(super) fn check_renewal(request: &ShareFetchRequest, version: i16) -> Result<(), ShareError> {
     if version < RENEWALS_FROM || !request.is_renew_ack {
         return Ok(());
     }

@@ -20,10 +20,10 @@ use crate::request::RequestOrigin;
 use crate::request::response::{FrameWriter, ResponseSink};
 use crate::shard::api::metadata::{self, LeaderEndpoint};
 use crate::shard::context::ShardContext;
-use crate::shard::rpc::share::{Given, Refused};
+use crate::shard::rpc::share::{AcquiredPartition, ShareError};
 
 /// The results of a member's acknowledgements, by partition.
-pub(super) type Outcomes = BTreeMap<PartitionId, Option<Refused>>;
+pub(super) type Outcomes = BTreeMap<PartitionId, Option<ShareError>>;
 
 /// Returns `true` if a response with this error includes the current leader.
 fn names_leader(error: i16) -> bool {
@@ -45,7 +45,7 @@ pub(super) fn send_fetched(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
     group: &str,
-    results: Vec<Given>,
+    results: Vec<AcquiredPartition>,
     outcomes: Outcomes,
 ) {
     let mut partitions = BTreeMap::<PartitionId, (PartitionData, Option<Region>)>::new();
@@ -56,7 +56,7 @@ pub(super) fn send_fetched(
             data.0.acknowledge_error_message = Some(text);
         }
     }
-    for Given { partition: id, error, acquired, region, .. } in results {
+    for AcquiredPartition { partition: id, error, acquired, region, .. } in results {
         let data = partitions.entry(id).or_default();
         if let Some((error, text)) = error {
             data.0.error_code = error.into();
@@ -151,13 +151,13 @@ fn lock_timeout_ms(cx: &ShardContext, group: &str) -> i32 {
 }
 
 /// Sends the response to a ShareFetch that failed as a whole.
-pub(super) fn reject_fetch(cx: &mut ShardContext, origin: &RequestOrigin, (error, text): Refused) {
+pub(super) fn reject_fetch(cx: &mut ShardContext, origin: &RequestOrigin, (error, text): ShareError) {
     let response = ShareFetchResponse { error_message: Some(text), ..ShareFetchResponse::from_error(error) };
     cx.respond_with(origin, &response);
 }
 
 /// Sends the response to a ShareAcknowledge that failed as a whole.
-pub(super) fn reject_acknowledge(cx: &mut ShardContext, origin: &RequestOrigin, (error, text): Refused) {
+pub(super) fn reject_acknowledge(cx: &mut ShardContext, origin: &RequestOrigin, (error, text): ShareError) {
     let response =
         ShareAcknowledgeResponse { error_message: Some(text), ..ShareAcknowledgeResponse::from_error(error) };
     cx.respond_with(origin, &response);

@@ -194,7 +194,7 @@ pub(crate) fn respond(
 
 fn error(part: &ShareStateResponse) -> (i16, Option<String>) {
     match part {
-        ShareStateResponse::Refused(error, text) => ((*error).into(), Some(text.clone())),
+        ShareStateResponse::Rejected(error, text) => ((*error).into(), Some(text.clone())),
         _ => (0, None),
     }
 }

@@ -15,7 +15,7 @@ use super::topics::{self, by_name};
 use super::{Shards, Split};
 use crate::request::ShardId;
 use crate::shard::api::alter_replica_log_dirs;
-use crate::shard::log_manager::dirs::WISHES_MAX;
+use crate::shard::log_manager::dirs::PREFERRED_DIRS_MAX;
 
 impl Split for DescribeLogDirsRequest {
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
@@ -50,7 +50,7 @@ impl Split for AlterReplicaLogDirsRequest {
         let mut parts = BTreeMap::<ShardId, Self>::new();
         // A shard keeps no more preferences than this, and copying the rest would multiply the request's
         // memory.
-        let mut broadcasts_left = WISHES_MAX;
+        let mut broadcasts_left = PREFERRED_DIRS_MAX;
         for dir in &self.dirs {
             let mut topics = BTreeMap::<ShardId, Vec<AlterReplicaLogDirTopic>>::new();
             for topic in &dir.topics {

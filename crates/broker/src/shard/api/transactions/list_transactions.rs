@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse, list_nothing};
+use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse, empty_list_response};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_transactions_request::ListTransactionsRequest;
 use ottla_protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
@@ -36,7 +36,7 @@ pub(super) fn list(apis: &mut Apis<'_>, origin: RequestOrigin, request: ListTran
     let requests =
         partitions.map(|at| (Ok(at), TransactionRequest::ListTransactions(part.clone()))).collect();
     let filters = Filters {
-        unknown_states: list_nothing(&request).unknown_state_filters,
+        unknown_states: empty_list_response(&request).unknown_state_filters,
         producer_ids: request.producer_id_filters.into_iter().collect(),
         states: request.state_filters.into_iter().collect(),
         pattern: request.transactional_id_pattern.unwrap_or_default(),

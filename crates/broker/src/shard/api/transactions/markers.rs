@@ -25,7 +25,7 @@ use crate::shard::api::delayed::DelayedOperation;
 use crate::shard::api::{Apis, coordinators, groups};
 use crate::shard::context::ShardContext;
 use crate::shard::coordinator::CoordinatorRuntime;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 
 /// Maximum number of markers that a shard appends for one request; each is a separate write. The others get
 /// `REQUEST_TIMED_OUT`, on which transaction coordinators send them again.
@@ -109,7 +109,7 @@ fn append(apis: &mut Apis<'_>, id: PartitionId, marker: TxnMarker, now: Now) -> 
         Ok(base_offset) => base_offset,
         Err(error) => return State::Done(error),
     };
-    apis.replicas.touch(id);
+    apis.replicas.mark_changed(id);
     let end = base_offset.next();
     let is_durable = apis.replicas.partition(id).is_some_and(|partition| partition.acknowledgeable() >= end);
     if is_durable { State::Done(ErrorCode::NONE) } else { State::Durability(end) }
@@ -152,7 +152,7 @@ fn park(apis: &mut Apis<'_>, mut delayed: DelayedWriteTxnMarkers, now: Now) {
 /// Handles the results of the markers that group coordinators have written.
 pub(crate) fn written_by_groups(
     apis: &mut Apis<'_>,
-    waiter: ParkedId,
+    waiter: DelayedOperationId,
     slots: &[usize],
     parts: Vec<GroupResponse>,
 ) {
@@ -167,16 +167,16 @@ pub(crate) fn written_by_groups(
 }
 
 /// Completes a marker that is durable, and responds if it was the last.
-pub(crate) fn advance(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId) {
+pub(crate) fn advance(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: PartitionId) {
     complete_marker(apis, waiter, id, ErrorCode::NONE);
 }
 
 /// Fails a marker whose partition was deleted or has another leader.
-pub(crate) fn fail(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: ErrorCode) {
+pub(crate) fn fail(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: PartitionId, error: ErrorCode) {
     complete_marker(apis, waiter, id, error);
 }
 
-fn complete_marker(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: ErrorCode) {
+fn complete_marker(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: PartitionId, error: ErrorCode) {
     let Some(DelayedOperation::Markers(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let Some(at) = delayed.unsynced.get_mut(&id).and_then(VecDeque::pop_front) else { return };
     delayed.slots[at].state = State::Done(error);
@@ -192,7 +192,7 @@ pub(crate) fn expire(cx: &mut ShardContext, mut delayed: DelayedWriteTxnMarkers)
     respond(cx, &delayed.origin, delayed.slots);
 }
 
-fn respond_if_done(apis: &mut Apis<'_>, waiter: ParkedId) {
+fn respond_if_done(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
     if let Some(DelayedOperation::Markers(delayed)) = apis.state.purgatory.get_mut(waiter)
         && delayed.waiting == 0
         && let Some(DelayedOperation::Markers(delayed)) = apis.state.purgatory.take(waiter)

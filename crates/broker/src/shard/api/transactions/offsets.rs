@@ -136,7 +136,7 @@ pub(crate) fn verified(
     now: Now,
 ) {
     // Pending markers must be appended first, because they invalidate the guard.
-    apis.coordinators.run_group_coordinators(apis.cx, apis.replicas, now);
+    apis.coordinators.run_groups(apis.cx, apis.replicas, now);
     let producer_id = ProducerId(pending.request.producer_id);
     let partition = apis.replicas.partition(target.id);
     let error = match verification_result {
@@ -153,12 +153,12 @@ pub(crate) fn verified(
             let version = pending.origin.context.api_version;
             // Map the error like a failed append: Java clients up to 3.7 treat a network error as fatal.
             let request = GroupRequest::TxnOffsetCommit(pending.request);
-            let response = request.refused_by_log(error, version);
+            let response = request.append_error_response(error, version);
             finish(apis.cx, &pending.origin, pending.rejected, vec![response]);
         }
         None => {
             send_to_coordinator(apis, pending, now);
-            apis.coordinators.run_group_coordinators(apis.cx, apis.replicas, now);
+            apis.coordinators.run_groups(apis.cx, apis.replicas, now);
         }
     }
 }
