@@ -12,7 +12,7 @@ use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{Fault, FaultKind};
 
 use crate::message::NodeResponse;
-use crate::request::response::{Answer, ResponseSink};
+use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId};
 use crate::shard::ShardInput;
 use crate::testkit::metadata::{self, Topic, feature, topic_config};
@@ -68,12 +68,12 @@ impl Execution {
         let correlation_id = bytes.get(4..8).map_or(0, |id| i32::from_be_bytes([id[0], id[1], id[2], id[3]]));
         self.response_bytes += sink.bytes.len();
         match dispatch {
-            Answer::Ready => check_frame(&sink, correlation_id),
-            Answer::Nothing => assert_eq!(bytes[..2], [0, 0], "only Produce may have no response"),
-            Answer::Later => _ = self.pending.insert(id, correlation_id),
-            Answer::Close => self.close(index),
+            Dispatch::Done => check_frame(&sink, correlation_id),
+            Dispatch::NoResponse => assert_eq!(bytes[..2], [0, 0], "only Produce may have no response"),
+            Dispatch::Deferred => _ = self.pending.insert(id, correlation_id),
+            Dispatch::Close => self.close(index),
         }
-        assert!(dispatch == Answer::Ready || sink.is_empty(), "{dispatch:?} with a response");
+        assert!(dispatch == Dispatch::Done || sink.is_empty(), "{dispatch:?} with a response");
     }
 
     /// Enables share groups and streams groups.

@@ -25,12 +25,12 @@ use crate::config::StaticConfig;
 use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
 use crate::message::{
-    BootedLogDir, NodeMessage, NodeRequest, PartitionCheckpoint, ProducerIdBlock, ReplicaFolder,
+    BootedLogDir, NodeMessage, NodeRequest, PartitionCheckpoint, ProducerIdBlock, ReplicaDir,
 };
 use crate::node::recover_interrupted_moves;
 use crate::peer::PeerRequest;
 use crate::request::connection::ConnectionState;
-use crate::request::response::{Answer, ResponseSink};
+use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, ShardId};
 use crate::shard::job::{Job, JobDone};
 use crate::shard::{Identity, LogDirs, Shard, ShardEffect, ShardInput, ShardSetup};
@@ -273,7 +273,7 @@ impl BrokerHost {
             },
             disk: Arc::new(self.disk.clone()),
             log_dirs: LogDirs::new(&dirs),
-            settings: ConfigResolver::new(Arc::clone(&config), node_id),
+            config_source: ConfigResolver::new(Arc::clone(&config), node_id),
             image: Arc::clone(&self.image),
             budgets: options.budgets.clone(),
             seed: 7 + u64::from(id),
@@ -290,7 +290,7 @@ impl BrokerHost {
             |topic: &str, partition| self.disk.list(&path.join(format!("{topic}-{partition}"))).is_ok();
         let replica = |name: String, topic: &str, partition: i32| {
             let known = checkpoints.iter().find(|it| *it.topic == *topic && it.partition == partition);
-            ReplicaFolder {
+            ReplicaDir {
                 name,
                 topic: topic.to_owned(),
                 partition,
@@ -551,7 +551,7 @@ impl BrokerHost {
     }
 
     /// Passes a request frame to the shard of `connection` without ending the round.
-    pub fn dispatch(&mut self, connection: ConnectionId, frame: &[u8]) -> (RequestId, Answer, ResponseSink) {
+    pub fn dispatch(&mut self, connection: ConnectionId, frame: &[u8]) -> (RequestId, Dispatch, ResponseSink) {
         let (state, sequence) = self.connections.get_mut(&connection).expect("the connection is open");
         let request = RequestId { connection, sequence: *sequence };
         *sequence += 1;
@@ -563,10 +563,10 @@ impl BrokerHost {
     /// Sends a request frame without ending the round. [`Self::drain`] ends it.
     pub fn send_in_round(&mut self, frame: &[u8]) -> Outcome<Vec<u8>> {
         match self.dispatch(self.current, frame) {
-            (_, Answer::Ready, sink) => Outcome::Response(wire::assemble(&sink)),
-            (_, Answer::Nothing, _) => Outcome::NoResponse,
-            (id, Answer::Later, _) => Outcome::Pending(id),
-            (_, Answer::Close, _) => Outcome::Closed,
+            (_, Dispatch::Done, sink) => Outcome::Response(wire::assemble(&sink)),
+            (_, Dispatch::NoResponse, _) => Outcome::NoResponse,
+            (id, Dispatch::Deferred, _) => Outcome::Pending(id),
+            (_, Dispatch::Close, _) => Outcome::Closed,
         }
     }
 

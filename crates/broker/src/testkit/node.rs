@@ -14,6 +14,7 @@ use ottla_storage::io::simulated::SimulatedDisk;
 use super::{advanced, wire};
 use crate::message::{BootedLogDir, NodeMessage, NodeRequest};
 use crate::node::{AutoFormat, BootError, Booted, Node, NodeEffect, NodeInput, NodeJob, NodeSetup};
+use crate::security::Principal;
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
 
 /// The cluster id with which nodes format their disks.
@@ -62,6 +63,7 @@ pub fn request_input(
         client_id: None,
         client_address: [127, 0, 0, 1].into(),
         listener: listener.into(),
+        principal: Principal::Anonymous,
     };
     NodeInput::FromShard(NodeMessage::Request(NodeRequest { shard, request, context, body, envelope: None }))
 }
