@@ -11,7 +11,7 @@ use ottla_protocol::types::{TopicId, Uuid};
 use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{Fault, FaultKind};
 
-use crate::message::NodeResponse;
+use crate::message::{NodeMessage, NodeResponse};
 use crate::request::response::{Answer, ResponseSink};
 use crate::request::{ConnectionId, RequestId};
 use crate::shard::ShardInput;
@@ -95,6 +95,10 @@ impl Execution {
     /// Ends the round, checks the deferred responses, and closes the connections that the shards want closed.
     pub fn end_round(&mut self) {
         self.host.drain();
+        // Reports need no response, and would count against the memory limit.
+        self.host
+            .to_node
+            .retain(|it| matches!(it, NodeMessage::Request(_) | NodeMessage::AllocateProducerIds { .. }));
         for (request, response) in take(&mut self.host.responses) {
             self.response_bytes += response.bytes.len();
             match self.pending.remove(&request) {
