@@ -114,7 +114,11 @@ fn check(path: &Path, complete: bool) -> anyhow::Result<()> {
     if complete {
         for entry in &CATALOG {
             for version in entry.versions.clone() {
-                ensure!(seen.contains(&(entry.name, version)), "{} {version} is missing from the file", entry.name);
+                ensure!(
+                    seen.contains(&(entry.name, version)),
+                    "{} {version} is missing from the file",
+                    entry.name
+                );
             }
         }
     }

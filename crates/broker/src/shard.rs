@@ -202,7 +202,9 @@ impl Shard {
         match input {
             ShardInput::Publish { image, changes } => self.on_metadata(image, &changes, now),
             ShardInput::NodeResponse(NodeResponse { request, frame, .. }) => match frame {
-                frame if request.connection.is_internal() => cx.rpc.complete_with_frame(request.sequence, frame),
+                frame if request.connection.is_internal() => {
+                    cx.rpc.complete_with_frame(request.sequence, frame)
+                }
                 Some(bytes) => cx.respond(request, ResponseSink { bytes, ..ResponseSink::default() }),
                 None => cx.rpc.close(request.connection),
             },
@@ -380,7 +382,9 @@ impl Shard {
             InterShardMessage::Response { id, response } => apis.cx.rpc.reply(id, *response),
             InterShardMessage::Close(connection) => apis.cx.rpc.close(connection),
             InterShardMessage::Append(append) => api::produce::append_for_shard(apis, from, append, now),
-            InterShardMessage::Appended { waiter, results } => api::produce::on_appended(apis, waiter, results),
+            InterShardMessage::Appended { waiter, results } => {
+                api::produce::on_appended(apis, waiter, results)
+            }
             InterShardMessage::Read(read) => api::fetch::read_for_shard(apis, from, *read, now),
             InterShardMessage::ReadDone { waiter, fetched } => {
                 api::fetch::on_read_done(apis, waiter, from, fetched, now)
@@ -389,7 +393,9 @@ impl Shard {
                 api::fetch::watch_for_shard(apis, from, waiter, reader, &seen, until);
             }
             InterShardMessage::Changed { waiter } => api::fetch::changed(apis, waiter, from, now),
-            InterShardMessage::ShareRecordsAvailable { waiter } => api::share::fetch::on_records_available(apis, waiter, now),
+            InterShardMessage::ShareRecordsAvailable { waiter } => {
+                api::share::fetch::on_records_available(apis, waiter, now)
+            }
             InterShardMessage::ShareSessionOpened(member) => apis.state.forget_share_session(&member),
             InterShardMessage::ShareSessionClosed(member) => apis.share.release_member(apis.cx, &member),
             InterShardMessage::DirectoryFailed { dir_index } => {

@@ -12,7 +12,7 @@ use ottla_protocol::record::batches;
 use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::io::Disk;
-use ottla_storage::io::simulated::{SimulatedDisk, Survival};
+use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 
 use crate::event::Event;
 use crate::kernel::{MS, SECOND};
@@ -62,7 +62,7 @@ impl World {
         } else if self.sim.chance(500) {
             machine.stop(&self.sim);
         } else {
-            self.crash(index, Survival::Everything, self.sim.range(10 * MS, 3 * SECOND));
+            self.crash(index, CrashMode::ProcessKill, self.sim.range(10 * MS, 3 * SECOND));
         }
         self.sim.after(self.sim.range(5 * SECOND, 30 * SECOND), Event::Repair);
     }
@@ -172,7 +172,7 @@ impl World {
         if machine.process.is_none() && is_redundant {
             // Faults that were meant for the broker must not hit the operator.
             machine.planned_crash = None;
-            machine.disk.crash(Survival::Everything);
+            machine.disk.crash(CrashMode::ProcessKill);
             let removed = machine
                 .disk
                 .remove_dir_all(&bit_flip.dir)

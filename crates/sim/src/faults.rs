@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use ottla_protocol::api::ApiKey;
-use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
+use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 use ottla_storage::io::{Disk, Operation};
 
 use crate::event::{Event, FaultEnd};
@@ -182,7 +182,7 @@ impl World {
         sim.record_part(part, &format!("fault {part} on node {}: {}", index + 1, cluster_fault.name()));
         *self.faults.entry(cluster_fault.name()).or_default() += 1;
         match cluster_fault {
-            ClusterFault::Kill => self.plan_crash(index, Survival::Everything),
+            ClusterFault::Kill => self.plan_crash(index, CrashMode::ProcessKill),
             ClusterFault::PowerLoss if sim.chance(if self.machines.len() == 1 { 500 } else { 200 }) => {
                 if let Some(process) = &mut self.machines[index].process {
                     process.power_loss_after = Some(DURABLE_APIS[sim.index(DURABLE_APIS.len())]);
@@ -231,7 +231,7 @@ impl World {
             ClusterFault::Replacement => self.begin_replacement(index),
             ClusterFault::KillAll => {
                 for index in present {
-                    self.plan_crash(index, Survival::Everything);
+                    self.plan_crash(index, CrashMode::ProcessKill);
                 }
             }
         }
@@ -245,11 +245,11 @@ impl World {
             && others.all(|(_, machine)| !machine.has_lost_data && !machine.may_lose_data_soon())
     }
 
-    fn choose_survival(&self) -> Survival {
+    fn choose_survival(&self) -> CrashMode {
         match self.sim.index(4) {
-            0 | 1 => Survival::Nothing,
-            2 => Survival::Prefix,
-            _ => Survival::Sectors { size: 512 },
+            0 | 1 => CrashMode::LoseUnsynced,
+            2 => CrashMode::KeepPrefix,
+            _ => CrashMode::KeepSectors { size: 512 },
         }
     }
 
@@ -263,7 +263,7 @@ impl World {
             if sim.chance(250) {
                 self.machines[other].stop(&sim);
             } else {
-                self.crash(other, Survival::Everything, sim.range(10 * MS, OUTAGE_MAX));
+                self.crash(other, CrashMode::ProcessKill, sim.range(10 * MS, OUTAGE_MAX));
             }
         }
     }
@@ -277,7 +277,7 @@ impl World {
         if sim.chance(400) {
             self.machines[index].stop(&sim);
         } else {
-            self.crash(index, Survival::Everything, sim.range(10 * MS, 3 * SECOND));
+            self.crash(index, CrashMode::ProcessKill, sim.range(10 * MS, 3 * SECOND));
         }
         self.take_down_others(index);
     }
@@ -288,7 +288,7 @@ impl World {
         let Some(directory) = machine.replica_to_remove.take() else { return };
         // Faults that were meant for the broker must not hit the operator.
         machine.planned_crash = None;
-        machine.disk.crash(Survival::Everything);
+        machine.disk.crash(CrashMode::ProcessKill);
         machine.has_lost_data = true;
         let (disk, is_whole) = (&machine.disk, sim.chance(700));
         let removed = if is_whole {
@@ -339,12 +339,12 @@ impl World {
         self.sim.after(self.sim.range(SECOND, 20 * SECOND), Event::FaultEnd(FaultEnd::Network));
     }
 
-    fn plan_crash(&mut self, index: usize, survival: Survival) {
+    fn plan_crash(&mut self, index: usize, survival: CrashMode) {
         let sim = &self.sim;
         let machine = &mut self.machines[index];
         let ahead = [1, 10, 200][sim.index(3)];
         let operation = machine.disk.operations() + 1 + sim.range(0, ahead);
-        machine.disk.cut_power_at(operation, sim.index(400));
+        machine.disk.lose_power_at(operation, sim.index(400));
         machine.planned_crash =
             Some(PlannedCrash { operation, survival, down: sim.range(10 * MS, 8 * SECOND) });
     }
@@ -373,10 +373,10 @@ impl World {
         if is_alone && operation == Operation::Sync {
             // Data lost by the failed sync is only missed once the page cache is lost too.
             let operation = machine.disk.operations() + sim.range(300, 1500);
-            machine.disk.cut_power_at(operation, 0);
+            machine.disk.lose_power_at(operation, 0);
             machine.planned_crash = Some(PlannedCrash {
                 operation,
-                survival: Survival::Nothing,
+                survival: CrashMode::LoseUnsynced,
                 down: sim.range(10 * MS, SECOND),
             });
         }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_broker::image::MetadataImage;
-use ottla_broker::shard::ReplicaStanding;
+use ottla_broker::shard::ReplicaStatus;
 use ottla_protocol::record::batches;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use ottla_storage::io::Disk;
@@ -112,10 +112,10 @@ impl InvariantChecker {
         &mut self,
         index: usize,
         incarnation: u64,
-        status: &ReplicaStanding,
+        status: &ReplicaStatus,
         history: &mut History,
     ) {
-        let ReplicaStanding { partition, leader_epoch, high_watermark, log_end_offset, .. } = *status;
+        let ReplicaStatus { partition, leader_epoch, high_watermark, log_end_offset, .. } = *status;
         let observed = Leadership { leader: index, incarnation, high_watermark };
         let leadership = self.leaderships.entry((partition, leader_epoch)).or_insert(observed);
         if leadership.leader != index {
@@ -248,7 +248,7 @@ impl World {
         let Some(image) = self.newest_image() else { return };
         for (index, machine) in self.machines.iter().enumerate() {
             for status in machine.process.iter().flat_map(Process::replica_statuses) {
-                let ReplicaStanding { partition, leader_epoch, is_leader, .. } = status;
+                let ReplicaStatus { partition, leader_epoch, is_leader, .. } = status;
                 self.sim.log(|| {
                     let topic = image.topics.by_id(partition.topic_id);
                     let name = topic.map_or_else(|| partition.topic_id.to_string(), |it| it.name.to_string());
@@ -285,7 +285,7 @@ impl World {
     /// Compares the replicas of these topics on disk, up to the lowest high watermark.
     pub(crate) fn compare_logs(&self, topics: &[(&str, i32)], history: &mut History) {
         let Some(image) = self.newest_image() else { return };
-        let statuses: Vec<BTreeMap<PartitionId, ReplicaStanding>> = self
+        let statuses: Vec<BTreeMap<PartitionId, ReplicaStatus>> = self
             .machines
             .iter()
             .filter_map(|machine| machine.process.as_ref())

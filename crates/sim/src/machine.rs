@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::log_levels::LogLevels;
-use ottla_broker::config::source::SettingsSource;
+use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
 use ottla_broker::node::format::{self, FormatOptions, InitialQuorum, ReplicaKey, VoterEndpoint};
 use ottla_broker::node::{AutoFormat, BrokerStart, Node, NodeInput, NodeSetup};
@@ -16,7 +16,7 @@ use ottla_broker::shard::{Identity, LogDirs, Shard, ShardSetup};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{BrokerId, Uuid};
 use ottla_storage::io::Disk;
-use ottla_storage::io::simulated::{SimulatedDisk, Survival};
+use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 
 use crate::event::Event;
 use crate::feature_change::ELR_FEATURE;
@@ -95,7 +95,7 @@ pub struct PlannedCrash {
     /// Number of the disk operation during which the crash happens.
     pub operation: u64,
     /// The unsynced data that survives.
-    pub survival: Survival,
+    pub survival: CrashMode,
     /// Downtime in nanoseconds.
     pub down: u64,
 }
@@ -171,7 +171,9 @@ impl Machine {
     pub fn may_lose_data_soon(&self) -> bool {
         self.has_disk_fault
             || self.replica_to_remove.is_some()
-            || self.planned_crash.is_some_and(|planned_crash| planned_crash.survival != Survival::Everything)
+            || self
+                .planned_crash
+                .is_some_and(|planned_crash| planned_crash.survival != CrashMode::ProcessKill)
             || self.process.as_ref().is_some_and(|process| process.power_loss_after.is_some())
     }
 
@@ -217,7 +219,7 @@ impl Machine {
         };
         let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
         let mut shards = Vec::new();
-        if booted.is_member {
+        if booted.is_cluster_mode {
             // The data shards start later, once the node has the cluster metadata.
             shards.resize_with(usize::from(self.shard_count), || None);
             shards.push(Some(factory.make(sim, self.shard_count, &start, now)?));
@@ -404,7 +406,7 @@ impl ShardFactory {
             identity: self.identity.clone(),
             disk: self.disk.shared(),
             log_dirs: LogDirs::new(&start.log_dirs),
-            settings: SettingsSource::new(Arc::clone(&self.config), node_id)
+            config_source: ConfigResolver::new(Arc::clone(&self.config), node_id)
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
             budgets: self.budgets.clone(),

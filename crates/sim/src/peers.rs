@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use ottla_broker::peer::{PeerAddress, PeerAnswer, PeerChannel, PeerError, PeerRequest, PeerResponse};
+use ottla_broker::peer::{PeerAddress, PeerChannel, PeerError, PeerRequest, PeerResponse, PeerResponseBody};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame;
 use ottla_protocol::message::{Message, Request};
@@ -160,7 +160,7 @@ impl Peers {
         let head = frame::decode_response_head(&mut reader, api_key, version);
         head.unwrap_or_else(|error| panic!("a response to {api_key}: {error}"));
         let body = Bytes::copy_from_slice(reader.rest());
-        let result = Ok(PeerAnswer { api_key, version, body });
+        let result = Ok(PeerResponseBody { api_key, version, body });
         self.responses.push_back((route.0, PeerResponse { channel: route.2, id, result }));
     }
 

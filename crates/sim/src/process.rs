@@ -11,9 +11,9 @@ use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
 use ottla_broker::peer::{PeerError, PeerRequest};
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::ordering::RequestClass;
-use ottla_broker::request::response::{Answer, ResponseSink};
+use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
-use ottla_broker::shard::{ReplicaStanding, Shard, ShardEffect, ShardInput};
+use ottla_broker::shard::{ReplicaStatus, Shard, ShardEffect, ShardInput};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::LeaderEpoch;
@@ -157,12 +157,12 @@ impl Process {
     /// Returns the epoch in which this node leads the metadata quorum, if it does.
     #[must_use]
     pub fn led_epoch(&self) -> Option<LeaderEpoch> {
-        self.node.led_epoch()
+        self.node.quorum_leader_epoch()
     }
 
     /// Returns the status of each local replica.
-    pub fn replica_statuses(&self) -> impl Iterator<Item = ReplicaStanding> + '_ {
-        self.shards.iter().flatten().flat_map(Shard::standings)
+    pub fn replica_statuses(&self) -> impl Iterator<Item = ReplicaStatus> + '_ {
+        self.shards.iter().flatten().flat_map(Shard::replica_statuses)
     }
 
     /// Returns the incarnation number of this process.
@@ -327,10 +327,10 @@ impl Process {
         let mut sink = ResponseSink::default();
         let shard = self.shards[thread - 1].as_mut().expect("a thread runs when its shard has started");
         match shard.request(&mut connection.state, request, &frame.bytes, &mut sink, now) {
-            Answer::Ready => self.respond(sim, request, Some(&sink)),
-            Answer::Nothing => self.respond(sim, request, None),
-            Answer::Later => {}
-            Answer::Close => self.close(sim, id),
+            Dispatch::Done => self.respond(sim, request, Some(&sink)),
+            Dispatch::NoResponse => self.respond(sim, request, None),
+            Dispatch::Deferred => {}
+            Dispatch::Close => self.close(sim, id),
         }
     }
 

@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 
 use ottla_broker::peer::PeerError;
-use ottla_storage::io::simulated::Survival;
+use ottla_storage::io::simulated::CrashMode;
 
 use crate::bit_flip::BitFlip;
 use crate::event::{Event, FaultEnd, Work};
@@ -456,11 +456,11 @@ impl World {
             None => {}
             Some(Exit::Stopped) => {
                 self.sim.log(|| format!("node {} has stopped cleanly", index + 1));
-                self.crash(index, Survival::Everything, 200 * MS);
+                self.crash(index, CrashMode::ProcessKill, 200 * MS);
             }
             Some(Exit::PowerLoss) => {
                 let down = self.sim.range(10 * MS, 8 * SECOND);
-                self.crash(index, Survival::Nothing, down);
+                self.crash(index, CrashMode::LoseUnsynced, down);
             }
             Some(Exit::Failed(reason)) => {
                 self.sim.log(|| format!("node {} exits with an error: {reason}", index + 1));
@@ -471,7 +471,7 @@ impl World {
                 if !is_disk && !reason.starts_with("no controller") {
                     self.context.history().fail("no fatal error without a disk fault", reason);
                 }
-                let survival = if is_disk { Survival::Nothing } else { Survival::Everything };
+                let survival = if is_disk { CrashMode::LoseUnsynced } else { CrashMode::ProcessKill };
                 self.crash(index, survival, SECOND);
             }
         }
@@ -479,16 +479,16 @@ impl World {
 
     /// Ends a process abruptly and schedules its restart after `down` nanoseconds. `survival` selects the
     /// unsynced data that the disk keeps.
-    pub(crate) fn crash(&mut self, index: usize, survival: Survival, down: u64) {
+    pub(crate) fn crash(&mut self, index: usize, survival: CrashMode, down: u64) {
         let machine = &mut self.machines[index];
         machine.planned_crash = None;
         machine.disk.crash(survival);
-        machine.has_lost_data |= survival != Survival::Everything;
+        machine.has_lost_data |= survival != CrashMode::ProcessKill;
         let Some(process) = machine.process.take() else { return };
         let incarnation = process.incarnation();
         self.sim.log(|| format!("node {} is down; surviving unsynced data: {survival:?}", index + 1));
         drop(process);
-        let resets_connections = survival == Survival::Everything;
+        let resets_connections = survival == CrashMode::ProcessKill;
         self.machines[index].is_powered_off = self.machines.len() > 1 && !resets_connections;
         let links = self.sim.network.borrow().accepted_by(index, incarnation);
         for link in links.into_iter().filter(|_| resets_connections) {
@@ -532,9 +532,9 @@ impl World {
                 let survival = machine
                     .planned_crash
                     .take()
-                    .map_or(Survival::Everything, |planned_crash| planned_crash.survival);
+                    .map_or(CrashMode::ProcessKill, |planned_crash| planned_crash.survival);
                 machine.disk.crash(survival);
-                machine.has_lost_data |= survival != Survival::Everything;
+                machine.has_lost_data |= survival != CrashMode::ProcessKill;
                 if is_expected {
                     sim.after(SECOND, Event::Start(index));
                 } else {
@@ -563,7 +563,7 @@ impl World {
         self.end_fault(FaultEnd::Network);
         self.sim.network.borrow_mut().heal();
         for index in 0..self.machines.len() {
-            self.machines[index].disk.lift_faults();
+            self.machines[index].disk.clear_faults();
             self.end_fault(FaultEnd::DiskFull(index));
             self.end_fault(FaultEnd::SlowDisk(index));
             let machine = &mut self.machines[index];

@@ -11,7 +11,7 @@ use ottla_protocol::messages::*;
 use ottla_storage::io::simulated::SimulatedDisk;
 
 use super::execution::{Execution, TOPICS};
-use crate::node::{Node, NodeEffect};
+use crate::node::NodeEffect;
 use crate::request::{ConnectionId, RequestId, ShardId};
 use crate::shard::api::request_memory;
 pub use crate::testkit::node::CLUSTER_ID;
@@ -48,7 +48,8 @@ impl Fixture {
     /// The shards, or the control plane if that serves `api`.
     #[must_use]
     pub fn new(api: ApiKey) -> Self {
-        let is_control = api != ApiKey::Fetch && crate::request::route::is_served_by_node(api, api::Listener::Controller);
+        let is_control =
+            api != ApiKey::Fetch && crate::request::route::is_served_by_node(api, api::Listener::Controller);
         let mut fixture = Self(if is_control {
             Plane::Control(Box::new(start_controller()))
         } else {

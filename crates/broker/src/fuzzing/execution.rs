@@ -12,7 +12,7 @@ use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{Fault, FaultKind};
 
 use crate::message::{NodeMessage, NodeResponse};
-use crate::request::response::{Answer, ResponseSink};
+use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId};
 use crate::shard::ShardInput;
 use crate::testkit::metadata::{self, Topic, feature, topic_config};

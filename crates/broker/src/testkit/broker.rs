@@ -551,7 +551,11 @@ impl BrokerHost {
     }
 
     /// Passes a request frame to the shard of `connection` without ending the round.
-    pub fn dispatch(&mut self, connection: ConnectionId, frame: &[u8]) -> (RequestId, Dispatch, ResponseSink) {
+    pub fn dispatch(
+        &mut self,
+        connection: ConnectionId,
+        frame: &[u8],
+    ) -> (RequestId, Dispatch, ResponseSink) {
         let (state, sequence) = self.connections.get_mut(&connection).expect("the connection is open");
         let request = RequestId { connection, sequence: *sequence };
         *sequence += 1;

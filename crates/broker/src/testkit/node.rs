@@ -14,8 +14,8 @@ use ottla_storage::io::simulated::SimulatedDisk;
 use super::{advanced, wire};
 use crate::message::{BootedLogDir, NodeMessage, NodeRequest};
 use crate::node::{AutoFormat, BootError, Booted, Node, NodeEffect, NodeInput, NodeJob, NodeSetup};
-use crate::security::Principal;
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
+use crate::security::Principal;
 
 /// The cluster id with which nodes format their disks.
 pub const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";

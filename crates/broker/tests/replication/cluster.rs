@@ -10,7 +10,7 @@ use std::time::Duration;
 use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::message::{NodeMessage, NodeRequest, NodeResponse};
 use ottla_broker::peer::{PeerChannel, PeerError, PeerRequest, PeerResponse};
-use ottla_broker::request::response::Answer;
+use ottla_broker::request::response::Dispatch;
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
 use ottla_broker::shard::ShardInput;
 use ottla_broker::testkit::requests::TOPIC;
@@ -371,9 +371,9 @@ impl Cluster {
     fn dispatch(&mut self, to: i32, connection: ConnectionId, frame: &[u8]) -> RequestId {
         let (id, dispatch, sink) = self.broker(to).dispatch(connection, frame);
         match dispatch {
-            Answer::Ready => self.broker(to).responses.push((id, sink)),
-            Answer::Later => {}
-            Answer::Nothing | Answer::Close => panic!("broker {to} does not respond to {id:?}"),
+            Dispatch::Done => self.broker(to).responses.push((id, sink)),
+            Dispatch::Deferred => {}
+            Dispatch::NoResponse | Dispatch::Close => panic!("broker {to} does not respond to {id:?}"),
         }
         id
     }

@@ -14,7 +14,7 @@ use ottla_protocol::time::Now;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::io::{Disk, DiskLock};
 use ottla_storage::layout::LOCK;
-use ottla_storage::log::Thoroughness;
+use ottla_storage::log::ScanDepth;
 use serde_json::json;
 
 use super::output::{bytes, print_json};
@@ -51,7 +51,7 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
 fn diagnose(disk: &Arc<dyn Disk>, options: &DoctorOptions) -> Diagnosis {
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let now = Now { wall: Timestamp(i64::try_from(wall).unwrap_or(i64::MAX)), ..Now::default() };
-    let thoroughness = if options.quick { Thoroughness::Quick } else { Thoroughness::Thorough };
+    let thoroughness = if options.quick { ScanDepth::Quick } else { ScanDepth::Thorough };
     let mut errors = std::io::stderr();
     let shows_progress = errors.is_terminal() && !options.output.json;
     let mut progress = |path: &Path| {
@@ -140,8 +140,8 @@ fn format_finding(finding: &Finding) -> String {
     if let Some(position) = finding.position {
         let _ = write!(text, ", byte {position}");
     }
-    let _ = write!(text, "\n  {}.", capitalized(&finding.what));
-    if let Some(start) = &finding.start {
+    let _ = write!(text, "\n  {}.", capitalized(&finding.description));
+    if let Some(start) = &finding.at_start {
         let _ = write!(text, "\n  At the next startup: {start}.");
     }
     if let Some(repair) = &finding.repair {
@@ -197,8 +197,8 @@ fn to_json(diagnosis: &Diagnosis, repaired: &[String]) -> serde_json::Value {
             "problem": finding.severity == Severity::Problem,
             "path": finding.path,
             "position": finding.position,
-            "what": finding.what,
-            "at_start": finding.start,
+            "what": finding.description,
+            "at_start": finding.at_start,
             "repair": finding.repair.as_ref().map(ToString::to_string),
         })
     };

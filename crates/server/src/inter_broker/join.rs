@@ -20,7 +20,7 @@ use anyhow::bail;
 use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
 use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::node::format::{self, FormatOptions, Formatted, InitialQuorum, StoredIdentity};
-use ottla_broker::node::{Claimant, claim};
+use ottla_broker::node::{JoiningNode, claim};
 use ottla_client::{Address, Connection, ConnectionOptions, Timestamp};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_request::MetadataRequest;
@@ -308,7 +308,7 @@ impl Joiner<'_> {
     ) -> anyhow::Result<ErrorCode> {
         let incarnation = Uuid::from_u128(u128::from(random_seed()?) << 64 | u128::from(random_seed()?));
         let listeners = &self.local.listeners;
-        let request = claim(&Claimant { cluster_id, node_id, incarnation, directories, listeners });
+        let request = claim(&JoiningNode { cluster_id, node_id, incarnation, directories, listeners });
         let options = ConnectionOptions {
             connect_timeout: self.config.inter_node.connection_setup_timeout,
             request_timeout: self.config.inter_node.controller_request_timeout,

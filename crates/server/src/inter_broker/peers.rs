@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_broker::config::{BrokerConfig, InterNodeConfig};
 use ottla_broker::log_throttle::LogThrottle;
-use ottla_broker::peer::{PeerAddress, PeerAnswer, PeerChannel, PeerError, PeerRequest, PeerResponse};
+use ottla_broker::peer::{PeerAddress, PeerChannel, PeerError, PeerRequest, PeerResponse, PeerResponseBody};
 use ottla_client::{
     Address, ConnectError, ConnectFailure, ConnectionOptions, Pipeline, RequestError, Resolver,
 };
@@ -288,11 +288,11 @@ impl Channel {
 
     fn complete_oldest(&mut self, body: Bytes) {
         if let Some(InFlightRequest { id, api_key, version, .. }) = self.in_flight.pop_front() {
-            self.complete(id, Ok(PeerAnswer { api_key, version, body }));
+            self.complete(id, Ok(PeerResponseBody { api_key, version, body }));
         }
     }
 
-    fn complete(&self, id: u64, result: Result<PeerAnswer, PeerError>) {
+    fn complete(&self, id: u64, result: Result<PeerResponseBody, PeerError>) {
         (self.on_response)(PeerResponse { channel: self.kind, id, result });
     }
 

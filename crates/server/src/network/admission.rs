@@ -6,7 +6,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ottla_broker::config::{BrokerConfig, ConfigLayers};
-use ottla_broker::quota::connection::{ConnectionLimits, ConnectionQuota, ConnectionRefusal};
+use ottla_broker::quota::connection::{ConnectionLimits, ConnectionQuota, ConnectionRejection};
 use tokio::sync::Notify;
 
 use super::descriptor_pool::{Descriptor, DescriptorPool};
@@ -129,8 +129,8 @@ impl Admission {
                     let (admission, listener) = (Arc::clone(self), Arc::clone(listener));
                     return Some(Admitted { admission, listener, ip, descriptor });
                 }
-                Err(ConnectionRefusal::NoSlot) => {}
-                Err(rejection @ ConnectionRefusal::TooManyFromIp { .. }) => {
+                Err(ConnectionRejection::NoSlot) => {}
+                Err(rejection @ ConnectionRejection::TooManyFromIp { .. }) => {
                     tracing::info!(%rejection, "connection rejected");
                     return None;
                 }
@@ -248,7 +248,7 @@ mod tests {
         }
         assert_eq!(
             admission.quota().admit("PLAINTEXT", ip),
-            Err(ConnectionRefusal::TooManyFromIp { ip, max: 0 })
+            Err(ConnectionRejection::TooManyFromIp { ip, max: 0 })
         );
     }
 

@@ -21,7 +21,7 @@ use std::time::Duration;
 use ottla_broker::budget::{Budget, Reservation};
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::ordering::RequestClass;
-use ottla_broker::request::response::{Answer, ResponseSink};
+use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame::FRAME_LENGTH_SIZE;
@@ -57,7 +57,7 @@ pub(crate) trait ConnectionHost {
         request: RequestId,
         frame: &mut [u8],
         sink: &mut ResponseSink,
-    ) -> Answer;
+    ) -> Dispatch;
     /// Performs the effects of the requests since the last round. A connection calls this soon after it has
     /// dispatched requests, once the other ready connections have run.
     fn end_round(&self);
@@ -264,7 +264,7 @@ pub(crate) async fn serve<H: ConnectionHost>(
     });
     // An error means that the client disconnected or violated the protocol. It affects only this connection.
     if let Err(reason) = served.await {
-        tracing::debug!(peer = %connection.state.peer(), %reason, "connection closed");
+        tracing::debug!(peer = %connection.state.remote_addr(), %reason, "connection closed");
     }
 }
 
@@ -602,12 +602,12 @@ impl<H: ConnectionHost> Connection<'_, H> {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "response too large for a frame"));
         }
         match outcome {
-            Answer::Close => return Err(io::Error::new(io::ErrorKind::InvalidData, "bad request")),
-            Answer::Ready | Answer::Nothing if is_next => slots.first = self.sequence,
-            Answer::Ready | Answer::Nothing => {
+            Dispatch::Close => return Err(io::Error::new(io::ErrorKind::InvalidData, "bad request")),
+            Dispatch::Done | Dispatch::NoResponse if is_next => slots.first = self.sequence,
+            Dispatch::Done | Dispatch::NoResponse => {
                 slots.push(class, frame.len() + deferred.memory_size(), Some(deferred))
             }
-            Answer::Later => slots.push(class, frame.len(), None),
+            Dispatch::Deferred => slots.push(class, frame.len(), None),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 
 use ottla_broker::config::BrokerConfig;
-use ottla_broker::config::source::SettingsSource;
+use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
 use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
@@ -42,7 +42,7 @@ pub(crate) enum NodeEvent {
 pub(crate) struct NodeSetup {
     pub node: Node,
     pub clock: Clock,
-    pub settings: SettingsSource,
+    pub settings: ConfigResolver,
     pub admission: Arc<Admission>,
     pub pools: Arc<JobPools>,
     pub inbox: Receiver<NodeInput>,
@@ -93,7 +93,7 @@ pub(crate) fn run(setup: NodeSetup) {
 
 struct NodeHost {
     node: Node,
-    settings: SettingsSource,
+    settings: ConfigResolver,
     admission: Arc<Admission>,
     shards: Vec<UnboundedSender<ShardMessage>>,
     shard_count: usize,

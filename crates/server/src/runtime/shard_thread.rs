@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use ottla_broker::node::NodeInput;
 use ottla_broker::request::connection::ConnectionState;
-use ottla_broker::request::response::{Answer, ResponseSink};
+use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
 use ottla_broker::shard::job::{Job, JobDone};
 use ottla_broker::shard::{Shard, ShardEffect, ShardInput, ShardSetup};
@@ -343,7 +343,7 @@ impl ConnectionHost for ShardHost {
         request: RequestId,
         frame: &mut [u8],
         sink: &mut ResponseSink,
-    ) -> Answer {
+    ) -> Dispatch {
         self.is_round_open.set(true);
         self.shard.borrow_mut().request(connection, request, frame, sink, self.clock.now())
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::bail;
 use ottla_broker::budget::{BrokerBudgets, ProcessMemory};
 use ottla_broker::config::log_levels::LogLevels;
-use ottla_broker::config::source::SettingsSource;
+use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::config::{BrokerConfig, StaticConfig};
 use ottla_broker::node::{Booted, BrokerStart, NodeInput};
 use ottla_broker::peer::PeerRequest;
@@ -87,10 +87,10 @@ impl Threads {
         let (to_node, node_inbox) = std::sync::mpsc::channel();
         let (to_supervisor, events) = mpsc::unbounded_channel();
         let (node_to_peers, to_peers) = mpsc::unbounded_channel();
-        let total_count = shard_count + u16::from(booted.is_member);
+        let total_count = shard_count + u16::from(booted.is_cluster_mode);
         let (to_shards, mut unstarted): (Vec<_>, Vec<_>) =
             (0..total_count).map(|_| mpsc::unbounded_channel()).unzip();
-        let settings = SettingsSource::new(Arc::clone(&static_config), config.node.id);
+        let settings = ConfigResolver::new(Arc::clone(&static_config), config.node.id);
         let dynamic_config = settings.broker_at_start(&booted.image)?;
         let admission = Admission::new(&dynamic_config, &settings.layers(&booted.image), descriptors);
         to_supervisor.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
@@ -105,11 +105,11 @@ impl Threads {
             to_self: to_node.clone(),
             shards: to_shards.clone(),
             shard_count: shard_count.into(),
-            has_started: !booted.is_member,
+            has_started: !booted.is_cluster_mode,
             events: to_supervisor.clone(),
             to_peers: node_to_peers,
         };
-        let controller_inbox = if booted.is_member { unstarted.pop() } else { None };
+        let controller_inbox = if booted.is_cluster_mode { unstarted.pop() } else { None };
         let budgets = BrokerBudgets::new(process_memory());
         let mut threads = Self {
             connection_memory: connection_memory(&budgets, &config),
@@ -173,7 +173,7 @@ impl Threads {
             identity: self.identity.clone(),
             disk: Arc::clone(&self.disk),
             log_dirs: LogDirs::new(&start.log_dirs),
-            settings: SettingsSource::new(Arc::clone(&self.static_config), config.node.id)
+            config_source: ConfigResolver::new(Arc::clone(&self.static_config), config.node.id)
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
             budgets: self.budgets.clone(),

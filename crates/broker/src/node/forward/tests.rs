@@ -144,7 +144,7 @@ fn envelope_errors_reach_client_as_unknown_server_error() {
 
 #[test]
 fn inter_node_requests_are_sent_without_envelope() {
-    let own = ConnectionId::own(ShardId(0));
+    let own = ConnectionId::internal(ShardId(0));
     let mut forwarder = Forwarder::new();
     let body = AllocateProducerIdsRequest { broker_id: 1, broker_epoch: 7 };
     assert!(forwarder.forward(request(ApiKey::AllocateProducerIds, 1, own, &body), at(1000)).is_none());

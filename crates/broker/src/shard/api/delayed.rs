@@ -111,7 +111,12 @@ pub(crate) fn complete_producer_ids(apis: &mut Apis<'_>) {
 }
 
 /// Resumes a Fetch whose records a job has read into the page cache.
-pub(crate) fn on_warmed(apis: &mut Apis<'_>, waiter: DelayedOperationId, result: Result<(), StorageError>, now: Now) {
+pub(crate) fn on_warmed(
+    apis: &mut Apis<'_>,
+    waiter: DelayedOperationId,
+    result: Result<(), StorageError>,
+    now: Now,
+) {
     let Err(error) = result else { return fetch::warmed(apis, waiter, now) };
     tracing::error!(%error, "read failed");
     if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.take(waiter) {

@@ -160,7 +160,12 @@ impl DelayedFetch {
     }
 }
 
-fn park(apis: &mut Apis<'_>, mut delayed: DelayedFetch, cold: Option<ColdRead>, now: Now) -> DelayedOperationId {
+fn park(
+    apis: &mut Apis<'_>,
+    mut delayed: DelayedFetch,
+    cold: Option<ColdRead>,
+    now: Now,
+) -> DelayedOperationId {
     delayed.is_warming = cold.is_some();
     let (deadline, reader) = (delayed.next_check(now), delayed.params.reader());
     let (connection, ids) = match &delayed.requester {

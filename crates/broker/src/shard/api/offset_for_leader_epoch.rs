@@ -59,7 +59,8 @@ fn find(
     if !partition.is_leader {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    let end = partition.get_or_open_log(&disk, now)?.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
+    let end =
+        partition.get_or_open_log(&disk, now)?.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
     if let Some(error) = cx.beyond_log_end_error(now).filter(|_| end.is_none() && requested.leader_epoch >= 0)
     {
         return Err(error);

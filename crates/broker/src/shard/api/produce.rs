@@ -446,7 +446,12 @@ pub(crate) fn fail(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: Partitio
     complete_partition(apis, waiter, id, Some(error));
 }
 
-fn complete_partition(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: PartitionId, error: Option<ErrorCode>) {
+fn complete_partition(
+    apis: &mut Apis<'_>,
+    waiter: DelayedOperationId,
+    id: PartitionId,
+    error: Option<ErrorCode>,
+) {
     // The error response names the new leader, if there is one.
     let rejected = error.map(|error| Rejection::Code(error).response(apis.cx, apis.replicas, id));
     let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };

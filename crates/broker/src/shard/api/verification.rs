@@ -32,7 +32,7 @@ use super::transactions::offsets::{self, UnverifiedCommit};
 use crate::peer::{PeerBody, PeerChannel};
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
-use crate::shard::replica::verification::{VerificationRequest, VerificationGuard};
+use crate::shard::replica::verification::{VerificationGuard, VerificationRequest};
 use crate::shard::rpc::outbound::OutboundRequestKind;
 
 /// First version of AddPartitionsToTxn that brokers send.

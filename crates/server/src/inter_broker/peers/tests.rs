@@ -105,7 +105,8 @@ fn on_one_thread(test: impl Future<Output = ()>) {
 /// Returns the id and the result of the next response.
 async fn next(responses: &mut mpsc::UnboundedReceiver<PeerResponse>) -> (u64, Result<i32, PeerError>) {
     let response = responses.recv().await.unwrap();
-    let heartbeat = |body: PeerAnswer| body.decode::<BrokerHeartbeatRequest>().unwrap().throttle_time_ms;
+    let heartbeat =
+        |body: PeerResponseBody| body.decode::<BrokerHeartbeatRequest>().unwrap().throttle_time_ms;
     (response.id, response.result.map(heartbeat))
 }
 

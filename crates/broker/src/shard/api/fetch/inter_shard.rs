@@ -22,7 +22,7 @@ use crate::shard::context::ShardContext;
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::InterShardMessage;
-use crate::shard::rpc::fetch::{FetchTarget, Fetched, ShardRead, ReaderKind};
+use crate::shard::rpc::fetch::{FetchTarget, Fetched, ReaderKind, ShardRead};
 
 /// The part of a fetch that one other shard reads.
 pub(super) struct ShardPart {

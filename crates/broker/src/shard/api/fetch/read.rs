@@ -211,7 +211,15 @@ pub(super) fn read_one(
         aborted_transactions: aborted,
         ..PartitionData::default()
     };
-    Ok(Read::Done(Fetched { partition, region, omitted_bytes, end, is_throttled, held_until, is_at_segment_end: is_at_border }))
+    Ok(Read::Done(Fetched {
+        partition,
+        region,
+        omitted_bytes,
+        end,
+        is_throttled,
+        held_until,
+        is_at_segment_end: is_at_border,
+    }))
 }
 
 /// Returns the preferred read replica for a consumer: the most caught-up replica in its rack, unless the

@@ -82,7 +82,7 @@ fn shard_denying(denied: &'static [ResourceType]) -> Shard {
         },
         disk: Arc::new(disk),
         log_dirs: LogDirs::new(&[dir]),
-        settings: ConfigResolver::new(Arc::new(StaticConfig::from_iter(configs)), BrokerId(1)),
+        config_source: ConfigResolver::new(Arc::new(StaticConfig::from_iter(configs)), BrokerId(1)),
         image: Arc::default(),
         budgets: Default::default(),
         seed: 7,

@@ -26,7 +26,9 @@ use crate::shard::context::ShardContext;
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::InterShardMessage;
 use crate::shard::rpc::fan_out::{FanOutPurpose, SubRequest};
-use crate::shard::rpc::share::{Acknowledge, AcquiredPartition, Member, ShareReadRequest, ShareError, share_error};
+use crate::shard::rpc::share::{
+    Acknowledge, AcquiredPartition, Member, ShareError, ShareReadRequest, share_error,
+};
 
 /// The `ShareAcquireMode` in which `max_records` is a strict limit.
 const RECORD_LIMIT: i8 = 1;
@@ -388,7 +390,12 @@ fn advance(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
 }
 
 /// Handles the result of a shard's read.
-pub(crate) fn on_read(apis: &mut Apis<'_>, waiter: DelayedOperationId, results: Vec<AcquiredPartition>, now: Now) {
+pub(crate) fn on_read(
+    apis: &mut Apis<'_>,
+    waiter: DelayedOperationId,
+    results: Vec<AcquiredPartition>,
+    now: Now,
+) {
     if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
         && let Some(fetch) = &mut delayed.fetch
     {
@@ -462,7 +469,8 @@ pub(crate) fn reject_session(cx: &mut ShardContext, rejection: &SessionLimitReje
 fn respond(cx: &mut ShardContext, delayed: DelayedShareFetch) {
     let DelayedShareFetch { origin, member, mut outcomes, unacknowledged, fetch, .. } = delayed;
     // Omitting acknowledgements that are still in flight would report them as successful.
-    outcomes.extend(unacknowledged.into_iter().map(|id| (id, Some(share_error(ErrorCode::REQUEST_TIMED_OUT)))));
+    outcomes
+        .extend(unacknowledged.into_iter().map(|id| (id, Some(share_error(ErrorCode::REQUEST_TIMED_OUT)))));
     match fetch {
         Some(mut fetch) => {
             fetch.results.append(&mut fetch.missing);

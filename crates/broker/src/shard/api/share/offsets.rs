@@ -152,7 +152,12 @@ fn named(cx: &ShardContext, topic: DescribeShareGroupOffsetsRequestTopic) -> Top
 }
 
 /// Handles the groups' partition lists, and requests their state summaries.
-pub(crate) fn listed(apis: &mut Apis<'_>, waiter: DelayedOperationId, slots: &[usize], parts: Vec<GroupResponse>) {
+pub(crate) fn listed(
+    apis: &mut Apis<'_>,
+    waiter: DelayedOperationId,
+    slots: &[usize],
+    parts: Vec<GroupResponse>,
+) {
     let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     for (slot, part) in slots.iter().zip(parts) {
         let GroupResponse::SharePartitions(partitions) = part else { continue };
@@ -251,7 +256,11 @@ fn end_of(partition_index: i32) -> ListOffsetsPartition {
 }
 
 /// Handles one broker's log end offsets; `response` is `None` if the request failed.
-pub(crate) fn on_end_offsets(apis: &mut Apis<'_>, waiter: DelayedOperationId, response: Option<&ListOffsetsResponse>) {
+pub(crate) fn on_end_offsets(
+    apis: &mut Apis<'_>,
+    waiter: DelayedOperationId,
+    response: Option<&ListOffsetsResponse>,
+) {
     let mut ends = BTreeMap::new();
     for topic in response.iter().flat_map(|response| &response.topics) {
         for partition in &topic.partitions {
