@@ -164,8 +164,8 @@ pub fn check_agreement<'a>(
     Ok(())
 }
 
-/// Parses a Java properties file. The last value of a repeated key wins. A file with a malformed escape has no keys,
-/// so it is rejected, as by Kafka.
+/// Parses a Java properties file. The last value of a repeated key wins. A file with a malformed escape has
+/// no keys, so it is rejected, as by Kafka.
 fn parse_properties(bytes: &[u8]) -> BTreeMap<String, String> {
     let text: String = bytes.iter().copied().map(char::from).collect();
     ottla_protocol::properties::parse_properties(&text).unwrap_or_default().into_iter().collect()
