@@ -251,8 +251,8 @@ impl Shard {
             // A failed directory must release its requests with an error before their offsets are checked.
             self.dispatch_events(now);
             delayed::check_and_complete(&mut self.apis(), id, now);
-            self.share.on_partition_changed(&mut self.cx, &mut self.replicas, id);
-            self.coordinators.on_partition_changed(&mut self.replicas, id, now);
+            self.share.on_partition_changed(&mut self.cx, &self.replicas, id);
+            self.coordinators.on_partition_changed(&self.replicas, id, now);
             self.run_coordinators(now);
         }
         self.replicas.end_round(&mut self.cx, now);
@@ -488,7 +488,7 @@ impl Shard {
         self.replicas.apply_metadata(&mut self.cx, changes, now);
         self.dispatch_events(now);
         if changes.configs.iter().any(|resource| resource.kind == ConfigResourceType::Group) {
-            self.share.apply_group_configs(&mut self.cx);
+            self.share.apply_group_configs(&self.cx);
         }
         self.coordinators.on_metadata(&mut self.cx, &mut self.replicas, changes, now);
         self.run_coordinators(now);

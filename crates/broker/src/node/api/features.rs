@@ -23,7 +23,7 @@ impl Node {
         let update = body.feature_updates.iter().find(|update| update.feature == KRAFT_VERSION);
         let wanted = update.map(|update| update.max_version_level).filter(|wanted| *wanted > level);
         let rejection = wanted.and_then(|wanted| control.metadata_log.upgrade_rejection(wanted));
-        let kraft = KRaftFeature { level, rejection: rejection };
+        let kraft = KRaftFeature { level, rejection };
         if let Some(wanted) = wanted.filter(|_| !body.validate_only) {
             // The update is atomic: upgrade the quorum only if no feature is rejected, and before appending
             // the record that the response waits for.

@@ -109,7 +109,7 @@ pub(crate) fn handle(
     let waiter =
         apis.state.purgatory.park(DelayedOperation::ListOffsets(delayed), deadline, Some(connection));
     for (index, lookup, _) in searches {
-        apis.cx.rpc.push(ShardEffect::Run(Job::Search { waiter, index: index, lookup }));
+        apis.cx.rpc.push(ShardEffect::Run(Job::Search { waiter, index, lookup }));
     }
     None
 }

@@ -388,7 +388,7 @@ fn may_append(
     id: PartitionId,
 ) -> Result<(), ErrorCode> {
     let (_, name) = found.topic.as_ref().map_err(|error| *error)?;
-    if !replicas.partition(id).is_some() && cx.image.topics.partition(id).is_none() {
+    if replicas.partition(id).is_none() && cx.image.topics.partition(id).is_none() {
         return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     }
     if !matches!(request.acks, -1..=1) {
