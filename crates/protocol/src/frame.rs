@@ -21,7 +21,7 @@ pub const REQUEST_SIZE_MIN: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameLengthError {
     /// Too small to hold a header, or negative.
-    #[error("frame of {0} bytes holds no header")]
+    #[error("frame of {0} bytes is too short for a header")]
     TooSmall(i32),
     /// Larger than the listener accepts.
     #[error("frame of {size} bytes is larger than {size_max}")]

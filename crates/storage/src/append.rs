@@ -149,7 +149,7 @@ pub enum AppendError {
         computed: u32,
     },
     /// The batch is larger than `segment.bytes`.
-    #[error("batch of {size} bytes exceeds segments of {segment_bytes}")]
+    #[error("batch of {size} bytes exceeds the segment size of {segment_bytes}")]
     LargerThanSegment {
         /// Size of the batch in bytes.
         size: usize,
@@ -157,7 +157,7 @@ pub enum AppendError {
         segment_bytes: u32,
     },
     /// The sequence does not follow the producer's last one.
-    #[error("sequence {got} of producer {producer_id} follows {last}")]
+    #[error("out of order sequence {got} of producer {producer_id}: the last sequence is {last}")]
     OutOfOrderSequence {
         /// The producer.
         producer_id: ProducerId,
@@ -201,7 +201,7 @@ pub enum AppendError {
         producer_id: ProducerId,
     },
     /// A follower received a batch whose offsets are below its log end offset, or invalid.
-    #[error("batch at offset {got} where offset {expected} or more must follow")]
+    #[error("expected a batch at offset {expected} or later, found {got}")]
     UnexpectedOffset {
         /// The log end offset, or the end offset of the previous batch.
         expected: Offset,

@@ -145,7 +145,7 @@ pub(crate) enum BatchFault {
     Framing(#[from] BatchError),
     #[error("crc {stored:#010x} does not match computed {computed:#010x}")]
     Crc { stored: u32, computed: u32 },
-    #[error("offset {got} where {expected} or more must follow")]
+    #[error("expected an offset of at least {expected}, found {got}")]
     Order { expected: i64, got: i64 },
     #[error("its offset is beyond that of the next batch, {next} at position {position}")]
     Misplaced { next: i64, position: u32 },
@@ -153,7 +153,7 @@ pub(crate) enum BatchFault {
     Epoch { before: i32, got: i32 },
     #[error("its leader epoch {got} is beyond that of the next batch, {next_epoch} at position {position}")]
     EpochAhead { got: i32, next_epoch: i32, next: i64, position: u32 },
-    #[error("segment at {base} where the log ends at {end}")]
+    #[error("segment starts at {base}, but the log ends at {end}")]
     Gap { end: i64, base: i64 },
     #[error("last offset {0} lies outside of the segment")]
     Range(i64),

@@ -41,7 +41,7 @@ pub struct DumpOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
     /// The file name is not that of any file of a log.
-    #[error("{0} is no file of a log")]
+    #[error("{0} is not a log file")]
     UnknownFile(String),
     /// A malformed producer snapshot.
     #[error(transparent)]
@@ -195,7 +195,7 @@ fn dump_time_index(
 
 fn uneven(size: usize, entry_size: usize) -> Vec<String> {
     let rest = size % entry_size;
-    if rest == 0 { Vec::new() } else { vec![format!("{size} bytes are no multiple of {entry_size}")] }
+    if rest == 0 { Vec::new() } else { vec![format!("{size} bytes are not a multiple of {entry_size}")] }
 }
 
 fn log_path(path: &Path, file: FileName) -> std::path::PathBuf {

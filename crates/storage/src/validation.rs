@@ -46,7 +46,7 @@ pub enum BatchRejection {
     Records(Vec<RejectedRecord>),
     /// A compressed batch whose offset deltas do not count up from 0: INVALID_RECORD (87). Kafka 4.3.1 fails
     /// on it.
-    #[error("the records of a compressed batch must count their offsets from 0")]
+    #[error("the offset deltas of a compressed batch must be consecutive from 0")]
     Offsets,
     /// An lz4 frame with dependent blocks, which Java consumers reject: INVALID_RECORD (87).
     #[error("lz4 blocks must be independent")]

@@ -107,7 +107,7 @@ pub enum NodeFailure {
     #[error(transparent)]
     LogDirs(#[from] Box<BootError>),
     /// The quorum has lost committed records.
-    #[error("the metadata quorum is broken: {0}")]
+    #[error("the metadata quorum failed: {0}")]
     Quorum(#[from] Fault),
     /// A committed record cannot be replayed.
     #[error(transparent)]

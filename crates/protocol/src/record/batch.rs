@@ -19,7 +19,7 @@ use std::borrow::Cow;
 pub enum BatchError {
     /// The input ends before the batch does. At the end of a file this is a torn write; in a fetch response
     /// it is allowed.
-    #[error("the batch needs {needed} bytes, of which {available} are here")]
+    #[error("truncated batch: {needed} bytes expected, {available} available")]
     Incomplete {
         /// Size in bytes of the batch, or of the part of its header that must be read.
         needed: usize,
@@ -35,7 +35,7 @@ pub enum BatchError {
         minimum: usize,
     },
     /// A batch of magic 0 or 1 where magic 2 is required (see `legacy`).
-    #[error("batch of the old magic {magic}")]
+    #[error("batch has the legacy magic {magic}")]
     Legacy {
         /// 0 or 1.
         magic: i8,

@@ -64,7 +64,7 @@ pub enum AppendRecordError {
         timestamp: Timestamp,
     },
     /// The offset is not above the previous record's, or is below the base offset.
-    #[error("offset {offset} where {expected} or more is expected")]
+    #[error("expected an offset of at least {expected}, found {offset}")]
     OffsetOutOfOrder {
         /// The offset.
         offset: Offset,
@@ -279,7 +279,7 @@ pub enum BatchOptionsError {
     #[error("a batch with a producer id has no producer epoch")]
     NoProducerEpoch,
     /// A data batch with a producer id but no sequence.
-    #[error("base sequence {base_sequence} of a batch with a producer id")]
+    #[error("invalid base sequence {base_sequence} in a batch with a producer id")]
     NoSequence {
         /// The base sequence.
         base_sequence: i32,

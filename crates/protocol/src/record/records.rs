@@ -40,7 +40,7 @@ pub enum RecordError {
         count: i32,
     },
     /// There are trailing bytes after the last record.
-    #[error("{size} bytes are left behind the last of {count} records")]
+    #[error("{size} trailing bytes after the last of {count} records")]
     TrailingBytes {
         /// Number of trailing bytes.
         size: usize,
@@ -89,7 +89,7 @@ impl<'a> RecordView<'a> {
         match Self::read_body(body) {
             Ok(record) => Ok(Self { size_bytes, ..record }),
             // The body is complete, so a field that overruns it makes the record malformed.
-            Err(RecordFault::Incomplete) => Err(RecordFault::Malformed("a field ends beyond it")),
+            Err(RecordFault::Incomplete) => Err(RecordFault::Malformed("a field extends past its end")),
             Err(fault) => Err(fault),
         }
     }
@@ -110,7 +110,7 @@ impl<'a> RecordView<'a> {
             rest.read_next()?;
         }
         if !rest.bytes.is_empty() {
-            return Err(RecordFault::Malformed("bytes are left behind its headers"));
+            return Err(RecordFault::Malformed("trailing bytes after its headers"));
         }
         Ok(Self { size_bytes: 0, attributes, timestamp_delta, offset_delta, key, value, headers })
     }

@@ -222,7 +222,7 @@ impl<'a> RecordStream<'a> {
             body.skip_field()?;
         }
         if body.left > 0 {
-            return Err(RecordFault::Malformed("bytes are left behind its headers").into());
+            return Err(RecordFault::Malformed("trailing bytes after its headers").into());
         }
         Ok(RecordShape {
             size_bytes: length_size + body_size,
@@ -260,7 +260,8 @@ struct Body<'s, 'a> {
     left: usize,
 }
 
-const BEYOND_RECORD: StreamFault = StreamFault::Record(RecordFault::Malformed("a field ends beyond it"));
+const BEYOND_RECORD: StreamFault =
+    StreamFault::Record(RecordFault::Malformed("a field extends past its end"));
 
 impl Body<'_, '_> {
     fn read_varint(&mut self) -> Result<i32, StreamFault> {

@@ -22,13 +22,13 @@ pub enum DecodeError {
         position: usize,
     },
     /// A field is null but is not nullable in this version.
-    #[error("null at byte {position}, where none is allowed")]
+    #[error("null at byte {position} in a non-nullable field")]
     UnexpectedNull {
         /// Position of the length prefix.
         position: usize,
     },
     /// A string is longer than [`STRING_BYTES_MAX`](super::STRING_BYTES_MAX) bytes.
-    #[error("text of {length} bytes at byte {position} is too long")]
+    #[error("string of {length} bytes at byte {position} is too long")]
     StringTooLong {
         /// Position of the length prefix.
         position: usize,
@@ -44,7 +44,7 @@ pub enum DecodeError {
         count: usize,
     },
     /// More than [`TAGGED_FIELDS_MAX`](super::TAGGED_FIELDS_MAX) tagged fields in one struct.
-    #[error("{count} tagged fields at byte {position} are too many")]
+    #[error("too many tagged fields ({count}) at byte {position}")]
     TooManyTaggedFields {
         /// Position of the field count.
         position: usize,
@@ -52,7 +52,7 @@ pub enum DecodeError {
         count: usize,
     },
     /// The value of a tagged field is longer or shorter than its declared size.
-    #[error("tagged field {tag} that ends at byte {position} is not of the size it claims")]
+    #[error("tagged field {tag} that ends at byte {position} does not match its declared size")]
     TaggedFieldSize {
         /// Position at which the value ended.
         position: usize,

@@ -20,10 +20,10 @@ pub struct ElectionState {
 #[derive(Debug, thiserror::Error)]
 pub enum ElectionStateError {
     /// The content is not one JSON object with the fields of its version.
-    #[error("not a quorum state: {0}")]
+    #[error("invalid quorum state file: {0}")]
     Malformed(String),
     /// The file was written by a newer release.
-    #[error("data_version {0} is not known (0 and 1 are)")]
+    #[error("unknown data_version {0} (expected 0 or 1)")]
     UnknownVersion(i64),
 }
 

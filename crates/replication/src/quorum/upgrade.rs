@@ -22,7 +22,7 @@ pub enum UpgradeError {
         epoch: LeaderEpoch,
     },
     /// Downgrades are not supported.
-    #[error("kraft.version cannot go back from {from} to {to}")]
+    #[error("cannot downgrade kraft.version from {from} to {to}")]
     Downgrade {
         /// The current level.
         from: i16,

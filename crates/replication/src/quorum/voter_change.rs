@@ -90,7 +90,7 @@ impl Quorum {
         self.check_change(request.cluster_id.as_deref())?;
         let key = ReplicaKey::from_wire(request.voter_id, request.voter_directory_id);
         if request.voter_id < 0 || key.directory_id.is_none() {
-            return Err((ErrorCode::INVALID_REQUEST, "a voter has a node id and a directory id".into()));
+            return Err((ErrorCode::INVALID_REQUEST, "a voter needs a node id and a directory id".into()));
         }
         let endpoint = |at: &ottla_protocol::messages::add_raft_voter_request::Listener| VoterEndpoint {
             listener: at.name.clone(),
@@ -99,17 +99,17 @@ impl Quorum {
         };
         let endpoints: Vec<_> = request.listeners.iter().map(endpoint).collect();
         let Some(to) = self.destination(key.id, &endpoints) else {
-            let message = format!("no endpoint of the listener {} is given", self.config.listener);
+            let message = format!("the request has no endpoint for listener {}", self.config.listener);
             return Err((ErrorCode::INVALID_REQUEST, message));
         };
         let voters = self.check_voters_can_change(now)?;
         if voters.voter(key.id).is_some() {
-            return Err((ErrorCode::DUPLICATE_VOTER, format!("node {} votes already", key.id)));
+            return Err((ErrorCode::DUPLICATE_VOTER, format!("node {} is already a voter", key.id)));
         }
         let Ok(correlation_id) = self.connections.begin(to.id, now.mono) else {
             return Err((
                 ErrorCode::REQUEST_TIMED_OUT,
-                format!("node {} is busy with another request", key.id),
+                format!("node {} has another request in flight", key.id),
             ));
         };
         let new_voter = NewVoter { key, endpoints, ack_when_committed: request.ack_when_committed };
@@ -167,7 +167,8 @@ impl Quorum {
     ) -> Result<(VoterSet, bool), Rejection> {
         let NewVoter { key, endpoints, ack_when_committed } = new_voter;
         if response.error_code != 0 {
-            let message = format!("node {} answers ApiVersions with error {}", key.id, response.error_code);
+            let message =
+                format!("ApiVersions request to node {} failed with error {}", key.id, response.error_code);
             return Err((ErrorCode::REQUEST_TIMED_OUT, message));
         }
         let range = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION_FEATURE);
@@ -176,7 +177,7 @@ impl Quorum {
         let version = self.membership.kraft_version();
         if !voter.supports(version) {
             let message = format!(
-                "node {} knows the kraft.versions {} to {}, not {}",
+                "node {} supports kraft.version {} to {}, not {}",
                 key.id,
                 kraft_versions.0,
                 kraft_versions.1,
@@ -185,7 +186,7 @@ impl Quorum {
             return Err((ErrorCode::INVALID_REQUEST, message));
         }
         let State::Leader(leader) = &self.state else {
-            return Err((ErrorCode::NOT_LEADER_OR_FOLLOWER, "leads no more".into()));
+            return Err((ErrorCode::NOT_LEADER_OR_FOLLOWER, "this node is no longer the leader".into()));
         };
         let progress = leader.observer(key);
         let has_caught_up = progress.is_some_and(|progress| {
@@ -197,7 +198,7 @@ impl Quorum {
         }
         match self.membership.voters().with_added(voter) {
             Some(voters) => Ok((voters, ack_when_committed)),
-            None => Err((ErrorCode::DUPLICATE_VOTER, format!("node {} votes already", key.id))),
+            None => Err((ErrorCode::DUPLICATE_VOTER, format!("node {} is already a voter", key.id))),
         }
     }
 
@@ -227,10 +228,11 @@ impl Quorum {
         self.check_change(request.cluster_id.as_deref())?;
         let key = ReplicaKey::from_wire(request.voter_id, request.voter_directory_id);
         if request.voter_id < 0 || key.directory_id.is_none() {
-            return Err((ErrorCode::INVALID_REQUEST, "a voter has a node id and a directory id".into()));
+            return Err((ErrorCode::INVALID_REQUEST, "a voter needs a node id and a directory id".into()));
         }
         let Some(voters) = self.check_voters_can_change(now)?.with_removed(key) else {
-            let message = format!("node {} with this directory is no voter, or the last one", key.id);
+            let message =
+                format!("node {} with this directory id is not a voter, or is the last voter", key.id);
             return Err((ErrorCode::VOTER_NOT_FOUND, message));
         };
         self.set_voter_change(VoterChange {
@@ -264,7 +266,7 @@ impl Quorum {
         let wait = |message: &str| Err((ErrorCode::REQUEST_TIMED_OUT, message.to_string()));
         planted_bug_hook!(self.faulty_check_no_pending_change());
         if leader.voter_change.is_some() || leader.is_voters_record_pending {
-            return wait("an earlier change of voters is under way");
+            return wait("an earlier voter change is in progress");
         }
         match leader.high_watermark() {
             None => wait("the leader has not committed a record of its epoch yet"),
@@ -281,7 +283,7 @@ impl Quorum {
             return Err((ErrorCode::UNSUPPORTED_VERSION, message));
         }
         if self.membership.voters_offset().is_none_or(|offset| offset >= high_watermark) {
-            let message = "the voters that count are not committed yet".to_string();
+            let message = "the current voter set is not committed yet".to_string();
             return Err((ErrorCode::REQUEST_TIMED_OUT, message));
         }
         Ok(self.membership.voters())

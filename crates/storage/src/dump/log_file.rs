@@ -58,7 +58,7 @@ impl Dump<'_> {
                 Err(error) => {
                     if size == file.size {
                         let rest = u64::from(size - position);
-                        self.problems.push(format!("{rest} bytes at the end are no batch: {error}"));
+                        self.problems.push(format!("{rest} bytes at the end are not a batch: {error}"));
                         let item = DumpItem::TrailingBytes { size: rest, reason: error.to_string() };
                         let _ = self.emit(&item);
                     }
@@ -225,7 +225,7 @@ impl Headers {
         let file = disk.open(path, OpenMode::ReadOnly)?;
         let size = file.len()?;
         let size = u32::try_from(size).map_err(|_| {
-            StorageError::invalid_data(path, format!("{size} bytes are too many for a segment"))
+            StorageError::invalid_data(path, format!("{size} bytes exceed the maximum segment size"))
         })?;
         Ok(Self { file, size })
     }

@@ -92,7 +92,7 @@ fn corrupt_files_are_reported() {
     };
     let index = "00000000000000000000.index";
     assert_eq!(problems(index, &|bytes| bytes[3] = 1), ["index offset 1, log offset 2"]);
-    assert_eq!(problems(index, &|bytes| bytes.truncate(9)), ["9 bytes are no multiple of 8"]);
+    assert_eq!(problems(index, &|bytes| bytes.truncate(9)), ["9 bytes are not a multiple of 8"]);
     assert_eq!(problems(index, &|bytes| bytes.extend([0; 80])), [""; 0], "a file that is being written");
     let times = "00000000000000000000.timeindex";
     assert_eq!(problems(times, &|bytes| bytes[7] ^= 1), ["index timestamp 1000, log timestamp 1001"]);
@@ -100,7 +100,7 @@ fn corrupt_files_are_reported() {
     assert_eq!(problems(log, &|bytes| bytes[70] ^= 1), ["the crc of the batch at position 0 does not match"]);
     assert_eq!(
         problems(log, &|bytes| bytes.truncate(200)),
-        ["38 bytes at the end are no batch: the batch needs 61 bytes, of which 38 are here"]
+        ["38 bytes at the end are not a batch: the batch needs 61 bytes, of which 38 are here"]
     );
 }
 

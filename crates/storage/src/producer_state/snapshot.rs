@@ -28,7 +28,7 @@ pub(crate) const SNAPSHOT_SIZE_MAX: u64 = 256 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// The file is shorter than its header.
-    #[error("{0} bytes are too few for a producer snapshot")]
+    #[error("producer snapshot of {0} bytes is truncated")]
     Incomplete(usize),
     /// The version is unsupported.
     #[error("unknown producer snapshot version {0}")]
@@ -42,7 +42,7 @@ pub enum SnapshotError {
         computed: u32,
     },
     /// The entry count does not match the size of the file.
-    #[error("{count} producers do not fill {size} bytes")]
+    #[error("producer count {count} does not match the snapshot size of {size} bytes")]
     Count {
         /// The count in the file.
         count: i32,

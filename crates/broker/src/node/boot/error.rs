@@ -126,7 +126,7 @@ pub enum BootError {
         reason: SnapshotError,
     },
     /// The metadata quorum has hit a fatal fault.
-    #[error("the metadata quorum is broken: {0}")]
+    #[error("the metadata quorum failed: {0}")]
     Fault(#[from] Fault),
     /// The controller cannot be activated.
     #[error(transparent)]

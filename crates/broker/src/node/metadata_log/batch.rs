@@ -32,7 +32,7 @@ pub enum MetadataReadError {
         reason: String,
     },
     /// An unknown record, written by a newer version.
-    #[error("{path} holds a record at offset {offset} that this version does not know: {reason}", path = path.display())]
+    #[error("{path} holds a record at offset {offset} that this version cannot decode: {reason}", path = path.display())]
     Newer {
         /// The file.
         path: PathBuf,

@@ -216,7 +216,10 @@ pub(crate) fn evict_overdue(apis: &mut Apis<'_>, now: Now) {
     let admitted = apis.state.request_memory.admitted.iter();
     let overdue = admitted.filter(|(_, admitted)| now.mono.since(admitted.since) > HOLD_TIMEOUT);
     for connection in overdue.map(|(request, _)| request.connection).collect::<Vec<_>>() {
-        tracing::warn!(?connection, "request memory is short; closing the connection of a parked request");
+        tracing::warn!(
+            ?connection,
+            "request memory is exhausted; closing the connection of a parked request"
+        );
         close(apis, connection);
     }
 }

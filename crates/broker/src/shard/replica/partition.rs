@@ -336,7 +336,7 @@ impl Partition {
 
     /// Makes the replica the leader in `epoch`. Without other replicas, every written record is committed.
     pub fn become_leader(&mut self, epoch: LeaderEpoch, now: Monotonic) {
-        assert!(epoch >= self.leader_epoch, "leader epoch went back: {} -> {epoch}", self.leader_epoch);
+        assert!(epoch >= self.leader_epoch, "leader epoch decreased: {} -> {epoch}", self.leader_epoch);
         // Keep the transaction verification state only if this broker stayed leader and the epoch rose by at
         // most one, as when a reassignment completes. Otherwise another broker may have led in between, and a
         // verified producer may have ended its transaction there.
@@ -397,7 +397,7 @@ impl Partition {
                 None => offsets.end,
                 Some(replicas) => replicas.appended(offsets, now).unwrap_or(from),
             };
-            assert!(to >= from, "high watermark went back: {from} -> {to}");
+            assert!(to >= from, "high watermark decreased: {from} -> {to}");
             self.high_watermark = to;
             log.on_high_watermark(to);
         }

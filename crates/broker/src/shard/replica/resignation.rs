@@ -78,7 +78,7 @@ impl ReplicaManager {
             if is_stalled {
                 tracing::error!(%path, "log directory is stalled: its leaders resign, and reject records");
             } else {
-                tracing::info!(%path, "log directory responds again");
+                tracing::info!(%path, "log directory is no longer stalled");
             }
         }
         self.logs.dirs_mut().set_stalled(dir_index, is_stalled);

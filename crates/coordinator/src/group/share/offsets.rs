@@ -20,7 +20,7 @@ use crate::messages::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic, ErrorCode,
 };
 
-const NO_START_OFFSET: &str = "-1 is no offset. To have the group begin anew, delete its offsets.";
+const NO_START_OFFSET: &str = "-1 is not a valid start offset. To reset the group, delete its offsets.";
 
 impl GroupCoordinator {
     /// Resets the start offsets of partitions. Source: Kafka `GroupMetadataManager.alterShareGroupOffsets`.

@@ -94,7 +94,7 @@ impl Keys<'_> {
         match self.value(key) {
             Some(ConfigValue::Text(value)) => Some(value),
             None => None,
-            other => panic!("{key} is not a text: {other:?}"),
+            other => panic!("{key} is not a string: {other:?}"),
         }
     }
 

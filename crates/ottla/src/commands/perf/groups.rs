@@ -96,17 +96,17 @@ pub async fn run(
                         load.wait(options.members, share, all, PHASE_TIMEOUT).await
                     })
                     .await?;
-                phases.run("one group goes on", &load, sleep(options)).await?;
+                phases.run("one group, steady state", &load, sleep(options)).await?;
             }
             if options.groups > 0 {
                 let members = options.members + options.groups;
                 phases
-                    .run("many groups begin", &load, async {
+                    .run("many groups join", &load, async {
                         join(options.groups, |index| format!("perf-group-{index}"), &narrow).await;
                         load.wait(members, 0, 0, PHASE_TIMEOUT).await
                     })
                     .await?;
-                phases.run("all go on", &load, sleep(options)).await?;
+                phases.run("all groups, steady state", &load, sleep(options)).await?;
             }
             load.set_desired_state(DesiredState::Leave);
             phases.run("all leave", &load, async { load.wait(0, 0, 0, PHASE_TIMEOUT).await }).await

@@ -62,7 +62,7 @@ impl<'a> GzipReader<'a> {
             let status = self
                 .inflate
                 .decompress_vec(self.input, out, FlushDecompress::None)
-                .map_err(|_| corrupt("the deflate stream is broken"))?;
+                .map_err(|_| corrupt("invalid deflate stream"))?;
             let consumed = usize::try_from(self.inflate.total_in() - consumed_before)
                 .expect("consumed bytes fit the input");
             self.input = &self.input[consumed..];
@@ -71,7 +71,7 @@ impl<'a> GzipReader<'a> {
                 Status::StreamEnd => self.end_member()?,
                 // No input was consumed and no output produced although there is output space, so the input
                 // is truncated.
-                _ if consumed == 0 && out.len() == start => return Err(corrupt("the stream is cut").into()),
+                _ if consumed == 0 && out.len() == start => return Err(corrupt("truncated stream").into()),
                 _ => {}
             }
         }
@@ -80,10 +80,10 @@ impl<'a> GzipReader<'a> {
 
     fn end_member(&mut self) -> Result<(), CompressionError> {
         let (trailer, rest) =
-            self.input.split_first_chunk::<TRAILER_SIZE>().ok_or(corrupt("the trailer is cut"))?;
+            self.input.split_first_chunk::<TRAILER_SIZE>().ok_or(corrupt("truncated trailer"))?;
         let expected = [self.crc.sum().to_le_bytes(), self.crc.amount().to_le_bytes()].concat();
         if trailer[..] != expected {
-            return Err(corrupt("the checksum differs"));
+            return Err(corrupt("checksum mismatch"));
         }
         // After a member Java looks for another one, and ignores anything else as trailing garbage.
         match skip_header(rest) {
@@ -100,10 +100,10 @@ impl<'a> GzipReader<'a> {
 
 /// Skips the member header at the start of `bytes` and returns the remainder.
 fn skip_header(bytes: &[u8]) -> Result<&[u8], CompressionError> {
-    const TRUNCATED: CompressionError = corrupt("the header is cut");
+    const TRUNCATED: CompressionError = corrupt("truncated header");
     let (fixed, mut rest) = bytes.split_first_chunk::<10>().ok_or(TRUNCATED)?;
     if fixed[..3] != HEADER[..3] {
-        return Err(corrupt("it does not begin like gzip"));
+        return Err(corrupt("invalid magic number"));
     }
     let flags = fixed[3];
     if flags & FLAG_EXTRA != 0 {
@@ -121,7 +121,7 @@ fn skip_header(bytes: &[u8]) -> Result<&[u8], CompressionError> {
         let mut crc = Crc::new();
         crc.update(&bytes[..bytes.len() - rest.len()]);
         if u32::from(u16::from_le_bytes(*stored)) != crc.sum() & 0xffff {
-            return Err(corrupt("the header's checksum differs"));
+            return Err(corrupt("header checksum mismatch"));
         }
         rest = after;
     }
@@ -159,11 +159,11 @@ mod tests {
         let whole = [&header, &plain[HEADER.len()..]].concat();
         assert_eq!(read(&whole), Ok(b"text".to_vec()));
         for end in 0..header.len() {
-            assert_eq!(read(&header[..end]), Err(corrupt("the header is cut")), "{end}");
+            assert_eq!(read(&header[..end]), Err(corrupt("truncated header")), "{end}");
         }
         let mut flipped = whole;
         flipped[header.len() - 1] ^= 1;
-        assert_eq!(read(&flipped), Err(corrupt("the header's checksum differs")));
+        assert_eq!(read(&flipped), Err(corrupt("header checksum mismatch")));
     }
 
     #[test]
@@ -175,7 +175,7 @@ mod tests {
         }
         assert_eq!(
             read(&[&joined, &HEADER[..], &[0xff; 9]].concat()),
-            Err(corrupt("the deflate stream is broken"))
+            Err(corrupt("invalid deflate stream"))
         );
     }
 
@@ -185,7 +185,7 @@ mod tests {
         for at in good.len() - TRAILER_SIZE..good.len() {
             let mut flipped = good.clone();
             flipped[at] ^= 1;
-            assert_eq!(read(&flipped), Err(corrupt("the checksum differs")));
+            assert_eq!(read(&flipped), Err(corrupt("checksum mismatch")));
         }
     }
 }

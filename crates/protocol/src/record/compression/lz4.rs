@@ -50,11 +50,11 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
             .expect("buffer has the maximum compressed size");
         let word = if size < block.len() {
             out.truncate(start + 4 + size);
-            u32::try_from(size).expect("a block is small")
+            u32::try_from(size).expect("the block size fits 32 bits")
         } else {
             out.truncate(start + 4);
             out.extend_from_slice(block);
-            u32::try_from(block.len()).expect("a block is small") | STORED
+            u32::try_from(block.len()).expect("the block size fits 32 bits") | STORED
         };
         out[start..start + 4].copy_from_slice(&word.to_le_bytes());
     }
@@ -81,21 +81,21 @@ pub(super) struct Lz4Reader<'a> {
 
 impl<'a> Lz4Reader<'a> {
     pub(super) fn new(bytes: &'a [u8], header_checksum: HeaderChecksum) -> Result<Self, CompressionError> {
-        const TRUNCATED: CompressionError = corrupt("the header is cut");
-        let rest = bytes.strip_prefix(&MAGIC).ok_or(corrupt("it does not begin like lz4"))?;
+        const TRUNCATED: CompressionError = corrupt("truncated header");
+        let rest = bytes.strip_prefix(&MAGIC).ok_or(corrupt("invalid magic number"))?;
         let &[flags, size, ..] = rest else { return Err(TRUNCATED) };
         if flags & VERSION_MASK != VERSION || flags & (FLAG_RESERVED | FLAG_DICTIONARY) != 0 {
-            return Err(unsupported("a flag that no client of Kafka sets"));
+            return Err(unsupported("unsupported frame flag"));
         }
         let code = size >> 4;
         if size & 0x0f != 0 || !(4..=7).contains(&code) {
-            return Err(unsupported("a block size that is none"));
+            return Err(unsupported("invalid maximum block size"));
         }
         let descriptor_size = if flags & FLAG_CONTENT_SIZE == 0 { 2 } else { 10 };
         let (descriptor, rest) = rest.split_at_checked(descriptor_size).ok_or(TRUNCATED)?;
         let (&checksum, input) = rest.split_first().ok_or(TRUNCATED)?;
         if header_checksum == HeaderChecksum::Checked && checksum != checksum_of(descriptor) {
-            return Err(corrupt("the header's checksum differs"));
+            return Err(corrupt("header checksum mismatch"));
         }
         Ok(Self { input, flags, block_size_max: block_size(code), window: Vec::new(), ended: false })
     }
@@ -123,10 +123,10 @@ impl<'a> Lz4Reader<'a> {
         if size > self.block_size_max {
             return Err(corrupt("a block is larger than the frame allows").into());
         }
-        let (block, rest) = self.input.split_at_checked(size).ok_or(corrupt("a block is cut"))?;
+        let (block, rest) = self.input.split_at_checked(size).ok_or(corrupt("truncated block"))?;
         self.input = rest;
         if self.flags & FLAG_BLOCK_CHECKSUM != 0 && u32::from_le_bytes(*self.take::<4>()?) != xxh32(block) {
-            return Err(corrupt("a block's checksum differs").into());
+            return Err(corrupt("block checksum mismatch").into());
         }
         let start = out.len();
         if word & STORED != 0 {
@@ -155,7 +155,7 @@ impl<'a> Lz4Reader<'a> {
             Err(DecompressError::OutputTooSmall { .. }) if remaining < size_max => {
                 Err(StepError::LimitExceeded)
             }
-            Err(_) => Err(corrupt("a block is broken").into()),
+            Err(_) => Err(corrupt("invalid block").into()),
         }
     }
 
@@ -169,7 +169,7 @@ impl<'a> Lz4Reader<'a> {
     }
 
     fn take<const N: usize>(&mut self) -> Result<&'a [u8; N], CompressionError> {
-        let (taken, rest) = self.input.split_first_chunk::<N>().ok_or(corrupt("the frame is cut"))?;
+        let (taken, rest) = self.input.split_first_chunk::<N>().ok_or(corrupt("truncated frame"))?;
         self.input = rest;
         Ok(taken)
     }
@@ -239,20 +239,17 @@ mod tests {
     fn unsupported_flags_and_block_sizes_are_rejected() {
         let blocks = [&STORED_ABC[..], &END].concat();
         for flags in [0x20, 0xa0, INDEPENDENT | FLAG_DICTIONARY, INDEPENDENT | FLAG_RESERVED] {
-            assert_eq!(
-                read(&frame(flags, 4, &blocks)),
-                Err(unsupported("a flag that no client of Kafka sets"))
-            );
+            assert_eq!(read(&frame(flags, 4, &blocks)), Err(unsupported("unsupported frame flag")));
         }
         for code in [0, 3, 8, 15] {
             assert_eq!(
                 read(&frame(INDEPENDENT, code, &blocks)),
-                Err(unsupported("a block size that is none"))
+                Err(unsupported("invalid maximum block size"))
             );
         }
         let mut flipped = frame(INDEPENDENT, 4, &blocks);
         flipped[6] ^= 1;
-        assert_eq!(read(&flipped), Err(corrupt("the header's checksum differs")));
+        assert_eq!(read(&flipped), Err(corrupt("header checksum mismatch")));
     }
 
     #[test]
@@ -263,8 +260,8 @@ mod tests {
             Err(corrupt("a block is larger than the frame allows"))
         );
         assert_eq!(read(&size(u32::MAX)), Err(corrupt("a block is larger than the frame allows")));
-        assert_eq!(read(&size(BLOCK_SIZE as u32)), Err(corrupt("a block is cut")));
-        assert_eq!(read(&frame(INDEPENDENT, 4, &STORED_ABC)), Err(corrupt("the frame is cut")));
+        assert_eq!(read(&size(BLOCK_SIZE as u32)), Err(corrupt("truncated block")));
+        assert_eq!(read(&frame(INDEPENDENT, 4, &STORED_ABC)), Err(corrupt("truncated frame")));
     }
 
     #[test]
@@ -285,6 +282,6 @@ mod tests {
         let second = [9, 0, 0, 0, 0x00, 8, 0, 0x50, b'v', b'w', b'x', b'y', b'z'];
         let blocks = [&first[..], &second, &END].concat();
         assert_eq!(read(&frame(VERSION, 4, &blocks)), Ok(b"012345670123vwxyz".to_vec()));
-        assert_eq!(read(&frame(INDEPENDENT, 4, &blocks)), Err(corrupt("a block is broken")));
+        assert_eq!(read(&frame(INDEPENDENT, 4, &blocks)), Err(corrupt("invalid block")));
     }
 }

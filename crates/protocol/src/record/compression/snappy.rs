@@ -24,7 +24,8 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
         out.resize(start + 4 + snap::raw::max_compress_len(block.len()), 0);
         let size =
             encoder.compress(block, &mut out[start + 4..]).expect("buffer has the maximum compressed size");
-        out[start..start + 4].copy_from_slice(&u32::try_from(size).expect("a block is small").to_be_bytes());
+        out[start..start + 4]
+            .copy_from_slice(&u32::try_from(size).expect("the block size fits 32 bits").to_be_bytes());
         out.truncate(start + 4 + size);
     }
 }
@@ -71,7 +72,7 @@ impl<'a> SnappyReader<'a> {
                 let Some((size, after)) = rest.split_first_chunk::<4>() else { return Ok(None) };
                 let size = usize::try_from(i32::from_be_bytes(*size))
                     .map_err(|_| corrupt("a block size is negative"))?;
-                let (block, after) = after.split_at_checked(size).ok_or(corrupt("a block is cut"))?;
+                let (block, after) = after.split_at_checked(size).ok_or(corrupt("truncated block"))?;
                 *rest = after;
                 Ok(Some(block))
             }
@@ -91,7 +92,7 @@ fn decompress_block(block: &[u8], out: &mut Vec<u8>, remaining: usize) -> Result
     out.resize(start + size, 0);
     let written = snap::raw::Decoder::new()
         .decompress(block, &mut out[start..])
-        .map_err(|_| corrupt("a block is broken"))?;
+        .map_err(|_| corrupt("invalid block"))?;
     debug_assert_eq!(written, size);
     Ok(())
 }
@@ -103,7 +104,7 @@ fn skip_header(bytes: &[u8]) -> Result<Option<&[u8]>, CompressionError> {
         return Ok(None);
     }
     // snappy-java accepts any version in the header.
-    bytes.get(HEADER_SIZE..).map(Some).ok_or(corrupt("the header is cut"))
+    bytes.get(HEADER_SIZE..).map(Some).ok_or(corrupt("truncated header"))
 }
 
 const fn corrupt(reason: &'static str) -> CompressionError {

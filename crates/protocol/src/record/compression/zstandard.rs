@@ -27,7 +27,7 @@ const LARGE_INPUT_SIZE: usize = 4 << 20;
 const LARGE_INPUT_LEVEL_MAX: i32 = 9;
 
 pub(super) fn compress(level: i32, bytes: &[u8], out: &mut Vec<u8>) {
-    let levels = Compression::Zstd.levels().expect("zstd has levels");
+    let levels = Compression::Zstd.levels().expect("the zstd level is valid");
     let level_max = if bytes.len() > LARGE_INPUT_SIZE { LARGE_INPUT_LEVEL_MAX } else { *levels.end() };
     out.extend_from_slice(&context::compress(level.clamp(*levels.start(), level_max), bytes));
 }
@@ -75,28 +75,28 @@ impl<'a> ZstdReader<'a> {
     fn begin_frame(&mut self) -> Result<bool, StepError> {
         while let Some((magic, rest)) = self.input.split_first_chunk::<4>() {
             if u32::from_le_bytes(*magic) & !0x0f == SKIPPABLE_MAGIC {
-                let (size, rest) = rest.split_first_chunk::<4>().ok_or(corrupt("a frame is cut"))?;
+                let (size, rest) = rest.split_first_chunk::<4>().ok_or(corrupt("truncated frame"))?;
                 let size = u32::from_le_bytes(*size) as usize;
-                self.input = rest.get(size..).ok_or(corrupt("a frame is cut"))?;
+                self.input = rest.get(size..).ok_or(corrupt("truncated frame"))?;
                 continue;
             }
             if *magic != MAGIC {
-                return Err(corrupt("it does not begin like zstd").into());
+                return Err(corrupt("invalid magic number").into());
             }
             self.prepare_head()?;
             self.in_frame = true;
             return Ok(true);
         }
-        if self.input.is_empty() { Ok(false) } else { Err(corrupt("a frame is cut").into()) }
+        if self.input.is_empty() { Ok(false) } else { Err(corrupt("truncated frame").into()) }
     }
 
     /// Validates the window size, and reduces it to what the output limit can use.
     fn prepare_head(&mut self) -> Result<(), StepError> {
-        let (head, rest) = self.input.split_first_chunk::<HEAD_SIZE>().ok_or(corrupt("a frame is cut"))?;
+        let (head, rest) = self.input.split_first_chunk::<HEAD_SIZE>().ok_or(corrupt("truncated frame"))?;
         let [.., descriptor, window] = *head;
         if descriptor & FLAG_SINGLE_SEGMENT != 0 {
             let size =
-                content_size(descriptor, &self.input[HEAD_SIZE - 1..]).ok_or(corrupt("a frame is cut"))?;
+                content_size(descriptor, &self.input[HEAD_SIZE - 1..]).ok_or(corrupt("truncated frame"))?;
             // The window of a single-segment frame is its content size, so it cannot be reduced.
             self.is_decoder_small &= size <= WINDOW_SIZE_KEPT;
             return if size > self.limit as u64 { Err(StepError::LimitExceeded) } else { Ok(()) };
@@ -121,14 +121,14 @@ impl<'a> ZstdReader<'a> {
         let from_head = !self.head.is_empty();
         let mut input = InBuffer::around(if from_head { &self.head } else { self.input });
         let mut output = OutBuffer::around_pos(out, start);
-        let decoder = self.decoder.as_mut().ok_or(unsupported("there is no memory for a decoder"))?;
+        let decoder = self.decoder.as_mut().ok_or(unsupported("cannot allocate a decoder"))?;
         let hint = decoder.run(&mut input, &mut output).map_err(|error| {
             // The library reports errors by name only.
             let is_out_of_memory = error.to_string().starts_with("Allocation error");
             if is_out_of_memory {
-                unsupported("there is no memory for its window")
+                unsupported("cannot allocate the window")
             } else {
-                corrupt("a frame is broken")
+                corrupt("invalid frame")
             }
         })?;
         let consumed = input.pos();
@@ -140,7 +140,7 @@ impl<'a> ZstdReader<'a> {
         if hint == 0 {
             self.in_frame = false;
         } else if consumed == 0 && out.len() == start {
-            return Err(corrupt("a frame is cut").into());
+            return Err(corrupt("truncated frame").into());
         }
         Ok(())
     }
@@ -225,7 +225,7 @@ mod tests {
             let frame = frame(0xe0, &size.to_le_bytes());
             assert_eq!(read(&frame, limit), Err(CompressionError::LimitExceeded { limit }));
         }
-        assert_eq!(read(&frame(0xe0, &1_000_000u64.to_le_bytes()), limit), Err(corrupt("a frame is broken")));
+        assert_eq!(read(&frame(0xe0, &1_000_000u64.to_le_bytes()), limit), Err(corrupt("invalid frame")));
         assert_eq!(read(&frame(0xe0, &3u64.to_le_bytes()), 3), Ok(vec![1, 2, 3]));
         assert_eq!(read(&frame(0x20, &[3]), 3), Ok(vec![1, 2, 3]));
     }
@@ -242,8 +242,8 @@ mod tests {
     #[test]
     fn trailing_bytes_must_be_frames() {
         let garbage = [frame(0x20, &[3]), vec![7; 5]].concat();
-        assert_eq!(read(&garbage, 9), Err(corrupt("it does not begin like zstd")));
+        assert_eq!(read(&garbage, 9), Err(corrupt("invalid magic number")));
         let skippable = [&SKIPPABLE_MAGIC.to_le_bytes(), &u32::MAX.to_le_bytes(), &[0; 9][..]].concat();
-        assert_eq!(read(&skippable, 9), Err(corrupt("a frame is cut")));
+        assert_eq!(read(&skippable, 9), Err(corrupt("truncated frame")));
     }
 }

@@ -20,22 +20,22 @@ pub struct RejectedRecord {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValidationError {
     /// There is no complete batch.
-    #[error("there is no whole batch for the partition")]
+    #[error("the partition's data contains no complete batch")]
     NoBatch,
     /// There is a second batch.
-    #[error("there is more than one batch for the partition")]
+    #[error("the partition's data contains more than one batch")]
     MoreThanOneBatch,
     /// The bytes are not a batch, or use a legacy magic.
     #[error(transparent)]
     NotABatch(#[from] BatchError),
     /// The request version predates zstd support.
-    #[error("zstd in a Produce of version {produce_version}, before 7")]
+    #[error("zstd requires Produce version 7 or later, not {produce_version}")]
     ZstdNotAllowed {
         /// Version of the request.
         produce_version: i16,
     },
     /// A client's batch does not begin at offset 0.
-    #[error("base offset {base_offset} where 0 is expected")]
+    #[error("expected base offset 0, found {base_offset}")]
     BaseOffset {
         /// The base offset.
         base_offset: Offset,
@@ -52,7 +52,7 @@ pub enum ValidationError {
     #[error(transparent)]
     Crc(#[from] CrcMismatch),
     /// The record count does not match the offset range, or the batch is empty.
-    #[error("{record_count} records do not fill the offsets 0 to {last_offset_delta}")]
+    #[error("record count {record_count} does not match last offset delta {last_offset_delta}")]
     OffsetRange {
         /// Last offset delta in the header.
         last_offset_delta: i32,
@@ -63,7 +63,7 @@ pub enum ValidationError {
     #[error("a client must not write control records")]
     ControlBatch,
     /// An idempotent producer's batch without a sequence.
-    #[error("base sequence {base_sequence} of a batch with a producer id")]
+    #[error("invalid base sequence {base_sequence} in a batch with a producer id")]
     Sequence {
         /// Base sequence in the header.
         base_sequence: i32,
@@ -75,7 +75,7 @@ pub enum ValidationError {
     #[error(transparent)]
     Malformed(RecordError),
     /// Some records violate the topic's config.
-    #[error("{count} records are refused, the first because: {}", .rejected[0].message)]
+    #[error("{count} records are invalid; the first error: {}", .rejected[0].message)]
     Records {
         /// `INVALID_TIMESTAMP` if any record has an invalid timestamp, otherwise `INVALID_RECORD`.
         error: ErrorCode,
@@ -85,10 +85,10 @@ pub enum ValidationError {
         rejected: Vec<RejectedRecord>,
     },
     /// The batch cannot be rebuilt because its header fields are inconsistent.
-    #[error("the batch cannot be written anew: {0}")]
+    #[error("cannot rebuild the batch: {0}")]
     Options(#[from] BatchOptionsError),
     /// A record cannot be appended to the rebuilt batch.
-    #[error("a record cannot be written anew: {0}")]
+    #[error("cannot append a record to the rebuilt batch: {0}")]
     Rebuild(#[from] AppendRecordError),
 }
 
