@@ -40,8 +40,8 @@ pub fn check() -> anyhow::Result<Vec<String>> {
 /// The code that reads configs.
 struct Sources {
     readers: Vec<String>,
-    /// The fields of each key, as the section of `BrokerConfig` and the field within it.
-    broker_fields: BTreeMap<String, Vec<(String, String)>>,
+    /// The fields of each key.
+    broker_fields: BTreeMap<String, Vec<Field>>,
     /// Maps a broker key to the topic key whose default it is.
     synonyms: BTreeMap<String, String>,
 }
@@ -104,17 +104,17 @@ impl Sources {
 
     fn is_broker_key_read(&self, key: &str) -> bool {
         let fields = self.broker_fields.get(key).map_or(&[][..], Vec::as_slice);
-        let is_field_read = |(section, field): &(String, String)| {
+        let is_field_read = |Field { section, section_type, name: field }: &Field| {
             let (path, end) = (format!("{section}.{field}"), format!(".{field}"));
             // A file that receives one section names the section or its type.
             let whole = format!("config.{section}");
             let given = |source: &String| {
-                (source.contains(section_type(section)) || has_word(source, &whole)) && has_word(source, &end)
+                (source.contains(section_type) || has_word(source, &whole)) && has_word(source, &end)
             };
             // The field may also be read through a type that stores the section.
             let kept = format!("self.config.{field}");
-            let keeps = |source: &String| source.contains(&format!("config: {},", section_type(section)));
-            self.readers.iter().any(|source| has_word(source, &path) || given(source))
+            let keeps = |source: &String| source.contains(&format!("config: {section_type},"));
+            self.readers.iter().any(|source| has_path(source, &path) || given(source))
                 || (self.readers.iter().any(keeps)
                     && self.readers.iter().any(|source| has_word(source, &kept)))
         };
@@ -122,24 +122,12 @@ impl Sources {
     }
 }
 
-/// Returns the type of a field of `BrokerConfig`.
-fn section_type(section: &str) -> &'static str {
-    match section {
-        "node" => "NodeConfig",
-        "network" => "NetworkConfig",
-        "inter_node" => "InterNodeConfig",
-        "topics" => "TopicDefaults",
-        "log_manager" => "LogManagerConfig",
-        "metadata_log" => "MetadataLogConfig",
-        "quorum" => "QuorumConfig",
-        "replication" => "ReplicationConfig",
-        "groups" => "GroupCoordinatorConfig",
-        "consumer_groups" => "ConsumerGroupConfig",
-        "streams_groups" => "StreamsGroupConfig",
-        "share_groups" => "ShareGroupConfig",
-        "share_coordinator" => "ShareCoordinatorConfig",
-        _ => "TransactionConfig",
-    }
+/// A field within a section of `BrokerConfig`.
+struct Field {
+    /// The section's field in `BrokerConfig`.
+    section: String,
+    section_type: String,
+    name: String,
 }
 
 #[derive(Clone, Copy)]
@@ -164,19 +152,23 @@ fn rows(source: &str) -> impl Iterator<Item = Row<'_>> {
 }
 
 /// Maps each key that a field's doc comment names in backticks to its section and field.
-fn broker_fields(source: &str) -> BTreeMap<String, Vec<(String, String)>> {
+fn broker_fields(source: &str) -> BTreeMap<String, Vec<Field>> {
     let sections = sections(source);
-    let mut fields: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();
+    let mut fields: BTreeMap<String, Vec<Field>> = BTreeMap::new();
     let (mut section, mut keys) = (None, Vec::new());
     for line in source.lines().map(str::trim) {
         if let Some(name) = line.strip_prefix("pub struct ").and_then(|rest| rest.strip_suffix(" {")) {
-            section = sections.get(name).cloned();
+            section = sections.get_key_value(name);
             keys.clear();
         } else if let Some(doc) = line.strip_prefix("///") {
             keys.extend(doc.split('`').skip(1).step_by(2).map(str::to_owned));
         } else if let Some(field) = line.strip_prefix("pub ").and_then(|rest| rest.split(':').next()) {
             for key in keys.drain(..) {
-                let location = section.clone().map(|section: String| (section, field.to_owned()));
+                let location = section.map(|(section_type, section)| Field {
+                    section: section.clone(),
+                    section_type: section_type.clone(),
+                    name: field.to_owned(),
+                });
                 fields.entry(key).or_default().extend(location);
             }
         }
@@ -210,6 +202,14 @@ fn has_word(text: &str, word: &str) -> bool {
     text.match_indices(word).any(|(at, _)| {
         let next = text[at + word.len()..].chars().next();
         next.is_none_or(|next| !(next.is_alphanumeric() || next == '_'))
+    })
+}
+
+/// Like [`has_word`], but `path` must also start an identifier: `share_groups.x` does not contain `groups.x`.
+fn has_path(text: &str, path: &str) -> bool {
+    let is_identifier = |character: char| character.is_alphanumeric() || character == '_';
+    text.match_indices(path).any(|(at, _)| {
+        !text[..at].ends_with(is_identifier) && !text[at + path.len()..].starts_with(is_identifier)
     })
 }
 
@@ -247,7 +247,10 @@ mod tests {
     #[test]
     fn wrong_mark_is_reported() {
         let sources = Sources {
-            readers: vec!["let x = config.network.used_max; f(\"by.name\"); settings.topic.topic_key".into()],
+            readers: vec![
+                "let x = config.network.used_max; f(\"by.name\"); settings.topic.topic_key".into(),
+                "other_network.used_max_not".into(),
+            ],
             broker_fields: broker_fields(
                 "pub struct BrokerConfig {\n    /// Limits.\n    pub network: NetworkConfig,\n}\n\
                  pub struct NetworkConfig {\n    /// `used.max`.\n    pub used_max: i32,\n    \

@@ -22,8 +22,8 @@ mod streams;
 mod topics;
 
 pub use classic::reduce_list_filters;
-pub use config::{GroupConfig, GroupTime};
-pub use consumer::{ConsumerGroupConfig, MigrationPolicy, RegexJob, ResolvedRegexes};
+pub use config::GroupConfigs;
+pub use consumer::{RegexJob, ResolvedRegexes};
 pub use coordinator::{GroupCoordinator, LoadedBatch};
 pub(crate) use error::from_append;
 pub use interface::{
@@ -31,7 +31,6 @@ pub use interface::{
     TxnMarker, TxnResult,
 };
 pub use records::LoadError;
-pub use share::{ShareGroupConfig, ShareJob, ShareJobToken, ShareOperation};
-pub use streams::StreamsGroupConfig;
+pub use share::{ShareJob, ShareJobToken, ShareOperation};
 
 pub use crate::host::{AppendToken, Record, RequestToken};

@@ -13,6 +13,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use ottla_metadata::config::TopicConfig;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId};
@@ -364,4 +365,9 @@ impl<R, D> Batch<R, D> {
 /// Returns an upper bound for the size of `record` in an uncompressed batch, in bytes.
 pub(crate) fn record_size(record: &Record) -> usize {
     RECORD_OVERHEAD + record.key.len() + record.value.as_ref().map_or(0, |value| value.len())
+}
+
+/// Returns the config table's default of `max.message.bytes`, in bytes.
+pub(crate) fn default_batch_size_max() -> usize {
+    usize::try_from(TopicConfig::default().max_message_bytes).unwrap_or(0)
 }

@@ -12,14 +12,12 @@
 //! Source: KIP-932; Kafka `ShareCoordinatorShard`.
 
 mod combine;
-mod config;
 mod coordinator;
 mod interface;
 mod record;
 mod state;
 
 pub use combine::combine;
-pub use config::ShareStateConfig;
 pub use coordinator::ShareStateCoordinator;
 pub use interface::{
     Effect, Input, Operation, PartitionState, SharePartitionKey, ShareStateRequest, ShareStateResponse,

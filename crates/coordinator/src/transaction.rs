@@ -5,7 +5,6 @@
 //! aborts timed-out transactions and expires unused ids. `metadata` defines the state transitions, and
 //! `record` their encoding.
 
-mod config;
 mod coordinator;
 mod describe;
 mod end;
@@ -19,7 +18,6 @@ mod record;
 mod scans;
 mod state;
 
-pub use config::TransactionConfig;
 pub use coordinator::TransactionCoordinator;
 pub use describe::empty_list_response;
 pub use interface::{

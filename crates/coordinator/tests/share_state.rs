@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use ottla_coordinator::share_state::{
-    AppendToken, Effect, Input, Operation, PartitionState, RequestToken, SharePartitionKey, ShareStateConfig,
+    AppendToken, Effect, Input, Operation, PartitionState, RequestToken, SharePartitionKey,
     ShareStateCoordinator, ShareStateRequest, ShareStateResponse, StateBatch, StateWrite,
 };
+use ottla_metadata::config::ShareCoordinatorConfig;
 use ottla_metadata::delta::MetadataDelta;
 use ottla_metadata::image::{MetadataImage, Provenance};
 use ottla_protocol::error::ErrorCode;
@@ -41,7 +42,7 @@ fn image() -> Arc<MetadataImage> {
 
 /// A coordinator with a log that commits every append immediately, unless `append_error` is set.
 struct World {
-    config: ShareStateConfig,
+    config: ShareCoordinatorConfig,
     coordinator: ShareStateCoordinator,
     now_ms: i64,
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
@@ -51,8 +52,8 @@ struct World {
 
 impl World {
     fn new(updates_per_snapshot: i32) -> Self {
-        let config = ShareStateConfig { updates_per_snapshot, ..ShareStateConfig::default() };
-        let mut coordinator = ShareStateCoordinator::new(config.clone(), image());
+        let config = ShareCoordinatorConfig { updates_per_snapshot, ..ShareCoordinatorConfig::default() };
+        let mut coordinator = ShareStateCoordinator::new(config, image());
         coordinator.loaded(now(0));
         Self {
             config,
@@ -66,7 +67,7 @@ impl World {
 
     /// Simulates a failover: a new coordinator loads the log.
     fn restart(&mut self) {
-        self.coordinator = ShareStateCoordinator::new(self.config.clone(), image());
+        self.coordinator = ShareStateCoordinator::new(self.config, image());
         for (offset, (key, value)) in (0..).zip(&self.log) {
             self.coordinator.load(Offset(offset), key, value.as_deref()).unwrap();
         }

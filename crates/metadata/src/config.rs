@@ -24,8 +24,9 @@ mod value;
 
 pub use broker::{
     Bounded, BrokerConfig, ConsumerGroupConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
-    MetadataLogConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, ReplicationConfig,
-    ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
+    MetadataLogConfig, MigrationPolicy, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter,
+    ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
+    TransactionConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};
@@ -33,7 +34,7 @@ pub use listeners::{Listener, parse_listeners};
 pub use ottla_protocol::properties::{PropertiesError, parse_properties, properties_text};
 pub use placeholder::{Placeholder, placeholders};
 pub use static_config::{StaticConfig, StaticConfigError};
-pub use topic::{AckDurability, CleanupPolicy, StoredCompression, TimestampType, TopicConfig};
+pub use topic::{AckDurability, TopicConfig};
 pub use value::{ConfigValue, InvalidConfig, double_text};
 
 /// Runs the startup checks that go beyond the validation of individual values.

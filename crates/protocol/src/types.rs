@@ -1,4 +1,5 @@
-//! Newtypes for offsets, epochs and ids. Raw integers are used only in wire messages.
+//! Newtypes for offsets, epochs and ids, and small types that several crates share. Raw integers are used
+//! only in wire messages.
 
 use std::fmt;
 use std::str::FromStr;
@@ -223,6 +224,15 @@ impl fmt::Display for PartitionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.topic_id, self.partition)
     }
+}
+
+/// The `cleanup.policy` of a topic. Both flags may be false; then only DeleteRecords removes records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CleanupPolicy {
+    /// Delete segments by age and size.
+    pub delete: bool,
+    /// Compact by key.
+    pub compact: bool,
 }
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ use ottla_protocol::random::Random;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
-pub use config::{QuorumConfig, QuorumLimits};
+pub use config::{QuorumLimits, QuorumReplicaConfig};
 use connections::Connections;
 pub use connections::Destination;
 pub use control::{ControlRecord, control_batch};
@@ -102,7 +102,7 @@ const EPOCH_JUMP_MAX: LeaderEpoch = LeaderEpoch(1 << 30);
 /// The Raft state machine of one replica of the metadata log.
 #[derive(Debug)]
 pub struct Quorum {
-    config: QuorumConfig,
+    config: QuorumReplicaConfig,
     log: LogState,
     membership: Membership,
     /// The current or pending content of `quorum-state`: the highest epoch, its leader, and this replica's
@@ -131,7 +131,7 @@ impl Quorum {
     /// [`Input::Start`] are ignored.
     #[must_use]
     pub fn new(
-        config: QuorumConfig,
+        config: QuorumReplicaConfig,
         static_voters: VoterSet,
         durable: Option<ElectionState>,
         log: LogState,
@@ -606,7 +606,7 @@ impl Quorum {
 
 /// Returns the servers to query for the leader, excluding this replica. Configured bootstrap servers have no
 /// node id, so they get negative ids.
-fn bootstrap_servers(config: &QuorumConfig, static_voters: &VoterSet) -> Vec<Destination> {
+fn bootstrap_servers(config: &QuorumReplicaConfig, static_voters: &VoterSet) -> Vec<Destination> {
     let is_other = |to: &Destination| {
         let local = &config.local.endpoints;
         to.id != config.local.key.id && !local.iter().any(|at| at.host == to.host && at.port == to.port)

@@ -18,7 +18,7 @@ mod share_group;
 mod witness;
 
 pub use ownership::Lease;
-pub use share_group::{Delivery, Exchange, ShareGroupConfig};
+pub use share_group::{Delivery, Exchange, ShareGroupOverrides};
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]

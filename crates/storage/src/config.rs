@@ -2,17 +2,10 @@
 
 use std::time::Duration;
 
+pub use ottla_protocol::types::CleanupPolicy;
+
 /// Kafka's default for the maximum size of a segment's index in bytes (`segment.index.bytes`).
 pub const SEGMENT_INDEX_BYTES_DEFAULT: u32 = 10 * 1024 * 1024;
-
-/// The `cleanup.policy` of a topic. Both flags may be false; then only DeleteRecords removes records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CleanupPolicy {
-    /// Delete segments by age and size.
-    pub delete: bool,
-    /// Compact by key.
-    pub compact: bool,
-}
 
 /// Compaction configs of a topic.
 #[derive(Clone, Copy, Debug, PartialEq)]

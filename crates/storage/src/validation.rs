@@ -19,9 +19,8 @@ use crate::append::LeaderBatch;
 pub struct BatchRules {
     /// Maximum batch size in bytes (`max.message.bytes`), checked before and after recompression.
     pub batch_bytes_max: u32,
-    /// Codec and level of stored batches (`compression.type`, `compression.*.level`); `None` keeps the
-    /// producer's.
-    pub compression: Option<(Compression, Option<i32>)>,
+    /// Codec and level of stored batches (`compression.type`, `compression.*.level`).
+    pub compression: TargetCompression,
     /// Source of the timestamps (`message.timestamp.type`).
     pub timestamp_type: TimestampType,
     /// Maximum age of a `CreateTime` (`message.timestamp.before.max.ms`). `None` is unlimited.
@@ -100,7 +99,7 @@ pub fn validate<'a>(
     }
     let mut valid = validate::validate(batch, &policy, now)?;
     if valid.needs_rebuild {
-        let keeps_codec = rules.compression.is_none_or(|(target, _)| codec == Ok(target));
+        let keeps_codec = rules.compression.codec().is_none_or(|target| codec == Ok(target));
         if keeps_codec {
             return Err(BatchRejection::Offsets);
         }
@@ -122,9 +121,7 @@ fn policy(rules: &BatchRules) -> ValidationPolicy {
     ValidationPolicy {
         origin: BatchOrigin::Client,
         depth: ValidationDepth::Thorough,
-        compression: rules.compression.map_or(TargetCompression::Producer, |(compression, level)| {
-            TargetCompression::Fixed { compression, level }
-        }),
+        compression: rules.compression,
         timestamp_type: rules.timestamp_type,
         timestamp_before_max_ms: ms(rules.timestamp_before_max),
         timestamp_after_max_ms: ms(rules.timestamp_after_max),
@@ -144,7 +141,7 @@ mod tests {
     fn rules() -> BatchRules {
         BatchRules {
             batch_bytes_max: 1 << 20,
-            compression: None,
+            compression: TargetCompression::Producer,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max: None,
             timestamp_after_max: Some(Duration::from_secs(3600)),
@@ -192,7 +189,8 @@ mod tests {
     #[test]
     fn topic_codec_or_timestamp_type_rewrites_batch() {
         let bytes = batch(Compression::Gzip, 1000);
-        let zstd = BatchRules { compression: Some((Compression::Zstd, Some(1))), ..rules() };
+        let compression = TargetCompression::Fixed { compression: Compression::Zstd, level: Some(1) };
+        let zstd = BatchRules { compression, ..rules() };
         let valid = validate(&bytes, &zstd, Timestamp(1000)).unwrap();
         assert_eq!(valid.header().attributes.compression(), Ok(Compression::Zstd));
         let stamped = BatchRules { timestamp_type: TimestampType::LogAppendTime, ..rules() };

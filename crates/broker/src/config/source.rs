@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::config::{
-    AckDurability, BrokerConfig, ConfigLayers, StaticConfig, StaticConfigError, StoredCompression,
-    TimestampType, TopicConfig,
+    AckDurability, BrokerConfig, ConfigLayers, StaticConfig, StaticConfigError, TopicConfig,
 };
 use ottla_metadata::image::{ConfigResource, MetadataImage};
-use ottla_protocol::record::{self, Compression};
+use ottla_protocol::record::Compression;
+use ottla_protocol::record::validate::TargetCompression;
 use ottla_protocol::types::BrokerId;
-use ottla_storage::config::{CleanupPolicy, CompactionConfig, LogConfig};
+use ottla_storage::config::{CompactionConfig, LogConfig};
 use ottla_storage::validation::BatchRules;
 
 use crate::config::internal_topics;
@@ -138,10 +138,7 @@ fn log_config(topic: &TopicConfig, broker: &BrokerConfig) -> LogConfig {
         index_interval_bytes: non_negative(topic.index_interval_bytes),
         retention_ms: (topic.retention_ms >= 0).then_some(topic.retention_ms),
         retention_bytes: u64::try_from(topic.retention_bytes).ok(),
-        cleanup_policy: CleanupPolicy {
-            delete: topic.cleanup_policy.delete,
-            compact: topic.cleanup_policy.compact,
-        },
+        cleanup_policy: topic.cleanup_policy,
         compaction: CompactionConfig {
             min_cleanable_dirty_ratio: topic.min_cleanable_dirty_ratio,
             min_compaction_lag_ms: topic.min_compaction_lag_ms,
@@ -156,21 +153,19 @@ fn log_config(topic: &TopicConfig, broker: &BrokerConfig) -> LogConfig {
 
 fn batch_rules(topic: &TopicConfig) -> BatchRules {
     let bound = |ms: i64| (ms != i64::MAX).then(|| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
-    let compression = match topic.compression_type {
-        StoredCompression::Producer => None,
-        StoredCompression::Uncompressed => Some((Compression::None, None)),
-        StoredCompression::Gzip => Some((Compression::Gzip, Some(topic.compression_gzip_level))),
-        StoredCompression::Snappy => Some((Compression::Snappy, None)),
-        StoredCompression::Lz4 => Some((Compression::Lz4, Some(topic.compression_lz4_level))),
-        StoredCompression::Zstd => Some((Compression::Zstd, Some(topic.compression_zstd_level))),
-    };
+    let compression = topic.compression_type.map_or(TargetCompression::Producer, |compression| {
+        let level = match compression {
+            Compression::None | Compression::Snappy => None,
+            Compression::Gzip => Some(topic.compression_gzip_level),
+            Compression::Lz4 => Some(topic.compression_lz4_level),
+            Compression::Zstd => Some(topic.compression_zstd_level),
+        };
+        TargetCompression::Fixed { compression, level }
+    });
     BatchRules {
         batch_bytes_max: non_negative(topic.max_message_bytes),
         compression,
-        timestamp_type: match topic.message_timestamp_type {
-            TimestampType::CreateTime => record::TimestampType::CreateTime,
-            TimestampType::LogAppendTime => record::TimestampType::LogAppendTime,
-        },
+        timestamp_type: topic.message_timestamp_type,
         timestamp_before_max: bound(topic.message_timestamp_before_max_ms),
         timestamp_after_max: bound(topic.message_timestamp_after_max_ms),
         keys_required: topic.cleanup_policy.compact,

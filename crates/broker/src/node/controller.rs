@@ -34,7 +34,7 @@ use ottla_protocol::messages::broker_registration_request::BrokerRegistrationReq
 use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset};
-use ottla_replication::quorum::{QuorumConfig, QuorumLimits, ReplicaKey, Voter, VoterSet};
+use ottla_replication::quorum::{QuorumLimits, QuorumReplicaConfig, ReplicaKey, Voter, VoterSet};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, read_file};
 use ottla_storage::layout::BOOTSTRAP_CHECKPOINT;
@@ -488,7 +488,7 @@ fn read_bootstrap(disk: &dyn Disk, metadata_dir: &Path) -> Result<BootstrapMetad
     }
 }
 
-fn quorum_config(setup: &NodeSetup, config: &BrokerConfig, directories: &Directories) -> QuorumConfig {
+fn quorum_config(setup: &NodeSetup, config: &BrokerConfig, directories: &Directories) -> QuorumReplicaConfig {
     let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
     let server = |server: &String| {
         let (host, port) = server.rsplit_once(':')?;
@@ -496,7 +496,7 @@ fn quorum_config(setup: &NodeSetup, config: &BrokerConfig, directories: &Directo
         Some((host.to_string(), port.parse().ok()?))
     };
     let quorum = &config.quorum;
-    QuorumConfig {
+    QuorumReplicaConfig {
         cluster_id: directories.cluster_id.clone(),
         local: Voter {
             key: ReplicaKey { id: config.node.id, directory_id: Some(directories.metadata_id()) },

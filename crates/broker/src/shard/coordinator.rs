@@ -50,7 +50,6 @@ mod loader;
 mod memory;
 mod producer_ids;
 mod share_states;
-mod streams_groups;
 mod transactions;
 
 /// Backoff before the first reload of a coordinator whose log could not be read. It doubles with each

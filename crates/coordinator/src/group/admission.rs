@@ -131,7 +131,8 @@ impl GroupCoordinator {
             return Some(GroupResponse::JoinGroup(join_error(&join.member_id, error, version)));
         }
         if let GroupRequest::ConsumerGroupHeartbeat(heartbeat) = request
-            && let Err(response) = check_request(heartbeat, version, &self.shared.config.consumer.assignors)
+            && let Err(response) =
+                check_request(heartbeat, version, &self.shared.config.consumer_groups.assignors)
         {
             return Some(GroupResponse::ConsumerGroupHeartbeat(response));
         }
@@ -171,7 +172,7 @@ impl GroupCoordinator {
     }
 
     fn reject_join(&self, request: &JoinGroupRequest) -> Option<ErrorCode> {
-        let config = &self.shared.config;
+        let config = &self.shared.config.groups;
         let session_timeouts = config.session_timeout_ms_min..=config.session_timeout_ms_max;
         if request.group_id.is_empty() {
             Some(ErrorCode::INVALID_GROUP_ID)

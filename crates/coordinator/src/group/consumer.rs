@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_metadata::config::ConsumerGroupConfig;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::types::TopicId;
 
@@ -50,7 +51,6 @@ mod target;
 mod timers;
 
 pub(super) use change::Change;
-pub use config::{ConsumerGroupConfig, MigrationPolicy};
 pub(super) use describe::GROUP_TYPE as CONSUMER_GROUP_TYPE;
 pub(super) use heartbeat::check_request;
 pub(super) use record::{decode, is_consumer_record};
@@ -175,6 +175,6 @@ impl ConsumerGroup {
     /// Returns the assignor that most members request, or the broker's default.
     fn preferred_assignor<'a>(&'a self, config: &'a ConsumerGroupConfig) -> &'a str {
         let preferred = self.server_assignors.iter().max_by_key(|(_, count)| **count);
-        preferred.map_or_else(|| config.default_assignor(), |(name, _)| name)
+        preferred.map_or_else(|| config::default_assignor(config), |(name, _)| name)
     }
 }

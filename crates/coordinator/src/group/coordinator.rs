@@ -8,7 +8,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, ProducerId};
 
 use super::classic::{Assignments, ClassicGroup, StaticReplacement};
-use super::config::GroupConfig;
+use super::config::GroupConfigs;
 use super::consumer::ConsumerGroup;
 use super::error::{from_append, offset_fetch_error};
 use super::groups::{Group, Groups};
@@ -71,7 +71,7 @@ pub(super) enum Phase {
 /// State that the handlers of all group types use, borrowed separately from the groups.
 #[derive(Debug)]
 pub(super) struct Shared {
-    pub(super) config: GroupConfig,
+    pub(super) config: GroupConfigs,
     pub(super) now: Now,
     pub(super) member_ids: MemberIds,
     pub(super) timers: Timers<TimerKey>,
@@ -169,14 +169,14 @@ impl GroupCoordinator {
     /// Creates an empty coordinator, which responds with COORDINATOR_LOAD_IN_PROGRESS until
     /// [`loaded`](Self::loaded) is called. `seed` seeds the generator of member ids and should be random.
     #[must_use]
-    pub fn new(config: GroupConfig, seed: u64) -> Self {
+    pub fn new(config: GroupConfigs, seed: u64) -> Self {
         Self::with_memory(config, seed, MemoryBudget::default())
     }
 
     /// Like [`Self::new`], with the state charged to `memory`.
     #[must_use]
-    pub fn with_memory(config: GroupConfig, seed: u64, memory: MemoryBudget) -> Self {
-        let timeout_ms = u64::try_from(config.offsets_commit_timeout_ms).unwrap_or(0);
+    pub fn with_memory(config: GroupConfigs, seed: u64, memory: MemoryBudget) -> Self {
+        let timeout_ms = u64::try_from(config.groups.offsets_commit_timeout_ms).unwrap_or(0);
         let journal = Journal::new(config.batch_size_max, Duration::from_millis(timeout_ms));
         Self {
             phase: Phase::Loading,
@@ -312,15 +312,15 @@ impl GroupCoordinator {
             Input::Request { token, context, request } => self.request(token, &context, request),
             Input::Metadata { image, changes } => self.metadata_changed(image, changes.as_deref()),
             Input::ConsumerGroupConfig(config) => {
-                self.shared.config.consumer = *config;
+                self.shared.config.consumer_groups = *config;
                 self.update_configs::<ConsumerGroup>();
             }
             Input::StreamsGroupConfig(config) => {
-                self.shared.config.streams = *config;
+                self.shared.config.streams_groups = *config;
                 self.update_configs::<StreamsGroup>();
             }
             Input::ShareGroupConfig(config) => {
-                self.shared.config.share = *config;
+                self.shared.config.share_groups = *config;
                 self.update_configs::<ShareGroup>();
             }
             _ if self.phase != Phase::Active => {}

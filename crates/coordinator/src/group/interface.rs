@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_metadata::config::{ConsumerGroupConfig, ShareGroupConfig, StreamsGroupConfig};
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
@@ -10,9 +11,8 @@ use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
-use super::consumer::{ConsumerGroupConfig, RegexJob, ResolvedRegexes};
-use super::share::{ShareGroupConfig, ShareJob, ShareJobToken};
-use super::streams::StreamsGroupConfig;
+use super::consumer::{RegexJob, ResolvedRegexes};
+use super::share::{ShareJob, ShareJobToken};
 use crate::host::{AppendToken, Record, RequestToken};
 use crate::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, ConsumerDescribedGroup,

@@ -24,7 +24,7 @@ use ottla_metadata::image::{ConfigResourceType, MetadataImage};
 use ottla_protocol::budget::Reservation;
 
 use super::classic::ClassicGroup;
-use super::config::GroupConfig;
+use super::config::GroupConfigs;
 use super::consumer::ConsumerGroup;
 use super::coordinator::{Done, GroupCoordinator, Shared};
 use super::groups::{Group, GroupKind};
@@ -71,7 +71,7 @@ pub(super) trait ModernGroup: GroupKind {
     fn replay_value(&mut self, change: Self::Change) -> Self::Change;
 
     /// Recomputes the group's effective config from the broker's config and the overrides in `image`.
-    fn update_config(&mut self, config: &GroupConfig, image: &MetadataImage);
+    fn update_config(&mut self, config: &GroupConfigs, image: &MetadataImage);
 
     /// Starts the timers of members that have none, and makes the next heartbeat check the topic metadata.
     /// Called after a load and after a rollback.

@@ -41,7 +41,6 @@ mod state_partitions;
 mod target;
 
 pub(super) use change::Change as ShareChange;
-pub use config::ShareGroupConfig;
 pub(super) use describe::GROUP_TYPE as SHARE_GROUP_TYPE;
 pub(super) use heartbeat::check_request as check_share_request;
 pub use jobs::{ShareJob, ShareJobToken, ShareOperation};

@@ -51,7 +51,6 @@ mod timers;
 mod topology;
 
 pub(super) use change::Change;
-pub use config::StreamsGroupConfig;
 pub(super) use describe::GROUP_TYPE as STREAMS_GROUP_TYPE;
 pub(super) use record::{decode, is_streams_record};
 pub(super) use request::check_request;

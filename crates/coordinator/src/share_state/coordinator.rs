@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::config::ShareCoordinatorConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
-use super::config::ShareStateConfig;
 use super::interface::{
     Effect, Input, Operation, PartitionState, SharePartitionKey, ShareStateRequest, ShareStateResponse,
     StateBatch, StateSummary, StateWrite,
@@ -19,7 +19,7 @@ use super::record::{self, LoadError};
 use super::state::{Change, ShareState};
 use crate::group::from_append;
 use crate::host::{AppendToken, RequestToken};
-use crate::journal::{Batch, BatchKind, Decision, Journal, WriteResult};
+use crate::journal::{Batch, BatchKind, Decision, Journal, WriteResult, default_batch_size_max};
 use crate::memory::{self, Growth, MemoryBudget, adjust};
 
 /// Upper bounds in bytes: of a key without the group id, of a batch with one snapshot without its key and
@@ -40,7 +40,9 @@ const STATE_BATCH_SIZE: usize = 20;
 /// with COORDINATOR_NOT_AVAILABLE after the write timeout.
 #[derive(Debug)]
 pub struct ShareStateCoordinator {
-    config: ShareStateConfig,
+    config: ShareCoordinatorConfig,
+    /// Maximum size of a batch in bytes: `max.message.bytes` of `__share_group_state`.
+    batch_size_max: usize,
     phase: Phase,
     now: Now,
     image: Arc<MetadataImage>,
@@ -92,16 +94,23 @@ impl ShareStateCoordinator {
     /// Creates an empty coordinator, which responds with COORDINATOR_LOAD_IN_PROGRESS until
     /// [`loaded`](Self::loaded) is called.
     #[must_use]
-    pub fn new(config: ShareStateConfig, image: Arc<MetadataImage>) -> Self {
-        Self::with_memory(config, image, MemoryBudget::default())
+    pub fn new(config: ShareCoordinatorConfig, image: Arc<MetadataImage>) -> Self {
+        Self::with_limits(config, image, default_batch_size_max(), MemoryBudget::default())
     }
 
-    /// Like [`Self::new`], with the state charged to `budget`.
+    /// Like [`Self::new`], with the topic's `max.message.bytes` as `batch_size_max`, and with the state
+    /// charged to `budget`.
     #[must_use]
-    pub fn with_memory(config: ShareStateConfig, image: Arc<MetadataImage>, budget: MemoryBudget) -> Self {
-        let journal = Journal::new(config.batch_size_max, millis(config.write_timeout_ms));
+    pub fn with_limits(
+        config: ShareCoordinatorConfig,
+        image: Arc<MetadataImage>,
+        batch_size_max: usize,
+        budget: MemoryBudget,
+    ) -> Self {
+        let journal = Journal::new(batch_size_max, millis(config.write_timeout_ms));
         Self {
             config,
+            batch_size_max,
             phase: Phase::Loading,
             now: Now::default(),
             image,
@@ -120,7 +129,7 @@ impl ShareStateCoordinator {
 
     /// Applies changes of the topic's `max.message.bytes` and of `ottla.coordinator.memory.max.bytes`.
     pub fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize) {
-        self.config.batch_size_max = batch_size_max;
+        self.batch_size_max = batch_size_max;
         self.journal.set_batch_size_max(batch_size_max);
         self.budget.limit = memory_size_max;
     }
@@ -319,8 +328,7 @@ impl ShareStateCoordinator {
         write: &StateWrite,
     ) -> Result<(), Rejection> {
         let fits = |count: usize| {
-            SNAPSHOT_SIZE + KEY_SIZE + key.group.len() + count * STATE_BATCH_SIZE
-                <= self.config.batch_size_max
+            SNAPSHOT_SIZE + KEY_SIZE + key.group.len() + count * STATE_BATCH_SIZE <= self.batch_size_max
         };
         // Combining n ranges yields fewer than 2n.
         if fits(2 * (state.batches.len() + write.batches.len())) && !self.budget.is_full(Growth::Existing) {

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::config::TransactionConfig;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
-use super::config::TransactionConfig;
 use super::end::EndReply;
 use super::error::{add_response, from_append, init_error};
 use super::interface::{Effect, Input, MarkerToken, ProducerIds, TransactionRequest, TransactionResponse};
@@ -19,10 +19,13 @@ use super::record::{self, LoadError};
 use super::scans::Scans;
 use super::state::TransactionState;
 use crate::host::{AppendToken, RequestToken};
-use crate::journal::{Batch, BatchKind, Decision, Journal, WriteResult};
+use crate::journal::{Batch, BatchKind, Decision, Journal, WriteResult, default_batch_size_max};
 use crate::memory::MemoryBudget;
 use crate::messages::{ErrorCode, InitProducerIdResponse};
 use crate::timers::{Timer, Timers};
+
+/// Maximum time that a response waits for its record to be committed.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The coordinator of the transactional ids of one partition of `__transaction_state`, on the broker that
 /// leads it.
@@ -38,6 +41,9 @@ use crate::timers::{Timer, Timers};
 #[derive(Debug)]
 pub struct TransactionCoordinator {
     pub(super) config: TransactionConfig,
+    /// Level of the feature `transaction.version`: 1 writes flexible records, 2 bumps the epoch for each
+    /// transaction.
+    pub(super) transaction_version: i16,
     /// Leader epoch of the partition. Markers carry it, so that partition leaders can fence an old
     /// coordinator.
     pub(super) coordinator_epoch: LeaderEpoch,
@@ -156,23 +162,33 @@ pub(super) enum Done {
 
 impl TransactionCoordinator {
     /// Creates an empty coordinator, which responds with COORDINATOR_LOAD_IN_PROGRESS until
-    /// [`loaded`](Self::loaded) is called. `coordinator_epoch` is the leader epoch of the partition.
+    /// [`loaded`](Self::loaded) is called. `transaction_version` is the level of the feature
+    /// `transaction.version`, and `coordinator_epoch` is the leader epoch of the partition.
     #[must_use]
-    pub fn new(config: TransactionConfig, coordinator_epoch: LeaderEpoch) -> Self {
-        Self::with_memory(config, coordinator_epoch, MemoryBudget::default())
+    pub fn new(config: TransactionConfig, transaction_version: i16, coordinator_epoch: LeaderEpoch) -> Self {
+        Self::with_limits(
+            config,
+            transaction_version,
+            coordinator_epoch,
+            default_batch_size_max(),
+            MemoryBudget::default(),
+        )
     }
 
-    /// Like [`Self::new`], with the state charged to `memory`.
+    /// Like [`Self::new`], with the topic's `max.message.bytes` as `batch_size_max`, and with the state
+    /// charged to `memory`.
     #[must_use]
-    pub fn with_memory(
+    pub fn with_limits(
         config: TransactionConfig,
+        transaction_version: i16,
         coordinator_epoch: LeaderEpoch,
+        batch_size_max: usize,
         memory: MemoryBudget,
     ) -> Self {
-        let timeout = Duration::from_millis(u64::try_from(config.append_timeout_ms).unwrap_or(0));
-        let journal = Journal::new(config.batch_size_max, timeout);
+        let journal = Journal::new(batch_size_max, APPEND_TIMEOUT);
         Self {
             config,
+            transaction_version,
             coordinator_epoch,
             phase: Phase::Loading,
             now: Now::default(),
@@ -264,7 +280,7 @@ impl TransactionCoordinator {
             Input::Request { token, api_version, request } => {
                 self.request(token, api_version, request, producer_ids);
             }
-            Input::TransactionVersion(level) => self.config.transaction_version = level,
+            Input::TransactionVersion(level) => self.transaction_version = level,
             _ if self.phase != Phase::Active => {}
             Input::Appended { batch, result: Ok(base_offset) } => self.journal.appended(batch, base_offset),
             Input::Appended { batch, result: Err(error) } => self.rejected(batch, error),
@@ -284,7 +300,7 @@ impl TransactionCoordinator {
             return Some(effect);
         }
         let (batch, _, records) =
-            self.journal.poll(|(id, _)| record::transaction(id, None, self.config.transaction_version))?;
+            self.journal.poll(|(id, _)| record::transaction(id, None, self.transaction_version))?;
         Some(Effect::Append { batch, timestamp: self.now.wall, records })
     }
 
@@ -341,7 +357,7 @@ impl TransactionCoordinator {
             transaction.pending = Some(metadata.state);
             transaction.memory.resize(transaction.memory.amount().max(memory_size(id, &metadata)));
         }
-        let record = record::transaction(id, Some(&metadata), self.config.transaction_version);
+        let record = record::transaction(id, Some(&metadata), self.transaction_version);
         self.push(id, (record, (Arc::clone(id), Some(metadata))), done);
     }
 

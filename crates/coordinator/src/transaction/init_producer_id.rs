@@ -103,7 +103,7 @@ impl TransactionCoordinator {
         let Some(transaction) = self.transactions.get(id) else { return };
         // The coordinator ends the transaction, so the cluster's transaction version applies, not the
         // client's.
-        let version = self.config.transaction_version;
+        let version = self.transaction_version;
         match super::end::abort_by_fencing(&transaction.metadata, version, self.now.wall, producer_ids) {
             Ok(metadata) => {
                 debug_assert_eq!(super::end::result_of(metadata.state), TransactionResult::Abort);

@@ -13,6 +13,9 @@ use super::metadata::Metadata;
 use crate::messages::ErrorCode;
 use crate::timers::Entry;
 
+/// Backoff in milliseconds before a failed marker or a rejected record is retried.
+const RETRY_BACKOFF_MS: i64 = 100;
+
 /// The progress of a prepared transaction. Its metadata lists the partitions that still lack a marker.
 #[derive(Debug)]
 pub(super) struct Completion {
@@ -129,10 +132,10 @@ impl TransactionCoordinator {
 
     /// Schedules a retry of failed markers or of the completion record.
     pub(super) fn retry_later(&mut self, id: &Arc<str>) {
-        let (now, backoff_ms) = (self.now.mono, self.config.retry_backoff_ms.into());
+        let now = self.now.mono;
         if let Some(transaction) = self.transactions.get_mut(id) {
             let key = || TimerKey::Retry(Arc::clone(id));
-            self.timers.arm(&mut transaction.retry, now, backoff_ms, key);
+            self.timers.arm(&mut transaction.retry, now, RETRY_BACKOFF_MS, key);
         }
     }
 

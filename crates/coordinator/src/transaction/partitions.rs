@@ -53,7 +53,7 @@ impl TransactionCoordinator {
     /// Returns `true` if the request can be queued until the transaction's pending transition completes.
     fn may_queue(&self, partitions: &TxnPartitions) -> bool {
         let transaction = self.transactions.get(partitions.transactional_id.as_str());
-        self.config.add_hold_ms > 0
+        self.config.add_partitions_retry_backoff_ms_max > 0
             && transaction.is_some_and(|transaction| {
                 transaction.pending.is_some() && transaction.queued.len() < QUEUED_MAX
             })
@@ -63,7 +63,7 @@ impl TransactionCoordinator {
     fn queue_add(&mut self, add: QueuedAdd) {
         let found = self.transactions.get_key_value(add.partitions.transactional_id.as_str());
         let Some(id) = found.map(|(id, _)| Arc::clone(id)) else { return };
-        let (now, hold_ms) = (self.now.mono, self.config.add_hold_ms.into());
+        let (now, hold_ms) = (self.now.mono, self.config.add_partitions_retry_backoff_ms_max.into());
         if let Some(transaction) = self.transactions.get_mut(&id) {
             if transaction.queued.is_empty() {
                 self.timers.arm(&mut transaction.queue_timer, now, hold_ms, || {

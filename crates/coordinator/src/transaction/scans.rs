@@ -117,7 +117,7 @@ impl TransactionCoordinator {
 
     fn is_expired(&self, transaction: &Transaction) -> bool {
         let metadata = &transaction.metadata;
-        let limit = self.now.wall.0.saturating_sub(self.config.id_expiration_ms.into());
+        let limit = self.now.wall.0.saturating_sub(self.config.transactional_id_expiration_ms.into());
         transaction.pending.is_none() && metadata.state.is_idle() && metadata.last_update_timestamp.0 <= limit
     }
 }

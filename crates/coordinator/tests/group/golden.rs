@@ -15,7 +15,7 @@
 
 use bytes::Bytes;
 use ottla_coordinator::group::{
-    BatchContents, Effect, GroupConfig, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
+    BatchContents, Effect, GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
     OffsetFetch, Record, RequestContext, RequestToken,
 };
 use ottla_protocol::message::Message;
@@ -73,7 +73,8 @@ struct Twin {
 
 impl Twin {
     fn new() -> Self {
-        let config = GroupConfig { initial_rebalance_delay_ms: 500, ..GroupConfig::default() };
+        let mut config = GroupConfigs::default();
+        config.groups.initial_rebalance_delay_ms = 500;
         let mut coordinator = GroupCoordinator::new(config, 1);
         coordinator.loaded(Now::default());
         let now = Now { wall: Timestamp(0), mono: Monotonic(0) };
@@ -278,7 +279,7 @@ fn retention_time_and_deletion_records_match_kafka() {
 
 /// Returns a coordinator that has loaded Kafka's log.
 fn loaded() -> GroupCoordinator {
-    let mut coordinator = GroupCoordinator::new(GroupConfig::default(), 1);
+    let mut coordinator = GroupCoordinator::new(GroupConfigs::default(), 1);
     for batch in batches(LOG).map(Result::unwrap) {
         let header = *batch.header();
         for record in records(batch.records_bytes(), header.record_count).map(Result::unwrap) {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_coordinator::group::{
-    BatchContents, Effect, GroupConfig, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
+    BatchContents, Effect, GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
     Record, RequestContext, RequestToken,
 };
 use ottla_metadata::delta::MetadataDelta;
@@ -331,8 +331,9 @@ fn responses_and_records_match_kafka() {
         (words[2].parse::<Uuid>().unwrap(), (words[0].to_owned(), words[1].parse().unwrap()))
     });
     let topics: BTreeMap<_, _> = topics.collect();
-    let mut config = GroupConfig { initial_rebalance_delay_ms: 0, ..GroupConfig::default() };
-    config.consumer.assignment_interval.default_ms = 0;
+    let mut config = GroupConfigs::default();
+    config.groups.initial_rebalance_delay_ms = 0;
+    config.consumer_groups.assignment_interval_ms.default = 0;
     let mut coordinator = GroupCoordinator::new(config, 1);
     let version = kafka.iter().filter(|record| record_type(record) == 16);
     let version =
@@ -405,7 +406,7 @@ fn responses_and_records_match_kafka() {
 
 #[test]
 fn kafka_log_loads() {
-    let mut coordinator = GroupCoordinator::new(GroupConfig::default(), 1);
+    let mut coordinator = GroupCoordinator::new(GroupConfigs::default(), 1);
     for (offset, record) in (0..).zip(kafka_records()) {
         let batch = LoadedBatch { producer_id: ProducerId::NONE };
         coordinator.load(Offset(offset), batch, &record.key, record.value.as_deref()).unwrap();

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ottla_coordinator::group::{
-    BatchContents, Effect, GroupConfig, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
+    BatchContents, Effect, GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
     Record, RequestContext, RequestToken,
 };
 use ottla_protocol::message::{Message, Request};
@@ -220,9 +220,10 @@ fn encode_both(actual: &GroupResponse, version: i16, kafkas: &[u8]) -> (Vec<u8>,
 #[test]
 fn responses_and_records_match_kafka() {
     let kafka = kafka_records();
-    let mut config = GroupConfig { initial_rebalance_delay_ms: 0, ..GroupConfig::default() };
-    config.streams.assignment_interval.default_ms = 0;
-    config.streams.initial_rebalance_delay_ms = 0;
+    let mut config = GroupConfigs::default();
+    config.groups.initial_rebalance_delay_ms = 0;
+    config.streams_groups.assignment_interval_ms.default = 0;
+    config.streams_groups.initial_rebalance_delay_ms = 0;
     let mut coordinator = GroupCoordinator::new(config, 1);
     let topics = Topics::default();
     coordinator.handle(Input::Metadata { image: topics.image(), changes: None }, Now::default());
@@ -270,7 +271,7 @@ fn responses_and_records_match_kafka() {
 
 #[test]
 fn kafka_log_loads() {
-    let mut coordinator = GroupCoordinator::new(GroupConfig::default(), 1);
+    let mut coordinator = GroupCoordinator::new(GroupConfigs::default(), 1);
     for (offset, record) in (0..).zip(kafka_records()) {
         let batch = LoadedBatch { producer_id: ProducerId::NONE };
         coordinator.load(Offset(offset), batch, &record.key, record.value.as_deref()).unwrap();

@@ -1,7 +1,7 @@
 //! Limits on the size of records, of deletions and of retained state.
 
 use ottla_coordinator::group::{
-    BatchContents, Effect, GroupConfig, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
+    BatchContents, Effect, GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
     RequestContext, RequestToken, reduce_list_filters,
 };
 use ottla_coordinator::memory::MemoryBudget;
@@ -35,8 +35,8 @@ impl Host {
     fn new(partitions: &str) -> Self {
         let mut topics = Topics::default();
         topics.set(&[("t", partitions)]);
-        let mut config = GroupConfig::default();
-        config.streams.initial_rebalance_delay_ms = 0;
+        let mut config = GroupConfigs::default();
+        config.streams_groups.initial_rebalance_delay_ms = 0;
         let budget = MemoryBudget::default();
         let mut coordinator = GroupCoordinator::with_memory(config, 1, budget.clone());
         coordinator.handle(Input::Metadata { image: topics.image(), changes: None }, Now::default());
@@ -103,7 +103,7 @@ fn record_beyond_the_limits_for_requests_is_loaded() {
         ..Default::default()
     };
     let value = [vec![0, 0], value.to_vec(0)].concat();
-    let mut coordinator = GroupCoordinator::new(GroupConfig::default(), 1);
+    let mut coordinator = GroupCoordinator::new(GroupConfigs::default(), 1);
     let batch = LoadedBatch { producer_id: ProducerId::NONE };
     assert_eq!(coordinator.load(Offset::ZERO, batch, &key, Some(&value)), Ok(()));
 }

@@ -1,7 +1,7 @@
 //! Property tests with random commands: every request gets exactly one response, nothing panics, and the
 //! in-memory state matches the log.
 
-use ottla_coordinator::group::{GroupConfig, GroupCoordinator, LoadedBatch};
+use ottla_coordinator::group::{GroupConfigs, GroupCoordinator, LoadedBatch};
 use ottla_protocol::types::{Offset, ProducerId};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -112,7 +112,7 @@ proptest! {
         key in vec(any::<u8>(), 0..40),
         value in proptest::option::of(vec(any::<u8>(), 0..120)),
     ) {
-        let mut coordinator = GroupCoordinator::new(GroupConfig::default(), 1);
+        let mut coordinator = GroupCoordinator::new(GroupConfigs::default(), 1);
         let batch = LoadedBatch { producer_id: ProducerId::NONE };
         let key = [&record_type.to_be_bytes()[..], &key].concat();
         let value = value.map(|value| [&version.to_be_bytes()[..], &value].concat());

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinator::group::{
-    BatchContents, Effect, GroupConfig, GroupCoordinator, GroupRequest, GroupResponse, Input, RequestContext,
-    RequestToken,
+    BatchContents, Effect, GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, Input,
+    RequestContext, RequestToken,
 };
 use ottla_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use ottla_protocol::messages::consumer_group_heartbeat_request::{
@@ -40,7 +40,7 @@ impl World {
     fn new(member_count: usize, partitions: &str) -> Self {
         let mut topics = Topics::default();
         topics.set(&[("t", partitions)]);
-        let mut coordinator = GroupCoordinator::new(GroupConfig::default(), 1);
+        let mut coordinator = GroupCoordinator::new(GroupConfigs::default(), 1);
         coordinator.handle(Input::Metadata { image: topics.image(), changes: None }, Now::default());
         coordinator.loaded(Now::default());
         let mut world = Self {

@@ -40,10 +40,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_coordinator::group::{
-    AppendToken, BatchContents, Effect, GroupConfig, GroupCoordinator, GroupRequest, Input, LoadedBatch,
-    MigrationPolicy, OffsetFetch, Record, RegexJob, RequestContext, RequestToken, ShareJob, TxnMarker,
-    TxnResult,
+    AppendToken, BatchContents, Effect, GroupConfigs, GroupCoordinator, GroupRequest, Input, LoadedBatch,
+    OffsetFetch, Record, RegexJob, RequestContext, RequestToken, ShareJob, TxnMarker, TxnResult,
 };
+use ottla_metadata::config::MigrationPolicy;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::consumer_protocol_assignment::{
@@ -134,7 +134,7 @@ enum Log {
 
 /// A coordinator, its log and its clock.
 pub struct World {
-    config: GroupConfig,
+    config: GroupConfigs,
     coordinator: Option<GroupCoordinator>,
     now_ms: i64,
     /// Offset of the wall clock from the true time.
@@ -232,7 +232,7 @@ fn millis(text: &str) -> i64 {
 impl World {
     pub fn new() -> Self {
         Self {
-            config: GroupConfig::default(),
+            config: GroupConfigs::default(),
             coordinator: None,
             now_ms: 0,
             error_ms: 0,
@@ -268,7 +268,7 @@ impl World {
             "loading" => {
                 self.coordinator = Some(GroupCoordinator::new(self.config.clone(), 1));
             }
-            "limit" => self.config.size_max = words.plain[0].parse().unwrap(),
+            "limit" => self.config.groups.size_max = words.plain[0].parse().unwrap(),
             "unload" => self.coordinator.as_mut().expect("something to unload").unload(),
             "topics" | "topic-gone" | "group-config" => {
                 let changes = match verb {
@@ -514,23 +514,26 @@ impl World {
         assert!(self.coordinator.is_none(), "config comes first");
         for (key, value) in &words.keyed {
             match *key {
-                "consumer_max" => self.config.consumer.size_max = value.parse().unwrap(),
-                "refresh" => self.config.consumer.regex_refresh_interval_ms = millis(value),
+                "consumer_max" => self.config.consumer_groups.size_max = value.parse().unwrap(),
+                "refresh" => self.config.consumer_groups.regex_refresh_interval_ms = millis(value),
                 "interval" => {
-                    self.config.consumer.assignment_interval.default_ms =
+                    self.config.consumer_groups.assignment_interval_ms.default =
                         i32::try_from(millis(value)).unwrap();
                 }
                 "policy" => {
-                    self.config.consumer.migration_policy = MigrationPolicy::from_name(value).unwrap();
+                    self.config.consumer_groups.migration_policy = MigrationPolicy::from_name(value).unwrap();
                 }
                 "streams_delay" => {
-                    self.config.streams.initial_rebalance_delay_ms = i32::try_from(millis(value)).unwrap();
+                    self.config.streams_groups.initial_rebalance_delay_ms =
+                        i32::try_from(millis(value)).unwrap();
                 }
-                "size_max" => self.config.size_max = value.parse().unwrap(),
-                "delay" => self.config.initial_rebalance_delay_ms = i32::try_from(millis(value)).unwrap(),
-                "retention" => self.config.offsets_retention_ms = millis(value),
-                "check" => self.config.offsets_retention_check_interval_ms = millis(value),
-                "meta_max" => self.config.offset_metadata_size_max = value.parse().unwrap(),
+                "size_max" => self.config.groups.size_max = value.parse().unwrap(),
+                "delay" => {
+                    self.config.groups.initial_rebalance_delay_ms = i32::try_from(millis(value)).unwrap()
+                }
+                "retention" => self.config.groups.offsets_retention_ms = millis(value),
+                "check" => self.config.groups.offsets_retention_check_interval_ms = millis(value),
+                "meta_max" => self.config.groups.offset_metadata_size_max = value.parse().unwrap(),
                 "batch_max" => self.config.batch_size_max = value.parse().unwrap(),
                 _ => panic!("config: {key}"),
             }

@@ -7,9 +7,10 @@
 //! the same; and to 0, and `nil` did. Then the ids expired.
 
 use ottla_coordinator::transaction::{
-    Effect, Input, MarkerOutcome, ProducerIds, Record, RequestToken, TopicPartition, TransactionConfig,
-    TransactionCoordinator, TransactionRequest, TransactionResponse, TxnPartitions,
+    Effect, Input, MarkerOutcome, ProducerIds, Record, RequestToken, TopicPartition, TransactionCoordinator,
+    TransactionRequest, TransactionResponse, TxnPartitions,
 };
+use ottla_metadata::config::TransactionConfig;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::{
@@ -73,11 +74,11 @@ struct Twin {
 impl Twin {
     fn new() -> Self {
         let config = TransactionConfig {
-            id_expiration_ms: 20_000,
+            transactional_id_expiration_ms: 20_000,
             remove_expired_interval_ms: 5_000,
             ..TransactionConfig::default()
         };
-        let mut coordinator = TransactionCoordinator::new(config, LeaderEpoch(0));
+        let mut coordinator = TransactionCoordinator::new(config, 2, LeaderEpoch(0));
         coordinator.loaded(Now::default());
         let kafkas = kafka_records().into_iter().map(normalize).collect();
         let mono = Monotonic(0);
@@ -202,7 +203,7 @@ fn transaction_records_match_kafka() {
 
 #[test]
 fn kafka_log_loads() {
-    let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), LeaderEpoch(1));
+    let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 2, LeaderEpoch(1));
     for (offset, record) in (0..36).zip(kafka_records()) {
         coordinator.load(Offset(offset), &record.key, record.value.as_deref()).unwrap();
     }

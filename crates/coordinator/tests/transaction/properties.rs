@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use ottla_coordinator::transaction::{TransactionConfig, TransactionCoordinator};
+use ottla_coordinator::transaction::TransactionCoordinator;
+use ottla_metadata::config::TransactionConfig;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -78,7 +79,7 @@ proptest! {
         key in vec(any::<u8>(), 0..40),
         value in proptest::option::of(vec(any::<u8>(), 0..120)),
     ) {
-        let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), LeaderEpoch(0));
+        let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 2, LeaderEpoch(0));
         let key = [&[0, 0][..], &key].concat();
         let value = value.map(|value| [&version.to_be_bytes()[..], &value].concat());
         let _ = coordinator.load(Offset::ZERO, &key, value.as_deref());

@@ -23,9 +23,9 @@ use std::collections::VecDeque;
 
 use ottla_coordinator::transaction::{
     AppendToken, Effect, Input, MarkerOutcome, MarkerToken, Markers, ProducerIds, Record, RequestToken,
-    TopicPartition, TransactionConfig, TransactionCoordinator, TransactionRequest, TransactionResponse,
-    TxnPartitions,
+    TopicPartition, TransactionCoordinator, TransactionRequest, TransactionResponse, TxnPartitions,
 };
+use ottla_metadata::config::TransactionConfig;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::{
@@ -104,6 +104,7 @@ impl ProducerIds for Ids {
 /// A coordinator, its log, its clock, and the partitions.
 pub struct World {
     config: TransactionConfig,
+    transaction_version: i16,
     coordinator: Option<TransactionCoordinator>,
     coordinator_epoch: i32,
     ids: Ids,
@@ -189,6 +190,7 @@ impl World {
     pub fn new() -> Self {
         Self {
             config: TransactionConfig::default(),
+            transaction_version: 2,
             coordinator: None,
             coordinator_epoch: 0,
             ids: Ids { next: 1_000, is_empty: false },
@@ -244,7 +246,8 @@ impl World {
                 self.start();
             }
             "loading" => {
-                let coordinator = TransactionCoordinator::new(self.config.clone(), LeaderEpoch(0));
+                let coordinator =
+                    TransactionCoordinator::new(self.config, self.transaction_version, LeaderEpoch(0));
                 self.coordinator = Some(coordinator);
             }
             "unload" => self.coordinator.as_mut().expect("something to unload").unload(),
@@ -293,10 +296,12 @@ impl World {
         assert!(self.coordinator.is_none(), "config comes first");
         for (key, value) in &words.keyed {
             match *key {
-                "tv" => self.config.transaction_version = value.parse().unwrap(),
+                "tv" => self.transaction_version = value.parse().unwrap(),
                 "2pc" => self.config.is_two_phase_commit_enabled = *value == "true",
                 "max" => self.config.timeout_ms_max = i32::try_from(millis(value)).unwrap(),
-                "expiration" => self.config.id_expiration_ms = i32::try_from(millis(value)).unwrap(),
+                "expiration" => {
+                    self.config.transactional_id_expiration_ms = i32::try_from(millis(value)).unwrap()
+                }
                 _ => panic!("config: {key}"),
             }
         }
@@ -312,7 +317,7 @@ impl World {
     fn start(&mut self) {
         self.coordinator_epoch += 1;
         let epoch = LeaderEpoch(self.coordinator_epoch);
-        let mut coordinator = TransactionCoordinator::new(self.config.clone(), epoch);
+        let mut coordinator = TransactionCoordinator::new(self.config, self.transaction_version, epoch);
         for (offset, Record { key, value }) in (0..).zip(&self.log) {
             coordinator.load(Offset(offset), key, value.as_deref()).unwrap();
         }

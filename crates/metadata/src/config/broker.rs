@@ -1,4 +1,4 @@
-//! Typed broker configs, as used by the broker, the controller and the server.
+//! Typed broker configs, as used by the broker, the controller, the coordinators and the server.
 //!
 //! `resolve` fills each field from its key. To apply a dynamic config change, resolve the whole struct again
 //! from the layers of the new image.
@@ -293,13 +293,13 @@ pub struct GroupCoordinatorConfig {
     pub offsets_topic_segment_bytes: i32,
     /// `offsets.topic.compression.codec`: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.
     pub offsets_topic_compression_codec: i32,
-    /// `offset.metadata.max.bytes`.
-    pub offset_metadata_bytes_max: i32,
-    /// `offsets.retention.minutes`.
-    pub offsets_retention_minutes: i32,
+    /// `offset.metadata.max.bytes`. Despite its name it counts UTF-16 code units.
+    pub offset_metadata_size_max: usize,
+    /// `offsets.retention.minutes`, in milliseconds.
+    pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_retention_check_interval_ms: i64,
-    /// `offsets.commit.timeout.ms`.
+    /// `offsets.commit.timeout.ms`: maximum time that a response waits for its records to be committed.
     pub offsets_commit_timeout_ms: i32,
     /// `ottla.coordinator.memory.max.bytes`, which also covers transactions and share state. `None` lets the
     /// server choose.
@@ -310,77 +310,11 @@ pub struct GroupCoordinatorConfig {
     pub session_timeout_ms_max: i32,
     /// `group.initial.rebalance.delay.ms`.
     pub initial_rebalance_delay_ms: i32,
-    /// `group.max.size`.
-    pub size_max: i32,
+    /// `group.max.size`, in members.
+    pub size_max: usize,
 }
 
-/// Groups of the consumer protocol (KIP-848). Times are in milliseconds.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConsumerGroupConfig {
-    /// Whether `group.coordinator.rebalance.protocols` includes the consumer protocol.
-    pub enable: bool,
-    /// `group.consumer.session.timeout.ms`.
-    pub session_timeout_ms: i32,
-    /// `group.consumer.min.session.timeout.ms`.
-    pub session_timeout_ms_min: i32,
-    /// `group.consumer.max.session.timeout.ms`.
-    pub session_timeout_ms_max: i32,
-    /// `group.consumer.heartbeat.interval.ms`.
-    pub heartbeat_interval_ms: i32,
-    /// `group.consumer.min.heartbeat.interval.ms`.
-    pub heartbeat_interval_ms_min: i32,
-    /// `group.consumer.max.heartbeat.interval.ms`.
-    pub heartbeat_interval_ms_max: i32,
-    /// `group.consumer.assignment.interval.ms`.
-    pub assignment_interval_ms: i32,
-    /// `group.consumer.min.assignment.interval.ms`.
-    pub assignment_interval_ms_min: i32,
-    /// `group.consumer.max.assignment.interval.ms`.
-    pub assignment_interval_ms_max: i32,
-    /// `group.consumer.max.size`, in members.
-    pub size_max: i32,
-    /// `group.consumer.assignors`.
-    pub assignors: Vec<String>,
-    /// `group.consumer.migration.policy`.
-    pub migration_policy: String,
-    /// `group.consumer.regex.refresh.interval.ms`.
-    pub regex_refresh_interval_ms: i32,
-}
-
-/// Groups of Kafka Streams applications (KIP-1071).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StreamsGroupConfig {
-    /// Whether `group.coordinator.rebalance.protocols` includes the streams protocol.
-    pub enable: bool,
-    /// `group.streams.session.timeout.ms`.
-    pub session_timeout_ms: i32,
-    /// `group.streams.min.session.timeout.ms`.
-    pub session_timeout_ms_min: i32,
-    /// `group.streams.max.session.timeout.ms`.
-    pub session_timeout_ms_max: i32,
-    /// `group.streams.heartbeat.interval.ms`.
-    pub heartbeat_interval_ms: i32,
-    /// `group.streams.min.heartbeat.interval.ms`.
-    pub heartbeat_interval_ms_min: i32,
-    /// `group.streams.max.heartbeat.interval.ms`.
-    pub heartbeat_interval_ms_max: i32,
-    /// `group.streams.assignment.interval.ms`.
-    pub assignment_interval_ms: i32,
-    /// `group.streams.min.assignment.interval.ms`.
-    pub assignment_interval_ms_min: i32,
-    /// `group.streams.max.assignment.interval.ms`.
-    pub assignment_interval_ms_max: i32,
-    /// `group.streams.initial.rebalance.delay.ms`.
-    pub initial_rebalance_delay_ms: i32,
-    /// `group.streams.num.standby.replicas`.
-    pub standby_replicas: i32,
-    /// `group.streams.max.standby.replicas`.
-    pub standby_replicas_max: i32,
-    /// `group.streams.max.size`, in members.
-    pub size_max: i32,
-}
-
-/// The default and the bounds of a setting that each share group can override.
+/// The default and the bounds of a setting that each group can override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounded {
     /// The value for groups without an override.
@@ -389,6 +323,105 @@ pub struct Bounded {
     pub min: i32,
     /// The maximum value.
     pub max: i32,
+}
+
+impl Bounded {
+    /// Returns the value for a group with the override `value`. An override that is out of range, because the
+    /// bounds have changed since it was set, is clamped.
+    /// Source: Kafka `GroupConfig.evaluate`.
+    #[must_use]
+    pub fn with_override(self, value: Option<i32>) -> i32 {
+        // `clamp` would panic if the bounds were out of order, and nothing guarantees their order.
+        value.map_or(self.default, |value| value.max(self.min).min(self.max))
+    }
+}
+
+/// The allowed conversions between non-empty classic and consumer groups.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MigrationPolicy {
+    /// Both upgrade and downgrade.
+    #[default]
+    Bidirectional,
+    /// Only from classic to consumer.
+    Upgrade,
+    /// Only from consumer to classic.
+    Downgrade,
+    /// Neither upgrade nor downgrade.
+    Disabled,
+}
+
+impl MigrationPolicy {
+    /// Parses a policy name, ignoring case.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        let named = [
+            ("bidirectional", Self::Bidirectional),
+            ("upgrade", Self::Upgrade),
+            ("downgrade", Self::Downgrade),
+            ("disabled", Self::Disabled),
+        ];
+        named.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, policy)| policy)
+    }
+
+    /// Returns `true` if a classic group may become a consumer group.
+    #[must_use]
+    pub fn is_upgrade_enabled(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Upgrade)
+    }
+
+    /// Returns `true` if a consumer group may become a classic group.
+    #[must_use]
+    pub fn is_downgrade_enabled(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Downgrade)
+    }
+}
+
+/// Groups of the consumer protocol (KIP-848). Times are in milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerGroupConfig {
+    /// Whether `group.coordinator.rebalance.protocols` includes the consumer protocol.
+    pub enable: bool,
+    /// `group.consumer.session.timeout.ms`, from `group.consumer.min.session.timeout.ms`
+    /// to `group.consumer.max.session.timeout.ms`.
+    pub session_timeout_ms: Bounded,
+    /// `group.consumer.heartbeat.interval.ms`, from `group.consumer.min.heartbeat.interval.ms`
+    /// to `group.consumer.max.heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: Bounded,
+    /// `group.consumer.assignment.interval.ms`, from `group.consumer.min.assignment.interval.ms`
+    /// to `group.consumer.max.assignment.interval.ms`.
+    pub assignment_interval_ms: Bounded,
+    /// `group.consumer.max.size`, in members.
+    pub size_max: usize,
+    /// `group.consumer.assignors`: the short names of the enabled assignors. The first is the default.
+    pub assignors: Vec<String>,
+    /// `group.consumer.migration.policy`.
+    pub migration_policy: MigrationPolicy,
+    /// `group.consumer.regex.refresh.interval.ms`.
+    pub regex_refresh_interval_ms: i64,
+}
+
+/// Groups of Kafka Streams applications (KIP-1071).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamsGroupConfig {
+    /// Whether `group.coordinator.rebalance.protocols` includes the streams protocol.
+    pub enable: bool,
+    /// `group.streams.session.timeout.ms`, from `group.streams.min.session.timeout.ms`
+    /// to `group.streams.max.session.timeout.ms`.
+    pub session_timeout_ms: Bounded,
+    /// `group.streams.heartbeat.interval.ms`, from `group.streams.min.heartbeat.interval.ms`
+    /// to `group.streams.max.heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: Bounded,
+    /// `group.streams.assignment.interval.ms`, from `group.streams.min.assignment.interval.ms`
+    /// to `group.streams.max.assignment.interval.ms`.
+    pub assignment_interval_ms: Bounded,
+    /// `group.streams.initial.rebalance.delay.ms`.
+    pub initial_rebalance_delay_ms: i32,
+    /// `group.streams.num.standby.replicas`.
+    pub standby_replicas: i32,
+    /// `group.streams.max.standby.replicas`.
+    pub standby_replicas_max: i32,
+    /// `group.streams.max.size`, in members.
+    pub size_max: usize,
 }
 
 /// Share groups (KIP-932). Times are in milliseconds; the bounds are the configs with `min` and `max` in
@@ -414,11 +447,11 @@ pub struct ShareGroupConfig {
     /// to `group.share.max.partition.max.record.locks`.
     pub partition_record_locks: Bounded,
     /// `group.share.max.size`, in members.
-    pub size_max: i32,
+    pub size_max: usize,
     /// `group.share.max.share.sessions`.
     pub sessions_max: i32,
     /// `group.share.initialize.retry.interval.ms`.
-    pub initialize_retry_interval_ms: i32,
+    pub initialize_retry_interval_ms: i64,
 }
 
 /// The share coordinator, which stores the delivery state of share groups in `__share_group_state`. Times are
@@ -441,7 +474,8 @@ pub struct ShareCoordinatorConfig {
     pub cold_snapshot_interval_ms: i32,
     /// `share.coordinator.snapshot.update.records.per.snapshot`.
     pub updates_per_snapshot: i32,
-    /// `share.coordinator.write.timeout.ms`.
+    /// `share.coordinator.write.timeout.ms`: maximum time that a response waits for its records to be
+    /// committed.
     pub write_timeout_ms: i32,
 }
 
@@ -456,9 +490,9 @@ pub struct TransactionConfig {
     pub topic_min_isr: i32,
     /// `transaction.state.log.segment.bytes`.
     pub topic_segment_bytes: i32,
-    /// `transaction.max.timeout.ms`.
+    /// `transaction.max.timeout.ms`: the maximum transaction timeout that a client may request.
     pub timeout_ms_max: i32,
-    /// `transactional.id.expiration.ms`.
+    /// `transactional.id.expiration.ms`: the time after which an idle transactional id expires.
     pub transactional_id_expiration_ms: i32,
     /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
     pub abort_timed_out_interval_ms: i32,
@@ -470,7 +504,9 @@ pub struct TransactionConfig {
     pub is_partition_verification_enabled: bool,
     /// `add.partitions.to.txn.retry.backoff.ms`.
     pub add_partitions_retry_backoff_ms: i32,
-    /// `add.partitions.to.txn.retry.backoff.max.ms`.
+    /// `add.partitions.to.txn.retry.backoff.max.ms`. It also limits the time that a broker's
+    /// AddPartitionsToTxn waits in the coordinator for a pending state transition, before it fails with
+    /// CONCURRENT_TRANSACTIONS. With 0 it fails at once, as in Kafka, whose brokers retry.
     pub add_partitions_retry_backoff_ms_max: i32,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: i32,

@@ -3,42 +3,8 @@
 use super::{ConfigDef, ConfigValue};
 use super::{ConfigLayers, topic_def, topic_defs};
 use crate::image::ConfigMap;
-use ottla_protocol::types::BrokerId;
-
-/// The cleanup policy of a log. If neither flag is set, records are retained forever.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CleanupPolicy {
-    /// Keep only the last record of each key.
-    pub compact: bool,
-    /// Delete old segments by age and size.
-    pub delete: bool,
-}
-
-/// The compression codec of stored batches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StoredCompression {
-    /// Keep the producer's codec.
-    Producer,
-    /// Not compressed.
-    Uncompressed,
-    /// gzip.
-    Gzip,
-    /// snappy.
-    Snappy,
-    /// lz4.
-    Lz4,
-    /// zstd.
-    Zstd,
-}
-
-/// The source of record timestamps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimestampType {
-    /// The producer sets them.
-    CreateTime,
-    /// The broker sets them on append.
-    LogAppendTime,
-}
+use ottla_protocol::record::{Compression, TimestampType};
+use ottla_protocol::types::{BrokerId, CleanupPolicy};
 
 /// The durability guarantee for a record acknowledged with acks=all (`ack.durability`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +49,8 @@ pub struct TopicConfig {
     pub cleanup_policy: CleanupPolicy,
     pub compression_gzip_level: i32,
     pub compression_lz4_level: i32,
-    pub compression_type: StoredCompression,
+    /// `None` keeps the producer's codec.
+    pub compression_type: Option<Compression>,
     pub compression_zstd_level: i32,
     pub delete_retention_ms: i64,
     pub file_delete_delay_ms: i64,
@@ -161,7 +128,7 @@ impl TopicConfig {
             ("cleanup.policy", ConfigValue::List(items)) => self.cleanup_policy = cleanup_policy(items),
             ("compression.gzip.level", ConfigValue::Int(level)) => self.compression_gzip_level = *level,
             ("compression.lz4.level", ConfigValue::Int(level)) => self.compression_lz4_level = *level,
-            ("compression.type", ConfigValue::Text(text)) => self.compression_type = stored_compression(text),
+            ("compression.type", ConfigValue::Text(text)) => self.compression_type = compression_type(text),
             ("compression.zstd.level", ConfigValue::Int(level)) => self.compression_zstd_level = *level,
             ("delete.retention.ms", ConfigValue::Long(ms)) => self.delete_retention_ms = *ms,
             ("file.delete.delay.ms", ConfigValue::Long(ms)) => self.file_delete_delay_ms = *ms,
@@ -187,7 +154,7 @@ impl TopicConfig {
                 self.message_timestamp_before_max_ms = *ms
             }
             ("message.timestamp.type", ConfigValue::Text(text)) => {
-                self.message_timestamp_type = timestamp_type(text)
+                self.message_timestamp_type = TimestampType::from_name(text).unwrap_or_default()
             }
             ("min.cleanable.dirty.ratio", ConfigValue::Double(ratio)) => {
                 self.min_cleanable_dirty_ratio = *ratio
@@ -216,7 +183,7 @@ impl TopicConfig {
             cleanup_policy: CleanupPolicy { compact: false, delete: true },
             compression_gzip_level: 0,
             compression_lz4_level: 0,
-            compression_type: StoredCompression::Producer,
+            compression_type: None,
             compression_zstd_level: 0,
             delete_retention_ms: 0,
             file_delete_delay_ms: 0,
@@ -280,19 +247,15 @@ fn throttled_replicas(items: &[String]) -> ThrottledReplicas {
     if replicas.is_empty() { ThrottledReplicas::None } else { ThrottledReplicas::Some(replicas) }
 }
 
-fn stored_compression(text: &str) -> StoredCompression {
+fn compression_type(text: &str) -> Option<Compression> {
     match text {
-        "uncompressed" => StoredCompression::Uncompressed,
-        "gzip" => StoredCompression::Gzip,
-        "snappy" => StoredCompression::Snappy,
-        "lz4" => StoredCompression::Lz4,
-        "zstd" => StoredCompression::Zstd,
-        _ => StoredCompression::Producer,
+        "uncompressed" => Some(Compression::None),
+        "gzip" => Some(Compression::Gzip),
+        "snappy" => Some(Compression::Snappy),
+        "lz4" => Some(Compression::Lz4),
+        "zstd" => Some(Compression::Zstd),
+        _ => None,
     }
-}
-
-fn timestamp_type(text: &str) -> TimestampType {
-    if text == "LogAppendTime" { TimestampType::LogAppendTime } else { TimestampType::CreateTime }
 }
 
 #[cfg(test)]

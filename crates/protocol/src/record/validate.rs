@@ -61,6 +61,17 @@ pub enum TargetCompression {
     },
 }
 
+impl TargetCompression {
+    /// Returns the fixed codec, or `None` if the producer's codec is kept.
+    #[must_use]
+    pub const fn codec(self) -> Option<Compression> {
+        match self {
+            Self::Producer => None,
+            Self::Fixed { compression, .. } => Some(compression),
+        }
+    }
+}
+
 /// The extent to which the records of a batch are validated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ValidationDepth {

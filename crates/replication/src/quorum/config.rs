@@ -6,7 +6,7 @@ use super::voters::Voter;
 
 /// The config of one replica of the metadata log. Source: Kafka `QuorumConfig`, KIP-595, KIP-853.
 #[derive(Clone, Debug)]
-pub struct QuorumConfig {
+pub struct QuorumReplicaConfig {
     /// The cluster id. Requests with a different id are rejected.
     pub cluster_id: String,
     /// This replica: node, directory (always known), controller listeners, and the kraft.versions that it
@@ -15,7 +15,7 @@ pub struct QuorumConfig {
     /// Whether the replica can ever be a voter (`process.roles` contains `controller`). Such a replica syncs
     /// its log before every fetch, because the leader may count it as a voter before it learns that itself.
     pub can_become_voter: bool,
-    /// The listener that replicas use to reach each other: the first of `controller.listener.matches`.
+    /// The listener that replicas use to reach each other: the first of `controller.listener.names`.
     pub listener: String,
     /// `controller.quorum.bootstrap.servers` as host and port. If empty, the voters are used instead.
     pub bootstrap_servers: Vec<(String, u16)>,

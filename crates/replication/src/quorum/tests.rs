@@ -36,8 +36,8 @@ fn voters(ids: &[i32]) -> VoterSet {
     ids.iter().copied().map(voter).collect()
 }
 
-fn config(id: i32) -> QuorumConfig {
-    QuorumConfig {
+fn config(id: i32) -> QuorumReplicaConfig {
+    QuorumReplicaConfig {
         cluster_id: "cluster".into(),
         local: voter(id),
         can_become_voter: true,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_replication::quorum::{
-    ControlRecord, CorrelationId, ElectionState, Input, KRaftVersion, OffsetAndEpoch, Quorum, QuorumConfig,
-    QuorumLimits, ReplicaKey, Request, RequestFailure, Response, Voter, VoterSet,
+    ControlRecord, CorrelationId, ElectionState, Input, KRaftVersion, OffsetAndEpoch, Quorum, QuorumLimits,
+    QuorumReplicaConfig, ReplicaKey, Request, RequestFailure, Response, Voter, VoterSet,
 };
 
 use super::checker::{Checker, Violation};
@@ -356,7 +356,7 @@ impl World {
         let controllers = self.nodes.iter().filter(|node| node.is_controller);
         let controllers: Vec<_> = controllers.map(|node| node.voter().key.id).collect();
         let node = &mut self.nodes[index];
-        let config = QuorumConfig {
+        let config = QuorumReplicaConfig {
             cluster_id: "cluster".into(),
             local: node.voter(),
             can_become_voter: node.is_controller,

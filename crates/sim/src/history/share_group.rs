@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{History, Logs, TopicPartition, Value};
 
-/// The configs of the share group that the checks depend on.
+/// The dynamic configs of the share group that the checks depend on.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ShareGroupConfig {
+pub struct ShareGroupOverrides {
     /// `share.isolation.level` is `read_committed`.
     pub is_committed: bool,
     /// `share.delivery.count.limit`
@@ -41,7 +41,7 @@ pub struct Delivery {
 /// The history of the share group.
 #[derive(Default)]
 pub(super) struct Sharing {
-    group_config: ShareGroupConfig,
+    group_config: ShareGroupOverrides,
     partitions: BTreeMap<TopicPartition, PartitionHistory>,
 }
 
@@ -63,7 +63,7 @@ impl History {
     /// Registers the share group, which reads these partitions from the beginning.
     pub fn share(
         &mut self,
-        group_config: ShareGroupConfig,
+        group_config: ShareGroupOverrides,
         topic_partitions: impl Iterator<Item = TopicPartition>,
     ) {
         self.sharing = Sharing {
@@ -121,7 +121,7 @@ impl History {
     /// Describes an audited record that still has to be delivered or redelivered, if there is one.
     #[must_use]
     pub fn undelivered_record(&self) -> Option<String> {
-        let ShareGroupConfig { is_committed, delivery_count_max } = self.sharing.group_config;
+        let ShareGroupOverrides { is_committed, delivery_count_max } = self.sharing.group_config;
         self.sharing.partitions.iter().find_map(|(topic_partition, shared)| {
             let mut records = self.logs.get(topic_partition)?[usize::from(is_committed)].iter();
             let (offset, value, _) =

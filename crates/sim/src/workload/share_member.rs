@@ -12,7 +12,7 @@ use ottla_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeat
 use super::share_session::{GROUP, Partitions, Session};
 use super::{EVENTS, TOPICS, TRANSFERS, member_id};
 use crate::client::{Client, CoordinatorType};
-use crate::history::{ClientContext, ShareGroupConfig};
+use crate::history::{ClientContext, ShareGroupOverrides};
 use crate::kernel::{Kernel, MS, SECOND};
 
 const SUBSCRIBED: [&str; 2] = [EVENTS, TRANSFERS];
@@ -23,13 +23,13 @@ const GROUP_CONFIG: i8 = 32;
 const DELIVERY_TIMEOUT: u64 = 70 * SECOND;
 
 /// Draws the share group's configs for a seed.
-pub fn choose_config(sim: &Kernel) -> ShareGroupConfig {
-    ShareGroupConfig { is_committed: sim.chance(700), delivery_count_max: [3, 10, 25, 25][sim.index(4)] }
+pub fn choose_config(sim: &Kernel) -> ShareGroupOverrides {
+    ShareGroupOverrides { is_committed: sim.chance(700), delivery_count_max: [3, 10, 25, 25][sim.index(4)] }
 }
 
 /// Sets the group's config. This precedes topic creation, so every broker that knows the topics knows the
 /// config.
-pub async fn configure(context: &ClientContext, group_config: ShareGroupConfig) {
+pub async fn configure(context: &ClientContext, group_config: ShareGroupOverrides) {
     let mut client = Client::new(context, "share-admin");
     let topics = TOPICS.into_iter().filter(|(name, _)| SUBSCRIBED.contains(name));
     let topic_partitions =

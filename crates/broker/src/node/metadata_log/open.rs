@@ -13,7 +13,8 @@ use ottla_protocol::record::{BatchView, batches};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_replication::quorum::{
-    ControlRecord, ElectionState, ElectionStateError, EpochStart, LogState, Quorum, QuorumConfig, VoterSet,
+    ControlRecord, ElectionState, ElectionStateError, EpochStart, LogState, Quorum, QuorumReplicaConfig,
+    VoterSet,
 };
 use ottla_storage::StorageError;
 use ottla_storage::config::{CleanupPolicy, LogConfig};
@@ -39,7 +40,7 @@ pub(crate) struct MetadataLogOptions {
     /// `metadata.log.dir`.
     pub(crate) log_dir: PathBuf,
     /// This node's replica identity and quorum timeouts.
-    pub(crate) quorum: QuorumConfig,
+    pub(crate) quorum: QuorumReplicaConfig,
     /// `controller.quorum.voters`; empty with a dynamic quorum.
     pub(crate) static_voters: VoterSet,
     /// Segment, snapshot and retention limits.

@@ -1,61 +1,18 @@
-//! Support for consumer and share groups: their configs, metadata updates, regex jobs and share state jobs.
+//! Support for consumer and share groups: metadata updates, regex jobs and share state jobs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use ottla_coordinator::group::{
-    ConsumerGroupConfig, GroupTime, Input, MigrationPolicy, RegexJob, ResolvedRegexes, ShareGroupConfig,
-    ShareJobToken,
-};
-use ottla_metadata::config::{Bounded, BrokerConfig};
+use ottla_coordinator::group::{Input, RegexJob, ResolvedRegexes, ShareJobToken};
 use ottla_metadata::delta::MetadataChanges;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{PartitionId, TopicId};
 
-use super::{CoordinatorRuntime, streams_groups};
+use super::CoordinatorRuntime;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::rpc::ShardEffect;
-
-/// The config of consumer groups.
-pub(super) fn config(config: &BrokerConfig) -> ConsumerGroupConfig {
-    let consumer_groups = &config.consumer_groups;
-    ConsumerGroupConfig {
-        session_timeout: GroupTime {
-            default_ms: consumer_groups.session_timeout_ms,
-            min_ms: consumer_groups.session_timeout_ms_min,
-            max_ms: consumer_groups.session_timeout_ms_max,
-        },
-        heartbeat_interval: GroupTime {
-            default_ms: consumer_groups.heartbeat_interval_ms,
-            min_ms: consumer_groups.heartbeat_interval_ms_min,
-            max_ms: consumer_groups.heartbeat_interval_ms_max,
-        },
-        assignment_interval: GroupTime {
-            default_ms: consumer_groups.assignment_interval_ms,
-            min_ms: consumer_groups.assignment_interval_ms_min,
-            max_ms: consumer_groups.assignment_interval_ms_max,
-        },
-        size_max: usize::try_from(consumer_groups.size_max).unwrap_or(usize::MAX),
-        assignors: consumer_groups.assignors.clone(),
-        migration_policy: MigrationPolicy::from_name(&consumer_groups.migration_policy).unwrap_or_default(),
-        regex_refresh_interval_ms: i64::from(consumer_groups.regex_refresh_interval_ms),
-    }
-}
-
-/// The config of share groups.
-pub(super) fn share_config(config: &BrokerConfig) -> ShareGroupConfig {
-    let groups = &config.share_groups;
-    let time = |time: Bounded| GroupTime { default_ms: time.default, min_ms: time.min, max_ms: time.max };
-    ShareGroupConfig {
-        session_timeout: time(groups.session_timeout_ms),
-        heartbeat_interval: time(groups.heartbeat_interval_ms),
-        assignment_interval: time(groups.assignment_interval_ms),
-        size_max: usize::try_from(groups.size_max).unwrap_or(usize::MAX),
-        initialize_retry_interval_ms: groups.initialize_retry_interval_ms.into(),
-    }
-}
 
 impl CoordinatorRuntime {
     /// Passes a new metadata image to the group coordinators: groups may need a new assignment.
@@ -66,16 +23,13 @@ impl CoordinatorRuntime {
             return;
         }
         // Some group configs are dynamic.
-        let configs = changes.has_broker_configs().then(|| {
-            let streams = Box::new(streams_groups::config(&cx.config));
-            (Box::new(config(&cx.config)), streams, Box::new(share_config(&cx.config)))
-        });
+        let changed_config = changes.has_broker_configs().then_some(&cx.config);
         let changes = Arc::new(changes.clone());
         for coordinator in self.groups.coordinators() {
-            if let Some((consumer, streams, share)) = &configs {
-                coordinator.handle(Input::ConsumerGroupConfig(consumer.clone()), now);
-                coordinator.handle(Input::StreamsGroupConfig(streams.clone()), now);
-                coordinator.handle(Input::ShareGroupConfig(share.clone()), now);
+            if let Some(config) = changed_config {
+                coordinator.handle(Input::ConsumerGroupConfig(Box::new(config.consumer_groups.clone())), now);
+                coordinator.handle(Input::StreamsGroupConfig(Box::new(config.streams_groups)), now);
+                coordinator.handle(Input::ShareGroupConfig(Box::new(config.share_groups)), now);
             }
             let (image, changes) = (Arc::clone(&cx.image), Some(Arc::clone(&changes)));
             coordinator.handle(Input::Metadata { image, changes }, now);

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use ottla_coordinator::group::{
-    AppendToken, Effect, GroupConfig, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
+    AppendToken, Effect, GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
     RequestContext, RequestToken,
 };
-use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::Compression;
 use ottla_protocol::record::control::TransactionResult;
@@ -17,7 +16,6 @@ use super::loader::ReplayError;
 use super::producer_ids::ProducerIds;
 use super::{
     Coordinator, CoordinatorEvent, CoordinatorRequestPart, CoordinatorRuntime, CoordinatorTable, batch,
-    consumer_groups, streams_groups,
 };
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::shard::context::ShardContext;
@@ -82,7 +80,7 @@ impl Coordinator for GroupCoordinator {
     fn new(runtime: &CoordinatorRuntime, cx: &ShardContext, partition: &Partition) -> Self {
         let seed = runtime.seed ^ u64::from(partition.id.partition.cast_unsigned());
         let mut coordinator = Self::with_memory(
-            group_config(&cx.config, partition),
+            GroupConfigs::new(&cx.config, partition.topic_config.rules.batch_bytes_max as usize),
             seed,
             CoordinatorRuntime::coordinator_memory(cx),
         );
@@ -156,25 +154,6 @@ impl Coordinator for GroupCoordinator {
             }
             Effect::Respond { token, response } => runtime.respond::<Self>(cx, token, response),
         }
-    }
-}
-
-/// The config of a partition's coordinator.
-fn group_config(config: &BrokerConfig, partition: &Partition) -> GroupConfig {
-    let groups = &config.groups;
-    GroupConfig {
-        session_timeout_ms_min: groups.session_timeout_ms_min,
-        session_timeout_ms_max: groups.session_timeout_ms_max,
-        initial_rebalance_delay_ms: groups.initial_rebalance_delay_ms,
-        size_max: usize::try_from(groups.size_max).unwrap_or(usize::MAX),
-        offset_metadata_size_max: usize::try_from(groups.offset_metadata_bytes_max).unwrap_or(0),
-        offsets_retention_ms: i64::from(groups.offsets_retention_minutes) * 60_000,
-        offsets_retention_check_interval_ms: groups.offsets_retention_check_interval_ms,
-        offsets_commit_timeout_ms: groups.offsets_commit_timeout_ms,
-        consumer: consumer_groups::config(config),
-        streams: streams_groups::config(config),
-        share: consumer_groups::share_config(config),
-        batch_size_max: partition.topic_config.rules.batch_bytes_max as usize,
     }
 }
 

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::group::BatchContents;
 use ottla_coordinator::share_state::{
-    AppendToken, Effect, Input, RequestToken, ShareStateConfig, ShareStateCoordinator, ShareStateRequest,
-    ShareStateResponse,
+    AppendToken, Effect, Input, RequestToken, ShareStateCoordinator, ShareStateRequest, ShareStateResponse,
 };
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
@@ -67,9 +66,10 @@ impl Coordinator for ShareStateCoordinator {
     }
 
     fn new(_runtime: &CoordinatorRuntime, cx: &ShardContext, partition: &Partition) -> Self {
-        Self::with_memory(
-            config(&cx.config, partition),
+        Self::with_limits(
+            cx.config.share_coordinator,
             Arc::clone(&cx.image),
+            partition.topic_config.rules.batch_bytes_max as usize,
             CoordinatorRuntime::coordinator_memory(cx),
         )
     }
@@ -139,18 +139,6 @@ impl Coordinator for ShareStateCoordinator {
             }
             Effect::Respond { token, response } => runtime.respond::<Self>(cx, token, response),
         }
-    }
-}
-
-/// The config of a partition's coordinator.
-fn config(config: &BrokerConfig, partition: &Partition) -> ShareStateConfig {
-    let coordinator = &config.share_coordinator;
-    ShareStateConfig {
-        updates_per_snapshot: coordinator.updates_per_snapshot,
-        write_timeout_ms: coordinator.write_timeout_ms,
-        prune_interval_ms: coordinator.prune_interval_ms,
-        cold_snapshot_interval_ms: coordinator.cold_snapshot_interval_ms,
-        batch_size_max: partition.topic_config.rules.batch_bytes_max as usize,
     }
 }
 

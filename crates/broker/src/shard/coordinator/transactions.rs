@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use ottla_coordinator::transaction::{
     AppendToken, Effect, Input, MarkerOutcome, MarkerToken, Markers, RequestToken, TopicPartition,
-    TransactionConfig, TransactionCoordinator, TransactionRequest, TransactionResponse,
+    TransactionCoordinator, TransactionRequest, TransactionResponse,
 };
-use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::features::TRANSACTION_VERSION;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::write_txn_markers_request::{
@@ -76,9 +75,13 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn new(_runtime: &CoordinatorRuntime, cx: &ShardContext, partition: &Partition) -> Self {
-        let level = cx.image.features.level(TRANSACTION_VERSION);
-        let config = transaction_config(&cx.config, level, partition);
-        Self::with_memory(config, partition.leader_epoch, CoordinatorRuntime::coordinator_memory(cx))
+        Self::with_limits(
+            cx.config.transactions,
+            cx.image.features.level(TRANSACTION_VERSION),
+            partition.leader_epoch,
+            partition.topic_config.rules.batch_bytes_max as usize,
+            CoordinatorRuntime::coordinator_memory(cx),
+        )
     }
 
     fn load(
@@ -143,22 +146,6 @@ impl Coordinator for TransactionCoordinator {
                 runtime.write_markers(cx, partition, token, &markers, now)
             }
         }
-    }
-}
-
-/// The config of a partition's coordinator.
-fn transaction_config(config: &BrokerConfig, level: i16, partition: &Partition) -> TransactionConfig {
-    let transactions = &config.transactions;
-    TransactionConfig {
-        timeout_ms_max: transactions.timeout_ms_max,
-        abort_timed_out_interval_ms: transactions.abort_timed_out_interval_ms,
-        id_expiration_ms: transactions.transactional_id_expiration_ms,
-        remove_expired_interval_ms: transactions.remove_expired_interval_ms,
-        is_two_phase_commit_enabled: transactions.is_two_phase_commit_enabled,
-        transaction_version: level,
-        add_hold_ms: transactions.add_partitions_retry_backoff_ms_max,
-        batch_size_max: partition.topic_config.rules.batch_bytes_max as usize,
-        ..TransactionConfig::default()
     }
 }
 

@@ -37,8 +37,7 @@ impl ShardContext {
         let config = &self.config.share_groups;
         let bounded = |key: &str, bounds: Bounded| {
             let own = self.share_group_config(group, key).and_then(|value| value.parse::<i32>().ok());
-            // Not `clamp`, which panics if the bounds are not in order.
-            own.map_or(bounds.default, |value| value.max(bounds.min).min(bounds.max))
+            bounds.with_override(own)
         };
         let lock_ms = bounded("share.record.lock.duration.ms", config.record_lock_duration_ms);
         let delivery_count_max = bounded("share.delivery.count.limit", config.delivery_count_limit);

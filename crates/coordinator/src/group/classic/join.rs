@@ -103,7 +103,7 @@ impl GroupCoordinator {
             .get_mut::<ClassicGroup>(&join.request.group_id)
             .expect("the group exists or was just created");
         let id = Arc::clone(&group.id);
-        let record = if !group.accepts(&join.request.member_id, shared.config.size_max) {
+        let record = if !group.accepts(&join.request.member_id, shared.config.groups.size_max) {
             join.reject(shared, "", ErrorCode::GROUP_MAX_SIZE_REACHED);
             group.remove_rejected(shared, &join.request.member_id)
         } else if is_new_member {

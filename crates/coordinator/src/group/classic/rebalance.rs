@@ -43,7 +43,7 @@ impl ClassicGroup {
         self.transition_to(ClassicState::PreparingRebalance, shared.now.wall);
         if is_initial {
             self.is_new_member_added = false;
-            let delay_ms = shared.config.initial_rebalance_delay_ms;
+            let delay_ms = shared.config.groups.initial_rebalance_delay_ms;
             let remaining_ms = self.rebalance_timeout_ms().saturating_sub(delay_ms).max(0);
             self.start_join_timer(shared, JoinPhase::Initial { delay_ms, remaining_ms });
             return None;
@@ -100,7 +100,7 @@ impl ClassicGroup {
             JoinPhase::Initial { delay_ms, remaining_ms } if self.is_new_member_added && remaining_ms > 0 => {
                 self.is_new_member_added = false;
                 let next = JoinPhase::Initial {
-                    delay_ms: shared.config.initial_rebalance_delay_ms.min(remaining_ms),
+                    delay_ms: shared.config.groups.initial_rebalance_delay_ms.min(remaining_ms),
                     remaining_ms: remaining_ms.saturating_sub(delay_ms).max(0),
                 };
                 self.start_join_timer(shared, next);

@@ -127,7 +127,7 @@ impl ClassicGroup {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.renew_session(shared, &member_id);
         }
-        if self.members.len() > shared.config.size_max { self.prepare_rebalance(shared) } else { None }
+        if self.members.len() > shared.config.groups.size_max { self.prepare_rebalance(shared) } else { None }
     }
 }
 

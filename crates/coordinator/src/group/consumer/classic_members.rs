@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_metadata::api_error::ApiError;
+use ottla_metadata::config::MigrationPolicy;
 use ottla_protocol::message::Message;
 use ottla_protocol::wire::{Reader, Writer};
 
@@ -22,7 +23,6 @@ use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::{GroupMember, GroupUpdate, MemberTimer};
 use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
-use super::config::MigrationPolicy;
 use super::heartbeat::sorted;
 use super::member::{HeldPartitions, Member, MemberState, without_epochs};
 use super::{ConsumerGroup, Decision};
@@ -209,7 +209,7 @@ fn check_join(
     shared: &Shared,
     request: &JoinGroupRequest,
 ) -> Result<ConsumerProtocolSubscription, ApiError> {
-    let config = &shared.config.consumer;
+    let config = &shared.config.consumer_groups;
     let inconsistent = ApiError::from(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
     if config.migration_policy == MigrationPolicy::Disabled {
         return Err(inconsistent);

@@ -11,7 +11,7 @@ use ottla_protocol::message::Message;
 use ottla_protocol::wire::Reader;
 
 use super::super::classic::{ClassicGroup, ClassicMemberView, ConvertedMember};
-use super::super::config::GroupConfig;
+use super::super::config::GroupConfigs;
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::error::not_found;
 use super::super::modern::GroupUpdate;
@@ -139,16 +139,16 @@ impl Decision<'_> {
 
 impl ClassicGroup {
     /// Checks that the non-empty group may be upgraded. Source: Kafka `validateOnlineUpgrade`.
-    fn check_upgrade(&self, config: &GroupConfig) -> Result<(), ApiError> {
+    fn check_upgrade(&self, config: &GroupConfigs) -> Result<(), ApiError> {
         let reject = |why: &str| {
             let id = &self.id;
             Err(not_found(format!("Cannot upgrade classic group {id} to consumer group because {why}.")))
         };
-        if !config.consumer.migration_policy.is_upgrade_enabled() {
+        if !config.consumer_groups.migration_policy.is_upgrade_enabled() {
             reject("online upgrade is disabled")
         } else if !self.is_consumer() {
             reject("the group does not use the consumer embedded protocol")
-        } else if self.member_count() > config.consumer.size_max {
+        } else if self.member_count() > config.consumer_groups.size_max {
             reject("the group size exceeds the consumer group maximum size")
         } else {
             Ok(())
@@ -239,22 +239,22 @@ fn read_assignment(bytes: &[u8]) -> Option<ConsumerProtocolAssignment> {
 impl ConsumerGroup {
     /// Returns `true` if the group is to be downgraded when the members in `leaving` are removed.
     /// Source: Kafka `validateOnlineDowngradeWithFencedMembers`.
-    pub(super) fn may_downgrade_without(&self, leaving: &[Arc<str>], config: &GroupConfig) -> bool {
+    pub(super) fn may_downgrade_without(&self, leaving: &[Arc<str>], config: &GroupConfigs) -> bool {
         let is_classic =
             |id: &Arc<str>| self.members.get(id).is_some_and(|member| member.classic().is_some());
         let leaving_classic = leaving.iter().filter(|id| is_classic(id)).count();
         let left = self.members.len().saturating_sub(leaving.len());
         left > 0
             && self.classic_count - leaving_classic == left
-            && config.consumer.migration_policy.is_downgrade_enabled()
-            && left <= config.size_max
+            && config.consumer_groups.migration_policy.is_downgrade_enabled()
+            && left <= config.groups.size_max
             && self.downgrade_fits_batch(config)
     }
 
     /// Returns `true` if the records of a downgrade certainly fit one batch. They are atomic, so a larger
     /// group stays a consumer group: the log would reject the downgrade, and with it the removal of the
     /// member, forever.
-    fn downgrade_fits_batch(&self, config: &GroupConfig) -> bool {
+    fn downgrade_fits_batch(&self, config: &GroupConfigs) -> bool {
         // Lengths, versions and numbers of a record or of a member's entry take less than this many bytes.
         const FIELDS_SIZE: usize = 24;
         let tombstone_size = |name: &str| RECORD_OVERHEAD + FIELDS_SIZE + self.id.len() + name.len();
@@ -277,12 +277,12 @@ impl ConsumerGroup {
 
     /// Returns `true` if the group is to be downgraded when a classic member takes over `instance_id`.
     /// Source: Kafka `validateOnlineDowngradeWithReplacedMember`.
-    pub(super) fn may_downgrade_replacing(&self, instance_id: &str, config: &GroupConfig) -> bool {
+    pub(super) fn may_downgrade_replacing(&self, instance_id: &str, config: &GroupConfigs) -> bool {
         let replaced = self.static_member(instance_id);
         replaced.is_some_and(|(_, member)| member.classic().is_none())
             && self.classic_count + 1 == self.members.len()
-            && config.consumer.migration_policy.is_downgrade_enabled()
-            && self.members.len() <= config.size_max
+            && config.consumer_groups.migration_policy.is_downgrade_enabled()
+            && self.members.len() <= config.groups.size_max
             && self.downgrade_fits_batch(config)
     }
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_metadata::config::ConsumerGroupConfig;
 use ottla_protocol::types::TopicId;
 
 use super::super::coordinator::GroupCoordinator;
 use super::super::topics::TopicsView;
 use super::ConsumerGroup;
 use super::change::Partitions;
-use super::config::ConsumerGroupConfig;
 use super::member::{self, Member};
 use crate::messages::{
     ConsumerDescribedGroup, ConsumerDescribedMember, DescribeAssignment, DescribeTopicPartitions, ErrorCode,
@@ -27,7 +27,7 @@ impl GroupCoordinator {
     /// Describes one group. Source: Kafka `GroupMetadataManager.consumerGroupDescribe`.
     pub(in super::super) fn describe_consumer_group(&self, group_id: &str) -> ConsumerDescribedGroup {
         if let Some(group) = self.groups.get::<ConsumerGroup>(group_id) {
-            return group.describe(&self.shared.config.consumer, &self.topics);
+            return group.describe(&self.shared.config.consumer_groups, &self.topics);
         }
         let message = self.groups.not_found(group_id, GROUP_TYPE).text().to_owned();
         ConsumerDescribedGroup {

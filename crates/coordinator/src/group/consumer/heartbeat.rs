@@ -173,7 +173,7 @@ struct Heartbeat<'a> {
 impl Heartbeat<'_> {
     fn decide(&mut self, decision: &mut Decision<'_>) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
         let request = self.request;
-        let size_max = self.shared.config.consumer.size_max;
+        let size_max = self.shared.config.consumer_groups.size_max;
         decision.group.check_size(&request.member_id, request.instance_id.as_deref(), size_max)?;
         let member_id = match request.member_id.as_str() {
             "" => self.shared.member_ids.next_uuid().into(),

@@ -147,7 +147,7 @@ impl Decision<'_> {
         }
         is_due |= group.subscribed_regexes.len() != group.regexes.len()
             || last.version < topics.new_topics_at()
-            || now_ms > last.at_ms.saturating_add(shared.config.consumer.regex_refresh_interval_ms);
+            || now_ms > last.at_ms.saturating_add(shared.config.consumer_groups.regex_refresh_interval_ms);
         if is_due {
             group.is_resolving = true;
             shared.push_effect(Effect::ResolveRegexes(RegexJob {

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::Reservation;
 
-use super::super::config::{GroupConfig, GroupTimes};
+use super::super::config::{GroupConfigs, GroupTimes};
 use super::super::coordinator::{Done, Shared};
 use super::super::modern::{
     FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
 };
 use super::change::{Change, MemberMetadata, ResolvedRegex};
 use super::classic_members::ClassicJoin;
+use super::config::group_times;
 use super::member::{CurrentAssignment, regex_of};
 use super::{ConsumerGroup, GROUP_SIZE};
 use crate::memory::{MemoryBudget, adjust};
@@ -86,8 +87,8 @@ impl ModernGroup for ConsumerGroup {
         }
     }
 
-    fn update_config(&mut self, config: &GroupConfig, image: &MetadataImage) {
-        self.times = config.consumer.group_times(&self.id, image);
+    fn update_config(&mut self, config: &GroupConfigs, image: &MetadataImage) {
+        self.times = group_times(&self.id, &config.consumer_groups, image);
     }
 
     fn resume(&mut self, shared: &mut Shared) {

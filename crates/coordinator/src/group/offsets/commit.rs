@@ -228,7 +228,7 @@ impl GroupCoordinator {
     }
 
     fn check_metadata(&self, metadata: &str) -> Result<(), ErrorCode> {
-        let size_max = self.shared.config.offset_metadata_size_max;
+        let size_max = self.shared.config.groups.offset_metadata_size_max;
         // A string has at most as many UTF-16 code units as bytes.
         if metadata.len() > size_max && metadata.encode_utf16().count() > size_max {
             Err(ErrorCode::OFFSET_METADATA_TOO_LARGE)

@@ -38,7 +38,7 @@ impl GroupCoordinator {
 
     /// Schedules the next scan.
     fn schedule_expiry(&mut self) {
-        self.arm_expiry(self.shared.config.offsets_retention_check_interval_ms);
+        self.arm_expiry(self.shared.config.groups.offsets_retention_check_interval_ms);
     }
 
     fn arm_expiry(&mut self, timeout_ms: i64) {
@@ -150,6 +150,6 @@ impl GroupCoordinator {
             ExpiryClock::EmptySince(timestamp) => timestamp,
             ExpiryClock::NotBefore(timestamp) => offset.commit_timestamp.max(timestamp),
         };
-        now.0.saturating_sub(since) >= self.shared.config.offsets_retention_ms
+        now.0.saturating_sub(since) >= self.shared.config.groups.offsets_retention_ms
     }
 }

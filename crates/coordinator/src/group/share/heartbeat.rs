@@ -206,7 +206,7 @@ impl Heartbeat<'_> {
         let has_new_epoch = decision.update_epoch(has_changed || is_pending, self.topics);
         decision.update_target(self.shared.now.wall, self.topics, &self.shared.memory);
         decision.apply_target(&member_id, has_new_epoch, self.topics);
-        let (config, now_ms) = (&self.shared.config.share, self.shared.now.wall.0);
+        let (config, now_ms) = (&self.shared.config.share_groups, self.shared.now.wall.0);
         let operation = if self.shared.memory.is_full(Growth::Existing) {
             None
         } else {
@@ -231,7 +231,7 @@ impl Heartbeat<'_> {
     /// Checks the group's capacity and the member epoch, and returns the member id.
     fn admit(&self, group: &ShareGroup) -> Result<Arc<str>, ApiError> {
         let (member_id, epoch) = (self.request.member_id.as_str(), self.request.member_epoch);
-        let size_max = self.shared.config.share.size_max;
+        let size_max = self.shared.config.share_groups.size_max;
         if group.members.len() >= size_max && !group.members.contains_key(member_id) {
             return Err(ApiError::new(
                 ErrorCode::GROUP_MAX_SIZE_REACHED,

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::Reservation;
 
-use super::super::config::{GroupConfig, GroupTimes};
+use super::super::config::{GroupConfigs, GroupTimes};
 use super::super::coordinator::{Done, Shared};
 use super::super::modern::{
     FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
 };
 use super::change::Change;
+use super::config::group_times;
 use super::jobs::{JobCompletion, ShareOperation};
 use super::{GROUP_SIZE, ShareGroup};
 use crate::memory::MemoryBudget;
@@ -73,8 +74,8 @@ impl ModernGroup for ShareGroup {
         }
     }
 
-    fn update_config(&mut self, config: &GroupConfig, image: &MetadataImage) {
-        self.times = config.share.group_times(&self.id, image);
+    fn update_config(&mut self, config: &GroupConfigs, image: &MetadataImage) {
+        self.times = group_times(&self.id, &config.share_groups, image);
     }
 
     fn resume(&mut self, shared: &mut Shared) {

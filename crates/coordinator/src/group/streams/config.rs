@@ -1,46 +1,13 @@
 //! Configuration of streams groups: broker configs and group-level overrides.
 
+use ottla_metadata::config::StreamsGroupConfig;
 use ottla_metadata::image::MetadataImage;
 
-use super::super::config::{ConfigOverrides, GroupTime, GroupTimes};
+use super::super::config::{ConfigOverrides, GroupTimes};
 use crate::messages::StreamsAssignmentConfig;
 
 /// Key of the number of standby replicas in the stored assignment configs.
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
-
-/// The broker's configuration of streams groups. Each field names its broker config.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StreamsGroupConfig {
-    /// `group.streams.session.timeout.ms` with its `min` and `max`.
-    pub session_timeout: GroupTime,
-    /// `group.streams.heartbeat.interval.ms` with its `min` and `max`.
-    pub heartbeat_interval: GroupTime,
-    /// `group.streams.assignment.interval.ms` with its `min` and `max`.
-    pub assignment_interval: GroupTime,
-    /// `group.streams.initial.rebalance.delay.ms`
-    pub initial_rebalance_delay_ms: i32,
-    /// `group.streams.num.standby.replicas`
-    pub standby_replicas: i32,
-    /// `group.streams.max.standby.replicas`
-    pub standby_replicas_max: i32,
-    /// `group.streams.max.size`, in members.
-    pub size_max: usize,
-}
-
-impl Default for StreamsGroupConfig {
-    /// Returns the defaults of Kafka 4.3.1.
-    fn default() -> Self {
-        Self {
-            session_timeout: GroupTime { default_ms: 45_000, min_ms: 45_000, max_ms: 60_000 },
-            heartbeat_interval: GroupTime { default_ms: 5_000, min_ms: 5_000, max_ms: 15_000 },
-            assignment_interval: GroupTime { default_ms: 1_000, min_ms: 0, max_ms: 15_000 },
-            initial_rebalance_delay_ms: 3_000,
-            standby_replicas: 0,
-            standby_replicas_max: 2,
-            size_max: i32::MAX as usize,
-        }
-    }
-}
 
 /// The effective configuration of one streams group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,11 +25,11 @@ impl EffectiveConfig {
         let standby_replicas = overrides.number("streams.num.standby.replicas");
         Self {
             times: GroupTimes {
-                session_timeout_ms: overrides.time("streams.session.timeout.ms", config.session_timeout),
+                session_timeout_ms: overrides.time("streams.session.timeout.ms", config.session_timeout_ms),
                 heartbeat_interval_ms: overrides
-                    .time("streams.heartbeat.interval.ms", config.heartbeat_interval),
+                    .time("streams.heartbeat.interval.ms", config.heartbeat_interval_ms),
                 assignment_interval_ms: overrides
-                    .time("streams.assignment.interval.ms", config.assignment_interval),
+                    .time("streams.assignment.interval.ms", config.assignment_interval_ms),
             },
             initial_rebalance_delay_ms: overrides
                 .number("streams.initial.rebalance.delay.ms")

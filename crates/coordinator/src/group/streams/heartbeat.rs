@@ -151,7 +151,7 @@ impl Heartbeat<'_> {
     /// Returns the request's member as it was before the heartbeat. A new member has no records yet.
     fn find_member(&self, group: &StreamsGroup) -> Result<(Arc<str>, Member), ApiError> {
         let member_id = self.request.member_id.as_str();
-        let size_max = self.shared.config.streams.size_max;
+        let size_max = self.shared.config.streams_groups.size_max;
         if self.request.member_epoch == JOIN_EPOCH {
             if group.members.len() >= size_max {
                 return Err(ApiError::new(

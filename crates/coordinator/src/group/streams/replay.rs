@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::Reservation;
 
-use super::super::config::GroupConfig;
+use super::super::config::GroupConfigs;
 use super::super::coordinator::{Done, Shared};
 use super::super::modern::{
     FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
@@ -89,8 +89,8 @@ impl ModernGroup for StreamsGroup {
         }
     }
 
-    fn update_config(&mut self, config: &GroupConfig, image: &MetadataImage) {
-        self.config = EffectiveConfig::of(&self.id, &config.streams, image);
+    fn update_config(&mut self, config: &GroupConfigs, image: &MetadataImage) {
+        self.config = EffectiveConfig::of(&self.id, &config.streams_groups, image);
     }
 
     fn resume(&mut self, shared: &mut Shared) {

@@ -6,8 +6,9 @@ use ottla_protocol::types::BrokerId;
 
 use super::{
     Bounded, BrokerConfig, ConsumerGroupConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
-    MetadataLogConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, ReplicationConfig,
-    ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
+    MetadataLogConfig, MigrationPolicy, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter,
+    ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
+    TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::validate::assignor_name;
@@ -41,6 +42,48 @@ impl BrokerConfig {
             share_coordinator: keys.share_coordinator(),
             transactions: keys.transactions(),
         })
+    }
+}
+
+impl Default for GroupCoordinatorConfig {
+    /// Returns the defaults of the config table.
+    fn default() -> Self {
+        Keys(&ConfigLayers::default()).groups()
+    }
+}
+
+impl Default for ConsumerGroupConfig {
+    /// Returns the defaults of the config table.
+    fn default() -> Self {
+        Keys(&ConfigLayers::default()).consumer_groups()
+    }
+}
+
+impl Default for StreamsGroupConfig {
+    /// Returns the defaults of the config table.
+    fn default() -> Self {
+        Keys(&ConfigLayers::default()).streams_groups()
+    }
+}
+
+impl Default for ShareGroupConfig {
+    /// Returns the defaults of the config table.
+    fn default() -> Self {
+        Keys(&ConfigLayers::default()).share_groups()
+    }
+}
+
+impl Default for ShareCoordinatorConfig {
+    /// Returns the defaults of the config table.
+    fn default() -> Self {
+        Keys(&ConfigLayers::default()).share_coordinator()
+    }
+}
+
+impl Default for TransactionConfig {
+    /// Returns the defaults of the config table.
+    fn default() -> Self {
+        Keys(&ConfigLayers::default()).transactions()
     }
 }
 
@@ -333,8 +376,8 @@ impl Keys<'_> {
             offsets_topic_replication_factor: self.short("offsets.topic.replication.factor"),
             offsets_topic_segment_bytes: self.int("offsets.topic.segment.bytes"),
             offsets_topic_compression_codec: self.int("offsets.topic.compression.codec"),
-            offset_metadata_bytes_max: self.int("offset.metadata.max.bytes"),
-            offsets_retention_minutes: self.int("offsets.retention.minutes"),
+            offset_metadata_size_max: usize::try_from(self.int("offset.metadata.max.bytes")).unwrap_or(0),
+            offsets_retention_ms: i64::from(self.int("offsets.retention.minutes")) * 60_000,
             offsets_retention_check_interval_ms: self.long("offsets.retention.check.interval.ms"),
             offsets_commit_timeout_ms: self.int("offsets.commit.timeout.ms"),
             coordinator_memory_bytes_max: usize::try_from(self.long("ottla.coordinator.memory.max.bytes"))
@@ -343,28 +386,35 @@ impl Keys<'_> {
             session_timeout_ms_min: self.int("group.min.session.timeout.ms"),
             session_timeout_ms_max: self.int("group.max.session.timeout.ms"),
             initial_rebalance_delay_ms: self.int("group.initial.rebalance.delay.ms"),
-            size_max: self.int("group.max.size"),
+            size_max: self.group_size_max("group.max.size"),
         }
     }
 
     fn consumer_groups(&self) -> ConsumerGroupConfig {
         let protocols = self.list("group.coordinator.rebalance.protocols").unwrap_or_default();
         let assignors = self.list("group.consumer.assignors").unwrap_or_default();
+        let migration_policy = self.text("group.consumer.migration.policy").unwrap_or_default();
         ConsumerGroupConfig {
             enable: protocols.iter().any(|protocol| protocol == "consumer"),
-            session_timeout_ms: self.int("group.consumer.session.timeout.ms"),
-            session_timeout_ms_min: self.int("group.consumer.min.session.timeout.ms"),
-            session_timeout_ms_max: self.int("group.consumer.max.session.timeout.ms"),
-            heartbeat_interval_ms: self.int("group.consumer.heartbeat.interval.ms"),
-            heartbeat_interval_ms_min: self.int("group.consumer.min.heartbeat.interval.ms"),
-            heartbeat_interval_ms_max: self.int("group.consumer.max.heartbeat.interval.ms"),
-            assignment_interval_ms: self.int("group.consumer.assignment.interval.ms"),
-            assignment_interval_ms_min: self.int("group.consumer.min.assignment.interval.ms"),
-            assignment_interval_ms_max: self.int("group.consumer.max.assignment.interval.ms"),
-            size_max: self.int("group.consumer.max.size"),
+            session_timeout_ms: self.bounded(
+                "group.consumer.session.timeout.ms",
+                "group.consumer.min.session.timeout.ms",
+                "group.consumer.max.session.timeout.ms",
+            ),
+            heartbeat_interval_ms: self.bounded(
+                "group.consumer.heartbeat.interval.ms",
+                "group.consumer.min.heartbeat.interval.ms",
+                "group.consumer.max.heartbeat.interval.ms",
+            ),
+            assignment_interval_ms: self.bounded(
+                "group.consumer.assignment.interval.ms",
+                "group.consumer.min.assignment.interval.ms",
+                "group.consumer.max.assignment.interval.ms",
+            ),
+            size_max: self.group_size_max("group.consumer.max.size"),
             assignors: assignors.iter().filter_map(|name| assignor_name(name)).map(str::to_owned).collect(),
-            migration_policy: self.text("group.consumer.migration.policy").unwrap_or_default(),
-            regex_refresh_interval_ms: self.int("group.consumer.regex.refresh.interval.ms"),
+            migration_policy: MigrationPolicy::from_name(&migration_policy).unwrap_or_default(),
+            regex_refresh_interval_ms: self.int("group.consumer.regex.refresh.interval.ms").into(),
         }
     }
 
@@ -372,20 +422,30 @@ impl Keys<'_> {
         let protocols = self.list("group.coordinator.rebalance.protocols").unwrap_or_default();
         StreamsGroupConfig {
             enable: protocols.iter().any(|protocol| protocol == "streams"),
-            session_timeout_ms: self.int("group.streams.session.timeout.ms"),
-            session_timeout_ms_min: self.int("group.streams.min.session.timeout.ms"),
-            session_timeout_ms_max: self.int("group.streams.max.session.timeout.ms"),
-            heartbeat_interval_ms: self.int("group.streams.heartbeat.interval.ms"),
-            heartbeat_interval_ms_min: self.int("group.streams.min.heartbeat.interval.ms"),
-            heartbeat_interval_ms_max: self.int("group.streams.max.heartbeat.interval.ms"),
-            assignment_interval_ms: self.int("group.streams.assignment.interval.ms"),
-            assignment_interval_ms_min: self.int("group.streams.min.assignment.interval.ms"),
-            assignment_interval_ms_max: self.int("group.streams.max.assignment.interval.ms"),
+            session_timeout_ms: self.bounded(
+                "group.streams.session.timeout.ms",
+                "group.streams.min.session.timeout.ms",
+                "group.streams.max.session.timeout.ms",
+            ),
+            heartbeat_interval_ms: self.bounded(
+                "group.streams.heartbeat.interval.ms",
+                "group.streams.min.heartbeat.interval.ms",
+                "group.streams.max.heartbeat.interval.ms",
+            ),
+            assignment_interval_ms: self.bounded(
+                "group.streams.assignment.interval.ms",
+                "group.streams.min.assignment.interval.ms",
+                "group.streams.max.assignment.interval.ms",
+            ),
             initial_rebalance_delay_ms: self.int("group.streams.initial.rebalance.delay.ms"),
             standby_replicas: self.int("group.streams.num.standby.replicas"),
             standby_replicas_max: self.int("group.streams.max.standby.replicas"),
-            size_max: self.int("group.streams.max.size"),
+            size_max: self.group_size_max("group.streams.max.size"),
         }
+    }
+
+    fn group_size_max(&self, key: &str) -> usize {
+        usize::try_from(self.int(key)).unwrap_or(usize::MAX)
     }
 
     fn bounded(&self, default: &str, min: &str, max: &str) -> Bounded {
@@ -424,9 +484,9 @@ impl Keys<'_> {
                 "group.share.min.partition.max.record.locks",
                 "group.share.max.partition.max.record.locks",
             ),
-            size_max: self.int("group.share.max.size"),
+            size_max: self.group_size_max("group.share.max.size"),
             sessions_max: self.int("group.share.max.share.sessions"),
-            initialize_retry_interval_ms: self.int("group.share.initialize.retry.interval.ms"),
+            initialize_retry_interval_ms: self.int("group.share.initialize.retry.interval.ms").into(),
         }
     }
 

@@ -226,7 +226,7 @@ fn second_leader_of_epoch_is_rejected() {
 #[test]
 fn unknown_leader_endpoint_is_learned_from_leader_response() {
     let bootstrap_servers = vec![("localhost".to_string(), 9001)];
-    let with_bootstrap = QuorumConfig { bootstrap_servers, ..config(4) };
+    let with_bootstrap = QuorumReplicaConfig { bootstrap_servers, ..config(4) };
     let durable = Some(state(5, Some(1), None));
     let mut replica =
         Replica::started(Quorum::new(with_bootstrap, VoterSet::default(), durable, LogState::empty(), 1));
@@ -243,7 +243,7 @@ fn unknown_leader_endpoint_is_learned_from_leader_response() {
 fn leader_discovery_backs_off_after_response_without_leader() {
     let mut replica = Replica::dynamic(2, &[1, 2, 3], Some(state(5, None, None)), log(&[(4, 10)]));
     let bootstrap = vec![("localhost".to_string(), 9002), ("localhost".to_string(), 9001)];
-    let with_bootstrap = QuorumConfig { bootstrap_servers: bootstrap, ..config(2) };
+    let with_bootstrap = QuorumReplicaConfig { bootstrap_servers: bootstrap, ..config(2) };
     let durable = Some(state(5, None, None));
     replica.quorum = Quorum::new(with_bootstrap, voters(&[1, 2, 3]), durable, log(&[(4, 10)]), 1);
     replica.handle(Input::Start);

@@ -98,7 +98,7 @@ fn first_leader_of_dynamic_quorum_appends_voter_set() {
 fn leader_appends_its_changed_endpoint() {
     let mut moved = voter(1);
     moved.endpoints[0].port = 9095;
-    let moved_config = QuorumConfig { local: moved.clone(), ..config(1) };
+    let moved_config = QuorumReplicaConfig { local: moved.clone(), ..config(1) };
     let mut quorum = Quorum::new(moved_config, VoterSet::default(), None, log(&[(1, 10)]), 1);
     for record in ControlRecord::membership(KRaftVersion::Reconfigurable, &voters(&[1])) {
         quorum.load_control(Offset::ZERO, &record);

@@ -75,7 +75,7 @@ impl ValidationQueue {
     ) -> Option<Validation<'a>> {
         let codec = BatchHeader::parse(records).ok().and_then(|header| header.attributes.compression().ok());
         let is_recompressed =
-            rules.compression.zip(codec).is_some_and(|((target, _), codec)| target != codec);
+            rules.compression.codec().zip(codec).is_some_and(|(target, codec)| target != codec);
         if is_recompressed || self.batches.contains_key(&params.connection) {
             return None;
         }
@@ -150,7 +150,7 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
             // The decoder's window; for recompression also the growing buffers of decompressed and rebuilt
             // records.
             let rules = &batches[0].settings.rules;
-            let copies = if rules.compression.is_some() { 5 } else { 2 };
+            let copies = if rules.compression.codec().is_some() { 5 } else { 2 };
             let bytes_max = rules.decompressed_bytes_max.min(request_bytes_max / copies);
             let Some(reservation) =
                 apis.cx.budgets.request_bytes.try_reserve(bytes_max * copies, memory_limit)
