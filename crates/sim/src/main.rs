@@ -93,11 +93,11 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
     use ottla_protocol::planted::{Bug, plant};
     std::panic::set_hook(Box::new(|_| {}));
     let (mut planted, mut found_count) = (0, 0);
-    let bugs = if options.nodes > 1 { &Bug::OF_CLUSTERS[..] } else { &Bug::ALL };
+    let bugs = if options.nodes > 1 { &Bug::MULTI_NODE[..] } else { &Bug::ALL };
     // This bug needs a partition that stays offline for long, so the quorum must work without the partition's
     // replicas.
-    let is_in_reach = |bug: &Bug| *bug != Bug::AbandonElr || options.nodes > 3;
-    let is_in_all = |bug: &Bug| name == "all" && is_in_reach(bug);
+    let is_reachable = |bug: &Bug| *bug != Bug::AbandonElr || options.nodes > 3;
+    let is_in_all = |bug: &Bug| name == "all" && is_reachable(bug);
     for bug in bugs.iter().copied().filter(|bug| is_in_all(bug) || name == format!("{bug:?}")) {
         plant(Some(bug));
         let found = (seeds.0..seeds.1).find_map(|seed| Some((seed, run(options, seed, false).violation?)));
