@@ -22,7 +22,7 @@ BROKERS, TOPIC, PARTITIONS, NAME, ROLE = sys.argv[1:]
 PARTITIONS = range(int(PARTITIONS))
 IS_TRANSACTIONAL = ROLE == "transactional"
 POLL_S, PAUSE_S, TIMEOUT_S, STUCK_S = 0.1, 0.4, 10, 20
-SETTINGS = {
+CLIENT_CONFIGS = {
     "bootstrap.servers": BROKERS,
     "socket.timeout.ms": 5000,
     "reconnect.backoff.max.ms": 1000,
@@ -53,7 +53,7 @@ class Client:
         self.numbers, self.producer, self.generation, self.next_offsets = itertools.count(), None, None, {}
         self.consumer = Consumer(
             {
-                **SETTINGS,
+                **CLIENT_CONFIGS,
                 "client.id": "member",
                 "group.id": ROLE,
                 "isolation.level": isolation,
@@ -92,7 +92,7 @@ class Client:
 
     def start_producer(self):
         more = {"transactional.id": NAME, "transaction.timeout.ms": 10000} if IS_TRANSACTIONAL else {}
-        self.producer = Producer({**SETTINGS, "enable.idempotence": True, **more})
+        self.producer = Producer({**CLIENT_CONFIGS, "enable.idempotence": True, **more})
         if IS_TRANSACTIONAL:
             self.producer.init_transactions(TIMEOUT_S)
 

@@ -9,21 +9,21 @@ import membership
 from confluent_kafka import Consumer
 
 broker, group, protocol, *topics = sys.argv[1:]
-settings = {
+configs = {
     "bootstrap.servers": broker,
     "group.id": group,
     "group.protocol": protocol,
     "auto.offset.reset": "earliest",
 }
 if protocol == "classic":
-    settings.update(
+    configs.update(
         {
             "partition.assignment.strategy": "cooperative-sticky",
             "heartbeat.interval.ms": 500,
             "session.timeout.ms": 10_000,
         }
     )
-consumer = Consumer(settings)
+consumer = Consumer(configs)
 consumer.subscribe(topics)
 
 

@@ -173,11 +173,11 @@ def send(address, key, body):
     return [*error(reader), sorted(reader.array(lambda r: [*resource(r), sorted(r.array(entry))]))]
 
 
-def responses(kinds, settings):
+def responses(kinds, configs):
     members = list(zip(kinds, ("controller", "broker")))
     with (
         tempfile.TemporaryDirectory(prefix="ottla-acls-") as directory,
-        cluster.Cluster(directory, members, settings) as nodes,
+        cluster.Cluster(directory, members, configs) as nodes,
     ):
         for requests in (BEFORE_RESTART, AFTER_RESTART):
             nodes.start()
@@ -203,8 +203,8 @@ def expected(options):
 
 def compare(kinds, expected, checks, record=False):
     """Runs every request on a cluster of a controller and a broker of the given `kinds`."""
-    for label, settings in (("with an authorizer", AUTHORIZER), ("without", {})):
-        for name, response in responses(kinds, settings):
+    for label, configs in (("with an authorizer", AUTHORIZER), ("without", {})):
+        for name, response in responses(kinds, configs):
             name = f"{label}: {name}"
             if record:
                 expected[name] = response

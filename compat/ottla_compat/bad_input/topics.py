@@ -14,9 +14,9 @@ def first_error(reader):
 
 
 def created(t, name, partitions=1, replication=1, configs=(), assignment=(), validate_only=0, twice=False):
-    settings = wire.array([wire.string(key) + wire.string(value) for key, value in configs])
+    entries = wire.array([wire.string(key) + wire.string(value) for key, value in configs])
     replicas = wire.array([i32(index) + wire.array([i32(id) for id in ids]) for index, ids in assignment])
-    topic = wire.string(name) + i32(partitions) + i16(replication) + replicas + settings
+    topic = wire.string(name) + i32(partitions) + i16(replication) + replicas + entries
     body = wire.array([topic] * (2 if twice else 1)) + i32(30000) + bytes([validate_only])
     return describe_response(t.request(19, 2, body, wait=30), first_error)
 

@@ -16,9 +16,9 @@ from ottla_compat.lib import broker, paths
 def main():
     arguments = sys.argv[1:]
     if len(arguments) >= 4 and arguments[0] == "start":
-        _, kind, directory, port, *settings = arguments
+        _, kind, directory, port, *configs = arguments
         node = broker.Broker(
-            kind, directory, int(port), dict(s.split("=", 1) for s in settings), has_many_shards=False
+            kind, directory, int(port), dict(s.split("=", 1) for s in configs), has_many_shards=False
         )
         try:
             node.start()

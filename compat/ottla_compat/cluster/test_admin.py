@@ -235,8 +235,8 @@ def kill(admin):
 
 @pytest.mark.full
 def test_admin_tools_match_kafka(options, tools, checks, work_dir):
-    settings = {"broker.session.timeout.ms": SESSION_S * 1000, "broker.heartbeat.interval.ms": 500}
-    nodes = cluster.Cluster(work_dir, [(options.kind, cluster.BOTH_ROLES)] * 3, settings, options.port)
+    configs = {"broker.session.timeout.ms": SESSION_S * 1000, "broker.heartbeat.interval.ms": 500}
+    nodes = cluster.Cluster(work_dir, [(options.kind, cluster.BOTH_ROLES)] * 3, configs, options.port)
     with nodes, recording.expected_results(EXPECTED, options.record) as expected:
         admin = Admin(tools, nodes.nodes, checks, expected, options.record)
         admin.check("three nodes form one cluster", nodes.start())

@@ -23,7 +23,7 @@ TOPIC, PARTITIONS = "steady", 12
 RECORDS_PER_SECOND = 500
 # Leader imbalance check interval. The default of 300 s is too long for a test.
 BALANCE_S = 3
-# Maximum time without an acknowledgment during controlled shutdowns.
+# Maximum time without an acknowledgement during controlled shutdowns.
 GAP_MAX_S = 1.0
 # The `--timeout` of commands that run without a quorum, and the allowance for process start and exit.
 TIMEOUT_S, OVERTIME_S = 2, 1.5
@@ -168,7 +168,7 @@ def restart_all(run, producer):
     run.check(
         f"rolling restart under load: {len(waits)} records, p50 {p50:.0f} ms, p99 {p99:.0f} ms, "
         f"p99.9 {p999:.0f} ms, "
-        f"slowest {waits[-1] * 1000:.0f} ms, longest time without an acknowledgment {gap * 1000:.0f} ms",
+        f"slowest {waits[-1] * 1000:.0f} ms, longest time without an acknowledgement {gap * 1000:.0f} ms",
         gap <= GAP_MAX_S,
         "too long",
     )

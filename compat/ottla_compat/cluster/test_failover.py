@@ -4,7 +4,7 @@ The quick test kills the active controller. The full test kills every node twice
 it restarts immediately.
 
 Kafka's Java producer writes with its default config (idempotent, acks=all) to a topic with three replicas. On
-Ottla, acknowledgments may pause for at most one second after a kill. Every acknowledged record must be read
+Ottla, acknowledgements may pause for at most one second after a kill. Every acknowledged record must be read
 back once and in order.
 """
 
@@ -56,8 +56,8 @@ class Run:
 
 @pytest.mark.parametrize("quick", [compat_tier(True, id="quick"), full_tier(False, id="full")])
 def test_failover_is_fast_and_loses_no_record(quick, options, checks, work_dir):
-    settings = {"min.insync.replicas": "2"}
-    with cluster.Cluster(work_dir, [(options.kind, cluster.BOTH_ROLES)] * 3, settings) as members:
+    configs = {"min.insync.replicas": "2"}
+    with cluster.Cluster(work_dir, [(options.kind, cluster.BOTH_ROLES)] * 3, configs) as members:
         members.start()
         history.create_topic(members.nodes[1].address, TOPIC, PARTITIONS, 3)
         producer = history.JavaProducer(members.addresses, TOPIC, PARTITIONS, RECORDS_PER_SECOND, work_dir)

@@ -32,7 +32,7 @@ TOPICS = {TOPIC: PARTITIONS, OTHER_TOPIC: 1, workload.TOPIC: workload.PARTITIONS
 HEAL_S = 60
 # Number of records that the exactly-once client transforms per minute of the run.
 DOUBLED_A_MINUTE = 30_000
-SETTINGS = {
+BROKER_CONFIGS = {
     "default.replication.factor": "3",
     "min.insync.replicas": "2",
     "offsets.topic.replication.factor": "3",
@@ -138,10 +138,10 @@ class Faults:
         next(fault, None)
 
     def report(self, results):
-        """Prints each fault with the Java producer's longest acknowledgment gap before the next fault."""
+        """Prints each fault with the Java producer's longest acknowledgement gap before the next fault."""
         ends = [began for began, _ in self.past[1:]] + [time.time()]
         for (began, what), end in zip(self.past, ends):
-            print(f"{what}: no acknowledgment for {history.gap(results, began, end)[0]:.1f} s")
+            print(f"{what}: no acknowledgement for {history.gap(results, began, end)[0]:.1f} s")
 
 
 def is_healthy(nodes):
@@ -240,7 +240,7 @@ def run(options, checks):
     netns.enter()
     check = checks.expect_no_problem
     directory = tempfile.mkdtemp(prefix="ottla-faults-")
-    nodes = netns.nodes(options.kind, directory, SETTINGS, options.nodes)
+    nodes = netns.nodes(options.kind, directory, BROKER_CONFIGS, options.nodes)
     addresses = ",".join(node.address for node in nodes.values())
     producers, work = [], None
     try:

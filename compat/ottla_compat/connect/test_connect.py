@@ -20,7 +20,7 @@ from ottla_compat.tiers import compat_tier, full_tier
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PHASES = 5
-SETTINGS = {
+BROKER_CONFIGS = {
     "offsets.topic.num.partitions": "4",
     "transaction.state.log.num.partitions": "4",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
@@ -263,7 +263,7 @@ def test_file_is_copied_despite_kills(lines, options, checks):
     libs()
     directory = os.path.join(paths.CACHE, "run", f"connect-{options.kind}-{os.getpid()}")
     port = options.port or broker.free_port()
-    node = broker.Broker(options.kind, directory, port, SETTINGS)
+    node = broker.Broker(options.kind, directory, port, BROKER_CONFIGS)
     node.start()
     rest = broker.free_port()
     first, second = (

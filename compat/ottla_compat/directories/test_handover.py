@@ -21,7 +21,7 @@ import pytest
 from ottla_compat.lib import broker, javatools, wire
 from ottla_compat.tiers import compat_tier, full_tier
 
-SETTINGS = {
+BROKER_CONFIGS = {
     "log.cleaner.backoff.ms": "500",
     # A log start offset survives a kill only after it has been checkpointed.
     "log.flush.start.offset.checkpoint.interval.ms": "500",
@@ -108,7 +108,7 @@ class IdempotentProducer:
 
 def run_incarnation(incarnation, directory, port, number, count, expected, sequence):
     """Runs one broker, checks `expected`, and writes `count` more records. Returns the new state."""
-    node = broker.Broker(incarnation.kind, directory, port, SETTINGS, version=incarnation.version)
+    node = broker.Broker(incarnation.kind, directory, port, BROKER_CONFIGS, version=incarnation.version)
     node.start()
     try:
         if expected is not None:
@@ -140,7 +140,7 @@ def recovered_by_kafka(incarnation, directory, port):
     """Returns the state that Apache Kafka recovers after its kill, using a copy of the directory."""
     with tempfile.TemporaryDirectory(prefix="ottla-directories-copy-") as copy:
         shutil.copytree(os.path.join(directory, "data"), os.path.join(copy, "data"))
-        node = broker.Broker("kafka", copy, port, SETTINGS, version=incarnation.version).start()
+        node = broker.Broker("kafka", copy, port, BROKER_CONFIGS, version=incarnation.version).start()
         try:
             return client("read", node.address)
         finally:
@@ -187,15 +187,15 @@ def assert_rejected(directory, port, reason):
     """Asserts that Ottla does not start on the directory, reports `reason`, and modifies no file."""
     before = digest(os.path.join(directory, "data"))
     with pytest.raises(broker.StartFailed) as failure:
-        broker.Broker("ottla", directory, port, SETTINGS).start().kill()
+        broker.Broker("ottla", directory, port, BROKER_CONFIGS).start().kill()
     assert reason in str(failure.value)
     assert digest(os.path.join(directory, "data")) == before, "the directory was modified"
 
 
 @pytest.mark.full
 def test_newer_metadata_version_is_rejected(port, work_dir):
-    settings = {"unstable.feature.versions.enable": "true"}
-    broker.Broker("kafka", work_dir, port, settings, release="4.4-IV0").start().stop()
+    configs = {"unstable.feature.versions.enable": "true"}
+    broker.Broker("kafka", work_dir, port, configs, release="4.4-IV0").start().stop()
     assert_rejected(work_dir, port, "metadata.version")
 
 

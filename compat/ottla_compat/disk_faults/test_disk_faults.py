@@ -59,7 +59,7 @@ class Disk:
 class Harness:
     """A broker with its own disks. Both are removed on exit."""
 
-    def __init__(self, options, name, sizes, settings=None):
+    def __init__(self, options, name, sizes, configs=None):
         self.directory = os.path.join(paths.CACHE, "run", f"faults-{options.kind}-{os.getpid()}-{name}")
         shutil.rmtree(self.directory, ignore_errors=True)
         self.disks = []
@@ -70,10 +70,10 @@ class Harness:
             self.close()
             raise
         self.dirs = [os.path.join(disk.path, "data") for disk in self.disks]
-        settings = dict(
-            {"log.dirs": ",".join(self.dirs), "log.segment.bytes": str(8 * MIB)}, **(settings or {})
+        configs = dict(
+            {"log.dirs": ",".join(self.dirs), "log.segment.bytes": str(8 * MIB)}, **(configs or {})
         )
-        self.node = broker.Broker(options.kind, self.directory, options.port or broker.free_port(), settings)
+        self.node = broker.Broker(options.kind, self.directory, options.port or broker.free_port(), configs)
         self.node.data = self.dirs[0]
 
     def __enter__(self):
@@ -225,7 +225,7 @@ def test_second_process_cannot_lock_directory(options):
     with Harness(options, "second", [None]) as env:
         env.topic()
         second = broker.Broker(
-            options.kind, os.path.join(env.directory, "second"), broker.free_port(), env.node.settings
+            options.kind, os.path.join(env.directory, "second"), broker.free_port(), env.node.configs
         )
         second.data = env.node.data
         with pytest.raises(broker.StartFailed, match="(?i)lock"):

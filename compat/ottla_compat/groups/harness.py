@@ -18,7 +18,7 @@ TOOLS = {
     "all-groups": "org.apache.kafka.tools.GroupsCommand",
 }
 # Short sessions and heartbeat intervals keep the tests fast.
-SETTINGS = {
+BROKER_CONFIGS = {
     "group.consumer.heartbeat.interval.ms": "500",
     "group.consumer.min.heartbeat.interval.ms": "500",
     "group.consumer.min.session.timeout.ms": "2000",

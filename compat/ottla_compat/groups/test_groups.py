@@ -24,7 +24,7 @@ def comparable(observed):
 @pytest.fixture(scope="module")
 def env(options, tools):
     with (
-        broker.Session(options, "groups", harness.SETTINGS) as session,
+        broker.Session(options, "groups", harness.BROKER_CONFIGS) as session,
         harness.consumers(session.address, options.kind) as driver,
     ):
         yield harness.Harness(session.address, driver, tools)

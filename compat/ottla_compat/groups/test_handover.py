@@ -44,13 +44,13 @@ def dump_problems(tools, directory):
 
 
 class Handover:
-    def __init__(self, env, tools, directory, port, settings):
-        self.env, self.tools, self.directory, self.port, self.settings = env, tools, directory, port, settings
+    def __init__(self, env, tools, directory, port, configs):
+        self.env, self.tools, self.directory, self.port, self.configs = env, tools, directory, port, configs
         self.before = None
 
     def run_incarnation(self, number, kind, end):
         """Runs one broker. Returns the problems."""
-        node = broker.Broker(kind, self.directory, self.port, self.settings)
+        node = broker.Broker(kind, self.directory, self.port, self.configs)
         node.start()
         problems = []
         try:

@@ -3,7 +3,7 @@
 Run it with `python -m ottla_compat.kill9.scenario`.
 
 Idempotent producers (several on the raw protocol, one with librdkafka) write numbered records with acks=all
-and log every acknowledgment. The broker is killed at a random time, sometimes during startup. Every log,
+and log every acknowledgement. The broker is killed at a random time, sometimes during startup. Every log,
 including the metadata log, then gets a torn tail. After each restart, the new records are read and checked.
 Each cycle counts as one case.
 """
@@ -25,7 +25,7 @@ TOPIC = "numbered"
 
 
 class Load:
-    """The producer processes and their acknowledgment logs."""
+    """The producer processes and their acknowledgement logs."""
 
     def __init__(self, options, address, directory):
         self.producers, self.read_to = {}, {}
@@ -46,7 +46,7 @@ class Load:
         )
         self.read_to[name] = 0
 
-    def new_acknowledgments(self):
+    def new_acknowledgements(self):
         """Returns `{producer: lines}` with the complete lines written since the last call."""
         new = {}
         for name in self.producers:
@@ -77,7 +77,7 @@ class Load:
 
 def check(reader, load, partitions):
     """Reads and checks the new records. Returns the number of newly acknowledged records."""
-    acknowledged = load.new_acknowledgments()
+    acknowledged = load.new_acknowledgements()
     for partition in range(partitions):
         reader.read(partition)
     return sum(reader.acknowledged(name, lines) for name, lines in acknowledged.items())

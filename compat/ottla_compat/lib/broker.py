@@ -46,9 +46,7 @@ class StartFailed(Exception):
 class Broker:
     """One broker process. `start` waits for a Metadata response and stores the time in `ready_seconds`."""
 
-    def __init__(
-        self, kind, directory, port, settings=None, version=None, release=None, has_many_shards=True
-    ):
+    def __init__(self, kind, directory, port, configs=None, version=None, release=None, has_many_shards=True):
         """`version` overrides the Apache Kafka version, and `release` the release it is formatted for."""
         if kind not in KINDS:
             raise ValueError(f"unknown broker kind {kind!r}: one of {', '.join(KINDS)}")
@@ -56,7 +54,7 @@ class Broker:
         self.version, self.release = version, release
         self.directory = os.path.abspath(directory)
         self.data = os.path.join(self.directory, "data")
-        self.settings = {**COMMON, **(settings or {})}
+        self.configs = {**COMMON, **(configs or {})}
         self.has_many_shards = has_many_shards
         self.address = f"127.0.0.1:{port}"
         self.process = None
@@ -106,7 +104,7 @@ class Broker:
         command += ["--controller-listen", f"127.0.0.1:{self.port + 1}"]
         # Use a static quorum, like the Apache Kafka broker.
         command += ["--set", f"controller.quorum.voters=1@127.0.0.1:{self.port + 1}"]
-        for name, value in {**(MANY_SHARDS if self.has_many_shards else {}), **self.settings}.items():
+        for name, value in {**(MANY_SHARDS if self.has_many_shards else {}), **self.configs}.items():
             command += ["--set", f"{name}={value}"]
         return command + os.environ.get("OTTLA_SERVE_ARGS", "").split(), dict(os.environ)
 
@@ -123,7 +121,7 @@ class Broker:
             "controller.listener.names": "CONTROLLER",
             "inter.broker.listener.name": "PLAINTEXT",
             "log.dirs": self.data,
-            **self.settings,
+            **self.configs,
         }
         with open(properties, "w") as file:
             file.writelines(f"{name}={value}\n" for name, value in values.items())
@@ -303,13 +301,13 @@ def free_port():
 class Session:
     """The broker that the options select: an external one, or one in a temporary directory."""
 
-    def __init__(self, arguments, name, settings=None):
+    def __init__(self, arguments, name, configs=None):
         self.keep, self.broker, self.directory = arguments.keep, None, None
         if arguments.broker:
             self.address = arguments.broker
             return
         self.directory = os.path.join(paths.CACHE, "run", f"{name}-{arguments.kind}-{os.getpid()}")
-        self.broker = Broker(arguments.kind, self.directory, arguments.port or free_port(), settings)
+        self.broker = Broker(arguments.kind, self.directory, arguments.port or free_port(), configs)
         self.address = self.broker.address
 
     def __enter__(self):

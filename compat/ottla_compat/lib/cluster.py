@@ -24,11 +24,11 @@ class Node(broker.Broker):
     """
 
     def __init__(
-        self, kind, directory, node_id, port, quorum, settings=None, roles=BOTH_ROLES, first_voters=()
+        self, kind, directory, node_id, port, quorum, configs=None, roles=BOTH_ROLES, first_voters=()
     ):
         super().__init__(kind, directory, port)
         # Drop the single-node defaults.
-        self.settings = dict(settings or {})
+        self.configs = dict(configs or {})
         self.node_id, self.quorum, self.roles, self.first_voters = node_id, quorum, roles, first_voters
         self.host = "127.0.0.1"
 
@@ -57,7 +57,7 @@ class Node(broker.Broker):
             "log.dirs": self.data,
             **({"inter.broker.listener.name": "PLAINTEXT"} if self.is_broker else {}),
             **(broker.MANY_SHARDS if self.kind == "ottla" and self.has_many_shards else {}),
-            **self.settings,
+            **self.configs,
         }
         path = os.path.join(self.directory, "server.properties")
         with open(path, "w") as file:
@@ -112,7 +112,7 @@ class Cluster:
     """Nodes by ID, from 1. All controllers are voters; with `is_dynamic`, initially only the first is."""
 
     def __init__(
-        self, directory, members, settings=None, first_port=None, is_dynamic=False, has_many_shards=True
+        self, directory, members, configs=None, first_port=None, is_dynamic=False, has_many_shards=True
     ):
         """`members` has `(kind, roles)` per node. Each uses two ports, from `first_port` or free ones."""
         self.directory, self.is_dynamic = directory, is_dynamic
@@ -130,7 +130,7 @@ class Cluster:
             if is_dynamic and node_id in voters:
                 first_voters = ["--standalone" if node_id == min(voters) else "--no-initial-controllers"]
             node_dir = os.path.join(directory, f"node-{node_id}")
-            self.nodes[node_id] = Node(kind, node_dir, node_id, port, quorum, settings, roles, first_voters)
+            self.nodes[node_id] = Node(kind, node_dir, node_id, port, quorum, configs, roles, first_voters)
             self.nodes[node_id].has_many_shards = has_many_shards
 
     @property

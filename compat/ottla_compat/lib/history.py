@@ -1,8 +1,8 @@
 """Steady producers for cluster tests, and the check that the cluster retained their records.
 
 Kafka's Java producer (default config) and librdkafka's write numbered records at a fixed rate and log every
-acknowledgment. At the end, every acknowledged record must be at its offset, once and in order. The Java
-producer's timestamps also show how long acknowledgments paused after an event.
+acknowledgement. At the end, every acknowledged record must be at its offset, once and in order. The Java
+producer's timestamps also show how long acknowledgements paused after an event.
 """
 
 import contextlib
@@ -52,9 +52,9 @@ class SendResult:
 
 
 class JavaProducer:
-    """Kafka's Java producer, with its default config plus `settings`. Times are from `time.time()`."""
+    """Kafka's Java producer, with its default config plus `configs`. Times are from `time.time()`."""
 
-    def __init__(self, addresses, topic, partitions, rate, directory, name="java", settings=()):
+    def __init__(self, addresses, topic, partitions, rate, directory, name="java", configs=()):
         self.name, self.partitions, self.path = name, partitions, os.path.join(directory, f"results-{name}")
         open(self.path, "w").close()
         line = [
@@ -65,7 +65,7 @@ class JavaProducer:
             name,
             str(rate),
             self.path,
-            *settings,
+            *configs,
         ]
         self.errors = open(os.path.join(directory, f"{name}.log"), "ab")
         self.process = subprocess.Popen(line, stdin=subprocess.PIPE, stderr=self.errors)
@@ -234,7 +234,7 @@ class Reader(numbered.Reader):
 
 
 def check(nodes, topic, partitions, producers):
-    """Checks the topic against the producers' acknowledgments. Returns `(acknowledged count, problems)`."""
+    """Checks the topic against the producers' acknowledgements. Returns `(acknowledged count, problems)`."""
     reader = Reader(nodes, topic, partitions).read_all()
     total = sum(
         reader.acknowledged(name, lines)
@@ -245,7 +245,7 @@ def check(nodes, topic, partitions, producers):
 
 
 def gap(results, begin, end):
-    """Returns `(seconds, start)` of the longest interval without an acknowledgment from `begin` to `end`."""
+    """Returns `(seconds, start)` of the longest interval without an acknowledgement from `begin` to `end`."""
     times = sorted(a.completed for a in results if a.offset >= 0 and begin <= a.completed <= end)
     times = [begin, *times, end]
     return max((after - before, before) for before, after in zip(times, times[1:]))

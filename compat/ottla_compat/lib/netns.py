@@ -73,8 +73,8 @@ def _assign_address(namespace, device, ip):
 class Node(cluster.Node):
     """A node in its own network namespace, with a tmpfs disk of `disk_mb` MiB."""
 
-    def __init__(self, kind, directory, node_id, quorum, settings, disk_mb):
-        super().__init__(kind, directory, node_id, PORT, quorum, settings)
+    def __init__(self, kind, directory, node_id, quorum, configs, disk_mb):
+        super().__init__(kind, directory, node_id, PORT, quorum, configs)
         self.host = address(node_id)
         self.address = f"{self.host}:{PORT}"
         self.namespace, self.wire = f"node{node_id}", f"wire{node_id}"
@@ -123,12 +123,12 @@ class Node(cluster.Node):
         os.remove(os.path.join(self.data, "balloon"))
 
 
-def nodes(kind, directory, settings, count=3, disk_mb=2000):
+def nodes(kind, directory, configs, count=3, disk_mb=2000):
     """Returns `{ID: node}` of combined brokers and controllers that are not started yet."""
     quorum = cluster.static_quorum(
         {node_id: f"{address(node_id)}:{PORT + 1}" for node_id in range(1, count + 1)}
     )
     return {
-        node_id: Node(kind, os.path.join(directory, f"node-{node_id}"), node_id, quorum, settings, disk_mb)
+        node_id: Node(kind, os.path.join(directory, f"node-{node_id}"), node_id, quorum, configs, disk_mb)
         for node_id in range(1, count + 1)
     }

@@ -3,7 +3,7 @@
   python -m ottla_compat.lib.numbered HOST:PORT TOPIC PARTITION NAME ACK_FILE
 
 The producer uses the raw protocol: idempotent, acks=all, up to five requests in flight. It keeps its producer
-ID, sequence numbers and unacknowledged batches across broker restarts. It appends each acknowledgment to
+ID, sequence numbers and unacknowledged batches across broker restarts. It appends each acknowledgement to
 ACK_FILE immediately, as "partition base_offset first_number count". After SIGTERM, it exits once all its
 batches are acknowledged.
 """

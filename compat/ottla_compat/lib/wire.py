@@ -323,8 +323,8 @@ def list_offset(connection, topic, partition, timestamp):
 
 def create_topic(connection, topic, partitions=1, configs=(), replication=1):
     """Sends CreateTopics v2. Returns `(error, message)`."""
-    settings = array([string(name) + string(value) for name, value in dict(configs).items()])
-    body = array([string(topic) + struct.pack(">ih", partitions, replication) + array([]) + settings])
+    entries = array([string(name) + string(value) for name, value in dict(configs).items()])
+    body = array([string(topic) + struct.pack(">ih", partitions, replication) + array([]) + entries])
     reader = connection.call(CREATE_TOPICS, 2, body + struct.pack(">ib", 30000, 0))
     reader.i32(), reader.i32(), reader.string()
     return reader.i16(), reader.string()

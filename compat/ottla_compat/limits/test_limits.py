@@ -19,8 +19,8 @@ pytestmark = pytest.mark.compat
 
 @pytest.fixture
 def node(request, options):
-    """A broker with the configs of the test's `settings` marker."""
-    with broker.Session(options, "limits", request.node.get_closest_marker("settings").args[0]) as session:
+    """A broker with the configs of the test's `configs` marker."""
+    with broker.Session(options, "limits", request.node.get_closest_marker("configs").args[0]) as session:
         yield session.broker
 
 
@@ -64,7 +64,7 @@ def wait_until_served(node, seconds):
     assert outcome == "served", f"{outcome} after {seconds} s"
 
 
-@pytest.mark.settings({"max.connections.per.ip": "3"})
+@pytest.mark.configs({"max.connections.per.ip": "3"})
 def test_connections_over_per_ip_limit_are_closed(node):
     clients = hold(node, 3)
     outcome = ping(connect(node), 10)
@@ -73,14 +73,14 @@ def test_connections_over_per_ip_limit_are_closed(node):
     wait_until_served(node, 10)
 
 
-@pytest.mark.settings({"max.connections.per.ip": "0", "max.connections.per.ip.overrides": "127.0.0.1:2"})
+@pytest.mark.configs({"max.connections.per.ip": "0", "max.connections.per.ip.overrides": "127.0.0.1:2"})
 def test_per_ip_override_applies(node):
     held = hold(node, 2)
     outcome = ping(connect(node), 10)
     assert outcome == "closed", f"the third beside {len(held)}: {outcome}"
 
 
-@pytest.mark.settings({"listener.name.plaintext.max.connections": "4"})
+@pytest.mark.configs({"listener.name.plaintext.max.connections": "4"})
 def test_full_listener_accepts_waiting_connection_after_close(node):
     clients = hold(node, 4)
     waiting = connect(node)
@@ -91,7 +91,7 @@ def test_full_listener_accepts_waiting_connection_after_close(node):
     assert waiting.recv(4), "the waiting connection was closed instead of accepted"
 
 
-@pytest.mark.settings({})
+@pytest.mark.configs({})
 def test_limit_is_updated_dynamically(node):
     def alter(*change):
         output = javatools.run_in_own_jvm(
@@ -122,7 +122,7 @@ def growth_mib(node, before):
 
 
 @pytest.mark.ottla_only
-@pytest.mark.settings(SMALL)
+@pytest.mark.configs(SMALL)
 def test_stalled_large_requests_use_bounded_memory(node):
     before = node.rss_kib()
     stalled = []
@@ -149,7 +149,7 @@ def test_stalled_large_requests_use_bounded_memory(node):
 
 
 @pytest.mark.ottla_only
-@pytest.mark.settings(SMALL)
+@pytest.mark.configs(SMALL)
 def test_many_large_requests_complete_in_bounded_memory(node):
     with wire.Connection(node.address, timeout=30.0) as admin:
         wire.create_topic(admin, "large", 1, {"max.message.bytes": str(8 * MIB)})
@@ -236,14 +236,14 @@ def produce_beside_slow_clients(node, size, count, seconds):
 
 
 @pytest.mark.ottla_only
-@pytest.mark.settings(SMALL)
+@pytest.mark.configs(SMALL)
 def test_requests_within_their_share_do_not_wait_for_slow_clients(node):
     # The timeout is below the three seconds after which the broker closes a slow connection.
     produce_beside_slow_clients(node, 64 * 1024, count=30, seconds=2.5)
 
 
 @pytest.mark.ottla_only
-@pytest.mark.settings(SMALL)
+@pytest.mark.configs(SMALL)
 def test_slow_clients_are_closed_for_large_requests(node):
     # Each request waits at most four seconds for the slow client at the head of the queue, and keeps its
     # position when that client's memory is released.

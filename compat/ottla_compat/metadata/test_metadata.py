@@ -26,8 +26,8 @@ SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "2000"}
 class Incarnation:
     """One run of a broker on the directory: its kind, how it ends (`stop` or `kill`), and its configs."""
 
-    def __init__(self, kind, end="stop", settings=None):
-        self.kind, self.end, self.settings = kind, end, settings or {}
+    def __init__(self, kind, end="stop", configs=None):
+        self.kind, self.end, self.configs = kind, end, configs or {}
 
 
 OTTLA, KAFKA = Incarnation("ottla"), Incarnation("kafka")
@@ -37,9 +37,9 @@ CASES = {
     "kafka-first": [KAFKA, OTTLA, KAFKA],
     "kafka-first-standalone": ["standalone", KAFKA, OTTLA, KAFKA],
     "snapshots": [
-        Incarnation("ottla", settings=SNAPSHOTS),
-        Incarnation("kafka", settings=SNAPSHOTS),
-        Incarnation("ottla", settings=SNAPSHOTS),
+        Incarnation("ottla", configs=SNAPSHOTS),
+        Incarnation("kafka", configs=SNAPSHOTS),
+        Incarnation("ottla", configs=SNAPSHOTS),
         KAFKA,
     ],
     "killed": [
@@ -177,7 +177,7 @@ class Case:
 
     def run_incarnation(self, incarnation, expected):
         """Runs one broker, checks `expected`, and makes changes. Returns the new state."""
-        node = broker.Broker(incarnation.kind, self.directory, self.port, incarnation.settings)
+        node = broker.Broker(incarnation.kind, self.directory, self.port, incarnation.configs)
         node.start()
         try:
             found = self.state()

@@ -40,7 +40,7 @@ CASES = {
     "ottla-controllers": [("ottla", "controller")] * 3
     + [("kafka", "broker"), ("ottla", "broker"), ("kafka", "broker")],
 }
-SETTINGS = {
+BROKER_CONFIGS = {
     "default.replication.factor": "3",
     "min.insync.replicas": "2",
     "offsets.topic.num.partitions": "3",
@@ -312,5 +312,5 @@ def log_of(node, partition):
     [compat_tier("kafka-controller", True, id="quick"), *(full_tier(name, False, id=name) for name in CASES)],
 )
 def test_mixed_cluster_loses_no_record(name, quick, options, tools, checks, work_dir):
-    with cluster.Cluster(work_dir, CASES[name], SETTINGS, options.port) as members:
+    with cluster.Cluster(work_dir, CASES[name], BROKER_CONFIGS, options.port) as members:
         Case(tools, checks, members, LOAD_RECORDS, quick).run()

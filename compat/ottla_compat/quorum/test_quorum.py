@@ -176,11 +176,11 @@ class Case:
         leader = self.quorum.leader(60)
         self.first_change(leader)
         self.change(leader, 12)
-        second.settings["controller.quorum.auto.join.enable"] = "true"
+        second.configs["controller.quorum.auto.join.enable"] = "true"
         second.launch()
         self.await_roles(leader, {1: "Leader", 2: "Follower"})
         # After its next restart, it must not rejoin automatically when it is removed.
-        del second.settings["controller.quorum.auto.join.enable"]
+        del second.configs["controller.quorum.auto.join.enable"]
         third.launch()
         self.await_roles(leader, {1: "Leader", 2: "Follower", 3: "Observer"})
         # The tool reads the node's identity from its config file.
@@ -234,9 +234,9 @@ class Case:
 
 @pytest.mark.parametrize("name", [both_tiers(name) if name in QUICK else full_tier(name) for name in CASES])
 def test_quorum_survives_loss_of_each_voter(name, options, tools, work_dir):
-    members, settings = CASES[name]
+    members, configs = CASES[name]
     is_grown = name.endswith("grown")
-    with cluster.Cluster(work_dir, members, settings, options.port, is_dynamic=is_grown) as quorum:
+    with cluster.Cluster(work_dir, members, configs, options.port, is_dynamic=is_grown) as quorum:
         if not is_grown:
             quorum.launch()
         Case(tools, quorum).run(name)

@@ -18,7 +18,7 @@ TOOLS = {
     "configs": "kafka.admin.ConfigCommand",
 }
 # Short heartbeat intervals and lock durations keep the tests fast.
-SETTINGS = {
+BROKER_CONFIGS = {
     "group.share.heartbeat.interval.ms": "500",
     "group.share.min.heartbeat.interval.ms": "500",
     "group.share.min.session.timeout.ms": "2000",
@@ -117,18 +117,18 @@ class Harness:
         for count in counts:
             self.request(op="produce", topic=topic, partition=partition, count=count, end=end)
 
-    def group(self, name="g", **settings):
+    def group(self, name="g", **configs):
         """Configures a group and returns its ID. By default, it starts at the earliest offset."""
         group = f"{self.prefix}-{name}"
-        settings = {"share_auto_offset_reset": "earliest", **settings}
-        settings = {key.replace("_", "."): value for key, value in settings.items()}
-        self.request(op="config", group=group, settings=settings)
+        configs = {"share_auto_offset_reset": "earliest", **configs}
+        configs = {key.replace("_", "."): value for key, value in configs.items()}
+        self.request(op="config", group=group, settings=configs)
         return group
 
-    def start(self, name, group, *topics, **settings):
-        settings = {key.replace("_", "."): value for key, value in settings.items()}
+    def start(self, name, group, *topics, **configs):
+        configs = {key.replace("_", "."): value for key, value in configs.items()}
         self.request(
-            op="start", name=f"{self.prefix}/{name}", group=group, topics=list(topics), settings=settings
+            op="start", name=f"{self.prefix}/{name}", group=group, topics=list(topics), settings=configs
         )
 
     def poll(self, name, count=1, seconds=20):

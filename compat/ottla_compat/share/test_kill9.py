@@ -1,7 +1,7 @@
 """kill -9 under share consumer load. No record may be lost, or redelivered after it was accepted.
 
 The consumers of one group accept every record. They log each delivery, each attempt to acknowledge, and each
-confirmed acknowledgment, while the broker is killed at random times. After the last kill, they drain the
+confirmed acknowledgement, while the broker is killed at random times. After the last kill, they drain the
 topic. Each kill and the final check count as one case.
 """
 
@@ -93,7 +93,7 @@ def run(env, session, kills, seed, checks):
 def test_accepted_records_are_not_redelivered_after_kills(kills, options, tools, checks):
     assert not options.broker, "--broker is not supported: the test kills its broker"
     with (
-        broker.Session(options, "share-kill9", harness.SETTINGS) as session,
+        broker.Session(options, "share-kill9", harness.BROKER_CONFIGS) as session,
         harness.consumers(session.address, f"kill9-{options.kind}") as driver,
     ):
         env = harness.Harness(session.address, driver, tools)

@@ -15,7 +15,7 @@ EXPECTED = os.path.join(HERE, "expected.json")
 @pytest.fixture(scope="module")
 def env(options, tools):
     with (
-        broker.Session(options, "share", harness.SETTINGS) as session,
+        broker.Session(options, "share", harness.BROKER_CONFIGS) as session,
         harness.consumers(session.address, options.kind) as driver,
     ):
         yield harness.Harness(session.address, driver, tools)

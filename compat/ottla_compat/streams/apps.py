@@ -13,7 +13,7 @@ SOURCES = [
 ]
 
 # The broker sets the session timeout and heartbeat interval of streams groups.
-SETTINGS = {
+BROKER_CONFIGS = {
     "group.streams.min.session.timeout.ms": "2000",
     "group.streams.session.timeout.ms": "6000",
     "group.streams.min.heartbeat.interval.ms": "500",

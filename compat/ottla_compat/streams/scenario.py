@@ -19,11 +19,11 @@ from ottla_compat.streams import apps
 
 PARTITIONS = 3
 WORDS = [f"word{number}" for number in range(40)]
-SETTINGS = {
+BROKER_CONFIGS = {
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
     "transaction.state.log.num.partitions": "4",
     "offsets.topic.num.partitions": "4",
-    **apps.SETTINGS,
+    **apps.BROKER_CONFIGS,
 }
 
 
@@ -162,7 +162,7 @@ def run(options, checks):
     began, work = time.monotonic(), PROGRAMS[options.program]()
     directory = os.path.join(paths.CACHE, "run", f"streams-{options.kind}-{os.getpid()}")
     apps.class_path()
-    node = broker.Broker(options.kind, directory, options.port or broker.free_port(), SETTINGS)
+    node = broker.Broker(options.kind, directory, options.port or broker.free_port(), BROKER_CONFIGS)
     node.start()
     app = apps.App(work.program, options.protocol, node.address, node.directory)
     try:

@@ -97,7 +97,7 @@ def wait_until_stable(tools, address, timeout_s=90):
 def test_streams_groups_tool_matches_kafka(options, tools, checks):
     apps.class_path()
     outputs = {}
-    with broker.Session(options, "streams-tool", apps.SETTINGS) as session:
+    with broker.Session(options, "streams-tool", apps.BROKER_CONFIGS) as session:
         with wire.Connection(session.address, timeout=60) as connection:
             for topic in ("lines", "counts"):
                 wire.create_topic(connection, topic, 2)

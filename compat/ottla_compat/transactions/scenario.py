@@ -17,7 +17,7 @@ from ottla_compat.lib import broker, javatools, paths, wire
 from ottla_compat.lib.checks import run_standalone
 
 SOURCE, TARGET, PARTITIONS = "numbers", "doubles", 2
-SETTINGS = {
+BROKER_CONFIGS = {
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
     "transaction.state.log.num.partitions": "4",
     "offsets.topic.num.partitions": "4",
@@ -166,7 +166,7 @@ def parse_options(arguments=None):
 def run(options, checks):
     began = time.monotonic()
     directory = os.path.join(paths.CACHE, "run", f"transactions-kill9-{options.kind}-{os.getpid()}")
-    node = broker.Broker(options.kind, directory, options.port or broker.free_port(), SETTINGS)
+    node = broker.Broker(options.kind, directory, options.port or broker.free_port(), BROKER_CONFIGS)
     node.start()
     client = Client(options.client, node.address, options.records, node.directory)
     try:

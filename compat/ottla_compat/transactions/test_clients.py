@@ -20,7 +20,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 EXPECTED = os.path.join(HERE, "expected.txt")
 TRANSACTIONS = "org.apache.kafka.tools.TransactionsCommand"
 DUMP = "org.apache.kafka.tools.DumpLogSegments"
-SETTINGS = {
+BROKER_CONFIGS = {
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "500",
     # Few partitions keep the dump small.
     "transaction.state.log.num.partitions": "3",
@@ -208,7 +208,7 @@ PARTS = {
 
 
 def show(options, directory):
-    node = broker.Broker(options.kind, directory, options.port or broker.free_port(), SETTINGS)
+    node = broker.Broker(options.kind, directory, options.port or broker.free_port(), BROKER_CONFIGS)
     node.start()
     seen = []
     try:
