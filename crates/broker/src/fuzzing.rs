@@ -33,7 +33,7 @@ fn memory_max(size: usize) -> u64 {
 enum Opcode {
     /// A frame on the connection of this index.
     Frame(u8),
-    /// The end of a run of frames.
+    /// Ends the shards' current round of requests.
     EndRound,
     /// Runs the queued jobs.
     RunJobs,

@@ -31,6 +31,9 @@ use crate::client::Client;
 
 /// The admin client of a cluster, created by [`Client::admin`].
 ///
+/// Errors: a call fails with `Error::Api` if a broker returns an error code, and with `Error::TimedOut` if it
+/// exceeds the API timeout, including retries.
+///
 /// ```no_run
 /// # async fn example() -> Result<(), ottla_client::Error> {
 /// use ottla_client::{Client, NewTopic};

@@ -125,6 +125,8 @@ impl Pattern {
 
 impl Matcher<'_> {
     /// Returns `true` if the pattern matches all of `text`.
+    ///
+    /// Errors: matching exceeds the work limit.
     pub fn matches(&mut self, text: &str) -> Result<bool, TooManySteps> {
         let mut state = self.intern((Arc::from([0]), Neighbor::None));
         for input in text.chars().map(Some).chain([None]) {

@@ -157,7 +157,7 @@ mod tests {
         let (mut timers, mut timer) = (Timers::default(), Timer::default());
         timers.arm(&mut timer, at(0), 100, || "scan");
         for ms in 1..=90 {
-            timers.arm(&mut timer, at(ms), 100, || unreachable!("the entry stays"));
+            timers.arm(&mut timer, at(ms), 100, || unreachable!("the existing entry is reused"));
         }
         assert_eq!(due(&mut timers, &mut timer, 100), [false]);
         assert_eq!(timers.next(), at(190));

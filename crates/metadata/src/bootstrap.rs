@@ -88,6 +88,8 @@ impl BootstrapMetadata {
     }
 
     /// Decodes the contents of a `bootstrap.checkpoint` file.
+    ///
+    /// Errors: `bytes` is not a valid metadata snapshot.
     pub fn decode(bytes: &[u8]) -> Result<Self, SnapshotError> {
         Ok(Self { records: snapshot::decode(bytes)?.records })
     }

@@ -145,12 +145,6 @@ impl MetadataVersion {
         self >= Self::IBP_3_6_IV1
     }
 
-    /// Returns `true` if delegation tokens may be stored.
-    #[must_use]
-    pub fn is_delegation_token_supported(self) -> bool {
-        self.0 >= 14
-    }
-
     /// Returns `true` if controllers register themselves (KIP-919).
     #[must_use]
     pub fn is_controller_registration_supported(self) -> bool {
@@ -161,12 +155,6 @@ impl MetadataVersion {
     #[must_use]
     pub fn is_directory_assignment_supported(self) -> bool {
         self >= Self::IBP_3_7_IV2
-    }
-
-    /// Returns `true` if partitions may have eligible leader replicas (KIP-966).
-    #[must_use]
-    pub fn is_elr_supported(self) -> bool {
-        self.0 >= 23
     }
 
     /// Returns `true` if brokers may report cordoned log directories (KIP-1066).

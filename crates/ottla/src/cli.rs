@@ -298,7 +298,7 @@ pub struct ProduceOptions {
     /// Compression codec
     #[arg(long, short = 'z', value_enum, default_value = "none")]
     pub compression: Codec,
-    /// Required acknowledgments: 0, 1 or all
+    /// Required acknowledgements: 0, 1 or all
     #[arg(long, short, value_enum, default_value = "all")]
     pub acks: AcksOption,
     /// Maximum batch size in bytes
@@ -552,7 +552,7 @@ pub struct PerfProduceOptions {
     /// Compression codec
     #[arg(long, short = 'z', value_enum, default_value = "none")]
     pub compression: Codec,
-    /// Required acknowledgments: 0, 1 or all
+    /// Required acknowledgements: 0, 1 or all
     #[arg(long, short, value_enum, default_value = "all")]
     pub acks: AcksOption,
 }
@@ -702,10 +702,10 @@ impl From<Codec> for Compression {
     }
 }
 
-/// The acknowledgments that a producer requires (`acks`).
+/// The acknowledgements that a producer requires (`acks`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum AcksOption {
-    /// No acknowledgment: the broker does not respond.
+    /// No acknowledgement: the broker does not respond.
     #[value(name = "0")]
     None,
     /// The leader.
@@ -757,7 +757,9 @@ mod tests {
 
     #[test]
     fn missing_command_defaults_to_serve() {
-        let Command::Serve(options) = Cli::parse_from(["ottla"]).into_command() else { panic!("not serve") };
+        let Command::Serve(options) = Cli::parse_from(["ottla"]).into_command() else {
+            panic!("expected the serve command")
+        };
         assert!(options.data_dir.is_none() && options.set.is_empty());
     }
 }

@@ -49,6 +49,8 @@ pub struct FetchView<'a> {
 impl<'a> FetchView<'a> {
     /// Decodes the request whose body starts at `body_start` in `frame`. Trailing bytes are ignored, as in
     /// Kafka.
+    ///
+    /// Errors: the version is unsupported, or the body is malformed.
     pub fn new(frame: &'a [u8], body_start: usize, version: i16) -> Result<Self, DecodeError> {
         if !FetchRequest::VERSIONS.contains(&version) {
             return Err(DecodeError::UnsupportedVersion { message: FetchRequest::NAME, version });

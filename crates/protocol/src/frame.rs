@@ -95,6 +95,9 @@ pub enum RequestHeadError {
 /// Decodes the header at the start of `frame`, which excludes the length prefix. Allocates only for a client
 /// id with malformed UTF-8. Skips up to [`TAGGED_FIELDS_MAX`](crate::wire::TAGGED_FIELDS_MAX) unknown tagged
 /// fields.
+///
+/// Errors: the header is malformed, the API is unknown, or the version is unsupported (except for
+/// ApiVersions).
 pub fn decode_request_head(frame: &[u8]) -> Result<RequestHead<'_>, RequestHeadError> {
     let mut reader = Reader::new(frame);
     let key = reader.i16()?;
@@ -158,6 +161,8 @@ fn begin_frame(writer: &mut Writer) -> FrameStart {
 
 /// Finishes a frame by filling in its length. `out_of_line` is the number of bytes that belong to the frame
 /// but are not in `writer`, such as spliced records.
+///
+/// Errors: the frame is longer than `i32::MAX` bytes.
 pub fn end_frame(writer: &mut Writer, start: FrameStart, out_of_line: usize) -> Result<(), FrameTooLong> {
     let FrameStart(start) = start;
     let size = writer.len() - start - FRAME_LENGTH_SIZE + out_of_line;
@@ -167,6 +172,8 @@ pub fn end_frame(writer: &mut Writer, start: FrameStart, out_of_line: usize) -> 
 }
 
 /// Decodes a response header and returns the correlation id. The body follows in `reader`.
+///
+/// Errors: the header is malformed.
 pub fn decode_response_head(
     reader: &mut Reader<'_>,
     api_key: ApiKey,

@@ -19,7 +19,7 @@ const TOPIC_ID_VERSION: i16 = 13;
 pub struct ProduceView<'a> {
     /// Null unless the producer is transactional.
     pub transactional_id: Option<Cow<'a, str>>,
-    /// Required acknowledgments: 0 for no response, 1 for the leader's append, -1 for all in-sync replicas.
+    /// Required acknowledgements: 0 for no response, 1 for the leader's append, -1 for all in-sync replicas.
     pub acks: i16,
     /// Maximum time that the leader waits for the in-sync replicas, in milliseconds.
     pub timeout_ms: i32,
@@ -29,6 +29,8 @@ pub struct ProduceView<'a> {
 impl<'a> ProduceView<'a> {
     /// Decodes the request whose body starts at `body_start` in `frame`. Trailing bytes are ignored, as in
     /// Kafka.
+    ///
+    /// Errors: the version is unsupported, or the body is malformed.
     pub fn new(frame: &'a [u8], body_start: usize, version: i16) -> Result<Self, DecodeError> {
         if !ProduceRequest::VERSIONS.contains(&version) {
             return Err(DecodeError::UnsupportedVersion { message: ProduceRequest::NAME, version });

@@ -61,7 +61,7 @@ impl InvariantChecker {
         sim: &Sim,
         history: &mut History,
     ) -> Option<Offset> {
-        if let Some(epoch) = process.led_epoch() {
+        if let Some(epoch) = process.quorum_leader_epoch() {
             let leader = *self.controllers.entry(epoch).or_insert(index);
             if leader != index {
                 let detail =

@@ -25,7 +25,7 @@ use crate::network::{Frame, LinkId, ListenerId};
 use crate::peers::Peers;
 
 /// Maximum number of messages that a thread handles before it performs the effects.
-const MESSAGES_AT_ONCE: usize = 64;
+const MESSAGES_PER_RUN_MAX: usize = 64;
 /// Number of timer wakeups within one second at which a thread counts as spinning.
 const TICKS_MAX: u32 = 20_000;
 
@@ -40,10 +40,10 @@ pub enum Message {
     /// A response was sent, so the next queued request of the connection may be able to start.
     Resume(ConnectionId),
     /// A client has closed its connection.
-    HungUp(ConnectionId),
+    ClientClosed(ConnectionId),
 }
 
-/// The way in which a process ended.
+/// The exit reason of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Exit {
     /// It completed a controlled shutdown.
@@ -58,7 +58,7 @@ pub enum Exit {
 struct Thread {
     inbox: VecDeque<Message>,
     /// Time of its next scheduled run, if any.
-    planned: Option<u64>,
+    scheduled_at: Option<u64>,
     /// Number of timer wakeups in the second since `ticked_at`.
     ticks: u32,
     ticked_at: u64,
@@ -71,7 +71,7 @@ struct Connection {
     next_request: u64,
     next_response: u64,
     /// API and class of each request in flight, in order.
-    calls: VecDeque<(ApiKey, RequestClass)>,
+    in_flight: VecDeque<(ApiKey, RequestClass)>,
     /// Requests that wait for earlier ones to complete. They are lost if the connection ends.
     queued: VecDeque<Frame>,
     /// Responses that wait for earlier ones; `None` for a request without a response.
@@ -98,7 +98,7 @@ pub struct Process {
     shards_stopped: usize,
     /// If set, power is lost at the moment the next response of this API is sent.
     pub power_loss_after: Option<ApiKey>,
-    /// The way in which it ended, once it has.
+    /// The exit reason, once the process has ended.
     pub exit: Option<Exit>,
 }
 
@@ -156,7 +156,7 @@ impl Process {
 
     /// Returns the epoch in which this node leads the metadata quorum, if it does.
     #[must_use]
-    pub fn led_epoch(&self) -> Option<LeaderEpoch> {
+    pub fn quorum_leader_epoch(&self) -> Option<LeaderEpoch> {
         self.node.quorum_leader_epoch()
     }
 
@@ -177,14 +177,14 @@ impl Process {
 
     /// Schedules the first run of every thread.
     pub fn start(&mut self, sim: &Sim) {
-        (0..self.threads.len()).for_each(|thread| self.plan(sim, thread, sim.now() + MICRO));
+        (0..self.threads.len()).for_each(|thread| self.schedule(sim, thread, sim.now() + MICRO));
     }
 
     /// Adds a message to a thread's inbox and schedules the thread.
     pub fn send_message(&mut self, sim: &Sim, thread: usize, message: Message) {
         self.threads[thread].inbox.push_back(message);
         let delay = sim.range(MICRO, 60 * MICRO);
-        self.plan(sim, thread, sim.now() + delay);
+        self.schedule(sim, thread, sim.now() + delay);
     }
 
     /// Delivers a request, and accepts its connection first if it is new.
@@ -209,7 +209,7 @@ impl Process {
                 state: ConnectionState::new(id, peer, listener_id.name().into()),
                 next_request: 0,
                 next_response: 0,
-                calls: VecDeque::new(),
+                in_flight: VecDeque::new(),
                 queued: VecDeque::new(),
                 ready: BTreeMap::new(),
             };
@@ -221,14 +221,14 @@ impl Process {
     }
 
     /// Handles a close by the client. Requests that it sent earlier are read first.
-    pub fn hung_up(&mut self, sim: &Sim, id: ConnectionId) {
-        self.send_message(sim, usize::from(id.shard().0) + 1, Message::HungUp(id));
+    pub fn on_client_closed(&mut self, sim: &Sim, id: ConnectionId) {
+        self.send_message(sim, usize::from(id.shard().0) + 1, Message::ClientClosed(id));
     }
 
-    fn plan(&mut self, sim: &Sim, thread: usize, at: u64) {
-        let planned = &mut self.threads[thread].planned;
-        if planned.is_none_or(|planned| at < planned) {
-            *planned = Some(at);
+    fn schedule(&mut self, sim: &Sim, thread: usize, at: u64) {
+        let scheduled_at = &mut self.threads[thread].scheduled_at;
+        if scheduled_at.is_none_or(|scheduled_at| at < scheduled_at) {
+            *scheduled_at = Some(at);
             let (machine, incarnation) = (self.machine, self.incarnation);
             sim.after(at.saturating_sub(sim.now()), Event::Thread { machine, incarnation, thread });
         }
@@ -236,15 +236,17 @@ impl Process {
 
     /// Runs a thread, if it is due.
     pub fn run(&mut self, sim: &Sim, thread: usize, now: Now) {
-        if self.exit.is_some() || self.threads[thread].planned.is_none_or(|planned| planned > sim.now()) {
+        if self.exit.is_some()
+            || self.threads[thread].scheduled_at.is_none_or(|scheduled_at| scheduled_at > sim.now())
+        {
             return;
         }
-        self.threads[thread].planned = None;
+        self.threads[thread].scheduled_at = None;
         if thread > 0 && self.shards[thread - 1].is_none() {
             // The shard has not started, so its messages stay in the inbox.
             return;
         }
-        for _ in 0..MESSAGES_AT_ONCE {
+        for _ in 0..MESSAGES_PER_RUN_MAX {
             let Some(message) = self.threads[thread].inbox.pop_front() else { break };
             self.handle_message(sim, thread, message, now);
         }
@@ -260,12 +262,12 @@ impl Process {
             _ => self.perform_shard(sim, thread, now),
         }
         if !self.threads[thread].inbox.is_empty() {
-            self.plan(sim, thread, sim.now() + MICRO);
+            self.schedule(sim, thread, sim.now() + MICRO);
         }
         let deadline = self.deadline(thread);
         if deadline < Monotonic::NEVER {
             let at = self.started_at.saturating_add(deadline.0);
-            self.plan(sim, thread, at.max(sim.now() + 10 * MICRO));
+            self.schedule(sim, thread, at.max(sim.now() + 10 * MICRO));
         }
     }
 
@@ -277,7 +279,7 @@ impl Process {
     }
 
     fn shard(&mut self, thread: usize) -> &mut Shard {
-        self.shards[thread - 1].as_mut().expect("a thread runs when its shard has started")
+        self.shards[thread - 1].as_mut().expect("a thread runs only after its shard has started")
     }
 
     fn count_tick(&mut self, sim: &Sim, thread: usize) {
@@ -301,21 +303,21 @@ impl Process {
                 self.start_requests(sim, thread, id, now);
             }
             Message::Resume(id) => self.start_requests(sim, thread, id, now),
-            Message::HungUp(id) if self.connections.remove(&id).is_some() => {
+            Message::ClientClosed(id) if self.connections.remove(&id).is_some() => {
                 self.shard(thread).handle(ShardInput::ConnectionClosed(id), now);
             }
-            Message::HungUp(_) => {}
+            Message::ClientClosed(_) => {}
         }
     }
 
     /// Starts the queued requests of a connection, as far as they may overlap those in flight.
     fn start_requests(&mut self, sim: &Sim, thread: usize, id: ConnectionId, now: Now) {
-        while let Some(Connection { queued, calls, .. }) = self.connections.get_mut(&id)
+        while let Some(Connection { queued, in_flight, .. }) = self.connections.get_mut(&id)
             && let Some(class) = queued.front().map(|frame| RequestClass::of(&frame.bytes))
-            && calls.iter().all(|(_, earlier)| class.may_overlap(*earlier))
+            && in_flight.iter().all(|(_, earlier)| class.may_overlap(*earlier))
             && let Some(frame) = queued.pop_front()
         {
-            calls.push_back((frame.api, class));
+            in_flight.push_back((frame.api, class));
             self.request(sim, thread, id, &frame, now);
         }
     }
@@ -325,7 +327,7 @@ impl Process {
         let request = RequestId { connection: id, sequence: connection.next_request };
         connection.next_request += 1;
         let mut sink = ResponseSink::default();
-        let shard = self.shards[thread - 1].as_mut().expect("a thread runs when its shard has started");
+        let shard = self.shards[thread - 1].as_mut().expect("a thread runs only after its shard has started");
         match shard.request(&mut connection.state, request, &frame.bytes, &mut sink, now) {
             Dispatch::Done => self.respond(sim, request, Some(&sink)),
             Dispatch::NoResponse => self.respond(sim, request, None),
@@ -344,7 +346,7 @@ impl Process {
         assert!(is_first && request.sequence >= connection.next_response, "{request:?} got two responses");
         while let Some(response) = connection.ready.remove(&connection.next_response) {
             connection.next_response += 1;
-            let api = connection.calls.pop_front().map(|(api, _)| api);
+            let api = connection.in_flight.pop_front().map(|(api, _)| api);
             if let Some(bytes) = response {
                 sim.respond(connection.link, bytes);
                 if api == self.power_loss_after {
@@ -360,7 +362,7 @@ impl Process {
 
     /// Closes every connection that has a request in flight.
     pub fn close_busy_connections(&mut self, sim: &Sim) {
-        let busy = self.connections.iter().filter(|(_, connection)| !connection.calls.is_empty());
+        let busy = self.connections.iter().filter(|(_, connection)| !connection.in_flight.is_empty());
         for id in busy.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.close(sim, id);
         }
@@ -457,7 +459,7 @@ impl Process {
                 Ok(shard) => self.shards[usize::from(id)] = Some(shard),
                 Err(reason) => self.exit = Some(Exit::Failed(reason)),
             }
-            self.plan(sim, usize::from(id) + 1, sim.now() + MICRO);
+            self.schedule(sim, usize::from(id) + 1, sim.now() + MICRO);
         }
     }
 

@@ -384,7 +384,7 @@ impl World {
         if let Some((incarnation, id)) = link.server
             && let Some(process) = self.process(link.machine, incarnation)
         {
-            process.hung_up(&sim, id);
+            process.on_client_closed(&sim, id);
         }
     }
 

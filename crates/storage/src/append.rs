@@ -52,6 +52,8 @@ pub struct LeaderBatch<'a> {
 impl<'a> LeaderBatch<'a> {
     /// Wraps the first batch in `bytes`. Checks only the framing, so client input must pass
     /// [`crate::validation`] first. O(1).
+    ///
+    /// Errors: the header is invalid, or the batch is incomplete.
     pub fn new(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let view = BatchView::first_of(bytes)?;
         Ok(Self::from_parts(*view.header(), Cow::Borrowed(view.records_bytes())))

@@ -40,6 +40,8 @@ pub enum CheckpointError {
 }
 
 /// Reads an offset checkpoint. A missing or empty file has no entries.
+///
+/// Errors: the file is unreadable or malformed.
 pub fn read_offsets(
     disk: &dyn Disk,
     path: &Path,
@@ -69,6 +71,8 @@ pub fn write_offsets<'a>(
 
 /// Reads a leader epoch checkpoint. Returns `None` if the file is missing or empty. Entries must ascend in
 /// both epoch and offset.
+///
+/// Errors: the file is unreadable or malformed.
 pub fn read_epochs(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<EpochEntry>>, CheckpointError> {
     let Some(bytes) = read_file(disk, path, FILE_SIZE_MAX)?.filter(|bytes| !bytes.is_empty()) else {
         return Ok(None);

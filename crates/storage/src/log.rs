@@ -71,6 +71,9 @@ use truncation_marker::TruncationMarkers;
 use untrusted_snapshots::UntrustedSnapshots;
 
 /// The log of one partition.
+///
+/// Errors: a method that accesses files reports a failed disk operation as a
+/// [`StorageError`], which names the operation and the path.
 #[derive(Debug)]
 pub struct Log {
     disk: Arc<dyn Disk>,

@@ -104,6 +104,8 @@ pub struct LogDir {
 
 impl LogDir {
     /// Creates the directory if necessary, locks it, and reads `meta.properties`.
+    ///
+    /// Errors: the directory is already locked, `meta.properties` is malformed, or a disk operation fails.
     pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<Self, LogDirError> {
         disk.create_dir_all(path)?;
         let lock = disk.lock(&path.join(LOCK))?.ok_or_else(|| LogDirError::Locked(path.to_path_buf()))?;

@@ -77,6 +77,8 @@ impl MetaProperties {
     }
 
     /// Reads the file. Returns `None` if it does not exist.
+    ///
+    /// Errors: the file is unreadable or malformed.
     pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Self>, MetaPropertiesError> {
         let Some(bytes) = read_file(disk, path, FILE_SIZE_MAX)? else { return Ok(None) };
         Self::parse(&bytes)

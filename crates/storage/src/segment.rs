@@ -225,7 +225,7 @@ impl Segment {
         }
         if self.bytes_since_index_entry > index_interval_bytes {
             let relative_offset = relative_to(self.base_offset, offset);
-            let indexes = self.indexes.as_mut().expect("open in a segment that grows");
+            let indexes = self.indexes.as_mut().expect("the indexes of a growing segment are open");
             indexes.offsets.push(OffsetEntry { relative_offset, position });
             self.bytes_since_index_entry = 0;
             self.index_max_timestamp();

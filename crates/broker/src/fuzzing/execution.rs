@@ -27,7 +27,7 @@ pub(super) const TOPICS: &[Topic] = &[
 ];
 
 /// A topic that events create and delete.
-const FLEETING: Topic = topic("fleeting", 4, 1);
+const TRANSIENT_TOPIC: Topic = topic("fleeting", 4, 1);
 
 const fn topic(name: &'static str, id: u128, partitions: i32) -> Topic {
     Topic { name, id: TopicId(Uuid::from_u128(id)), partitions, log_dir: 0 }
@@ -145,10 +145,10 @@ impl Execution {
             9 => host.grant_producer_ids((detail & 3).into()),
             10 => host.publish(&[config("retention.bytes", Some("100")), config("retention.bytes", None)]),
             11 => host.publish(&[config("cleanup.policy", (detail & 1 == 0).then_some("compact"))]),
-            12 if host.image.topics.by_name(FLEETING.name).is_none() => {
-                host.publish(&metadata::create(FLEETING))
+            12 if host.image.topics.by_name(TRANSIENT_TOPIC.name).is_none() => {
+                host.publish(&metadata::create(TRANSIENT_TOPIC))
             }
-            12 => host.publish(&[metadata::delete(FLEETING)]),
+            12 => host.publish(&[metadata::delete(TRANSIENT_TOPIC)]),
             13 | 14 => host.publish(&[leader_change(detail)]),
             15 if detail & 3 == 3 => {
                 host.publish(&[feature("transaction.version", i16::from(detail >> 2) % 3)])
@@ -219,7 +219,7 @@ fn check_frame(sink: &ResponseSink, correlation_id: i32) {
     for splice in &sink.splices {
         assert!(splice.at >= last && splice.at <= sink.bytes.len(), "splices are in order");
         last = splice.at;
-        let end = splice.file.len().expect("the simulated disk knows lengths");
+        let end = splice.file.len().expect("the length of a simulated file is available");
         assert!(splice.position + splice.size <= end, "the file has the region");
     }
 }

@@ -191,7 +191,7 @@ impl Node {
             return Ok(());
         }
         if is_on_controller_listener && route(api).handler(Listener::Controller) == Some(Handler::Quorum) {
-            control.metadata_log.know_controllers(self.published.cluster.controllers.keys().copied());
+            control.metadata_log.add_known_controllers(self.published.cluster.controllers.keys().copied());
             return Ok(control.metadata_log.request(request, self.now)?);
         }
         if self.controller_channel.is_none() && self.phase != Phase::Running {

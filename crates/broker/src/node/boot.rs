@@ -108,6 +108,9 @@ impl Node {
     /// broker, so the logs can be opened immediately. In cluster mode it emits
     /// [`NodeEffect::StartShards`](super::NodeEffect::StartShards) later. `seed` seeds all ids that the node
     /// generates.
+    ///
+    /// Errors: the configuration is invalid or unsupported, or the log directories or the metadata log cannot
+    /// be opened.
     pub fn boot(disk: Arc<dyn Disk>, setup: &NodeSetup, now: Now, seed: u64) -> Result<Booted, BootError> {
         let mut random = Random::new(seed);
         let layers = ConfigLayers::of_static(Arc::clone(&setup.static_config));

@@ -169,7 +169,7 @@ pub(crate) struct MetadataLog {
     /// The snapshot that is being fetched from the leader.
     receiving: Option<Receiving>,
     /// Number of snapshot fetches started, used to name their temporary files.
-    snapshots_begun: u64,
+    snapshot_fetches_started: u64,
     /// A fetched snapshot at which the log may restart.
     received: Option<(SnapshotName, Box<Snapshot>)>,
     /// Inbound requests that wait for the quorum's response.
@@ -541,8 +541,8 @@ impl MetadataLog {
         &self.quorum
     }
 
-    /// See [`Quorum::know_controllers`].
-    pub(crate) fn know_controllers(&mut self, ids: impl IntoIterator<Item = BrokerId>) {
+    /// See [`Quorum::add_known_controllers`].
+    pub(crate) fn add_known_controllers(&mut self, ids: impl IntoIterator<Item = BrokerId>) {
         self.quorum.add_known_controllers(ids);
     }
 

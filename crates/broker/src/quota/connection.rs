@@ -88,6 +88,8 @@ impl ConnectionQuota {
     }
 
     /// Counts a new connection if the limits allow it. `listener` is the upper-case name.
+    ///
+    /// Errors: the listener has no free slot, or `ip` has reached its connection limit.
     pub fn admit(&mut self, listener: &str, ip: IpAddr) -> Result<(), ConnectionRejection> {
         if !self.has_slot(listener) {
             return Err(ConnectionRejection::NoSlot);

@@ -42,7 +42,7 @@ pub(crate) enum InterBroker {
     ShareCoordinatorKey,
 }
 
-/// The way in which a request reaches other shards.
+/// The strategy that distributes a request to other shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FanOut {
     /// The connection's shard or the control plane handles all of it.

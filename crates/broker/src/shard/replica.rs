@@ -222,7 +222,7 @@ impl ReplicaManager {
 
     /// Runs the periodic tasks that are due. Returns `true` if the checkpoint interval has elapsed.
     pub(crate) fn tick(&mut self, cx: &mut ShardContext, now: Now) -> bool {
-        self.open_some(cx, OPEN_SLICE, now);
+        self.open_unused_logs(cx, OPEN_SLICE, now);
         self.maybe_report_recovered(cx);
         let is_checkpoint_due = self.next_checkpoint <= now.mono;
         if is_checkpoint_due {

@@ -157,7 +157,7 @@ fn directory_failure_completes_delayed_requests_at_once() {
     assert_eq!(failed_dirs(&host), [0]);
 }
 
-/// A disk hangs for 30 seconds (reliability.md, fault 17).
+/// A disk hangs for 30 seconds.
 #[test]
 fn hanging_sync_delays_only_requests_that_wait_for_it() {
     let mut host = with_two_dirs();

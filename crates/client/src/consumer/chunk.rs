@@ -165,8 +165,10 @@ impl Chunk {
 
     fn update_aborted(&mut self, change: AbortedChange) {
         let (AbortedChange::Begins(next_offset) | AbortedChange::Ends(_, next_offset)) = change;
-        while let Some(begun) = self.aborted.pop_if(|transaction| transaction.first_offset < next_offset.0) {
-            self.aborted_producers.insert(ProducerId(begun.producer_id));
+        while let Some(aborted_transaction) =
+            self.aborted.pop_if(|transaction| transaction.first_offset < next_offset.0)
+        {
+            self.aborted_producers.insert(ProducerId(aborted_transaction.producer_id));
         }
         if let AbortedChange::Ends(producer_id, _) = change {
             self.aborted_producers.remove(&producer_id);

@@ -10,7 +10,7 @@ use super::queue::Limits;
 use super::transaction::{TransactionError, TransactionalProducer};
 use crate::client::Client;
 
-/// The acknowledgment required for a record to count as delivered (`acks`).
+/// The acknowledgement required for a record to count as delivered (`acks`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Acks {
     /// None: the record only has to be written to the socket. The broker sends no response, so its errors are
@@ -36,7 +36,7 @@ impl Acks {
 /// Options of a [`Producer`]. The defaults match Kafka's Java producer unless stated otherwise.
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
-    /// The required acknowledgment (`acks`, all).
+    /// The required acknowledgement (`acks`, all).
     pub acks: Acks,
     /// Whether to prevent retries from duplicating or reordering records (`enable.idempotence`, yes). Applies
     /// only with `Acks::All`.
@@ -147,7 +147,7 @@ impl ProducerBuilder {
         self
     }
 
-    /// Sets the required acknowledgment.
+    /// Sets the required acknowledgement.
     pub fn acks(mut self, acks: Acks) -> Self {
         self.options.acks = acks;
         self

@@ -28,7 +28,7 @@ pub(super) struct SentBatch {
     pub(super) bytes: Bytes,
 }
 
-/// The broker's acknowledgment of one batch.
+/// The broker's acknowledgement of one batch.
 #[derive(Debug)]
 pub(super) struct BatchAck {
     pub(super) base_offset: Option<Offset>,

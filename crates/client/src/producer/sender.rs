@@ -458,7 +458,7 @@ fn needs_metadata(error: &ProduceError) -> bool {
 }
 
 /// Completes the deliveries of all records in `finished`. `ack` holds the partition index and the leader's
-/// acknowledgment for the one batch among them that was written.
+/// acknowledgement for the one batch among them that was written.
 pub(super) fn complete_deliveries(
     finished: Vec<Finished<PendingRecord, ProduceError>>,
     ack: Option<&(i32, BatchAck)>,

@@ -514,12 +514,14 @@ impl GroupCoordinator {
         }
         while let Some((entry, key)) = self.shared.timers.pop(now) {
             match key {
-                TimerKey::Expiry => self.expiry_timer(&entry),
-                TimerKey::DeletionRetry => self.deletion_retry_timer(&entry),
-                TimerKey::Member(timer, group, member) => self.member_timer(&entry, timer, &group, &member),
-                TimerKey::StreamsAssignment(group) => self.streams_assignment_timer(&entry, &group),
+                TimerKey::Expiry => self.on_expiry_timer(&entry),
+                TimerKey::DeletionRetry => self.on_deletion_retry_timer(&entry),
+                TimerKey::Member(timer, group, member) => {
+                    self.on_member_timer(&entry, timer, &group, &member)
+                }
+                TimerKey::StreamsAssignment(group) => self.on_streams_assignment_timer(&entry, &group),
                 TimerKey::Session(..) | TimerKey::Join(_) | TimerKey::Sync(_) => {
-                    self.group_timer(&entry, key)
+                    self.on_group_timer(&entry, key)
                 }
             }
         }

@@ -1,3 +1,5 @@
+//! Tests of the regular expression engine.
+
 use super::*;
 
 /// The strings that each line of `re2j.txt` was matched against.

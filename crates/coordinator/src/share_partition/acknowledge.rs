@@ -79,6 +79,8 @@ impl AcknowledgeError {
 impl SharePartition {
     /// Applies a member's acknowledgements atomically. Each has a first and a last offset. They take effect
     /// when the returned write completes; `None` means that nothing needs to be written.
+    ///
+    /// Errors: one of the ranges cannot be acknowledged. The others are then rolled back.
     /// Source: Kafka `SharePartition.acknowledge`.
     pub fn acknowledge(
         &mut self,

@@ -502,9 +502,9 @@ impl TransactionCoordinator {
         }
         while let Some((entry, key)) = self.timers.pop(now) {
             match key {
-                TimerKey::TimedOut => self.timed_out_timer(&entry, producer_ids),
-                TimerKey::Expired => self.expired_timer(&entry),
-                TimerKey::Retry(id) => self.retry_timer(&entry, &id),
+                TimerKey::TimedOut => self.on_timeout_scan_timer(&entry, producer_ids),
+                TimerKey::Expired => self.on_expiry_scan_timer(&entry),
+                TimerKey::Retry(id) => self.on_retry_timer(&entry, &id),
                 TimerKey::QueuedAdds(id) => self.expire_queued_adds(&entry, &id),
             }
         }

@@ -140,8 +140,8 @@ fn decide_action(
         }
         TransactionState::Ongoing => Ok(Action::Fence),
         TransactionState::Empty | TransactionState::CompleteCommit | TransactionState::CompleteAbort => {
-            let knows_epoch = known.is_none_or(|(_, epoch)| epoch == metadata.producer_epoch);
-            if metadata.is_epoch_exhausted() && knows_epoch {
+            let epoch_matches = known.is_none_or(|(_, epoch)| epoch == metadata.producer_epoch);
+            if metadata.is_epoch_exhausted() && epoch_matches {
                 let next = producer_ids.next_producer_id()?;
                 return Ok(Action::Write(metadata.with_next_producer_id(
                     next,

@@ -137,7 +137,7 @@ impl TransactionCoordinator {
     }
 
     /// Handles a popped entry of the retry timer, and retries if it is due.
-    pub(super) fn retry_timer(&mut self, entry: &Entry, id: &Arc<str>) {
+    pub(super) fn on_retry_timer(&mut self, entry: &Entry, id: &Arc<str>) {
         let now = self.now.mono;
         let Some(transaction) = self.transactions.get_mut(id) else { return };
         let key = TimerKey::Retry(Arc::clone(id));

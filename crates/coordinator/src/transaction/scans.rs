@@ -17,7 +17,7 @@ use super::state::TransactionState;
 use crate::timers::{Entry, Timer};
 
 /// Number of transactional ids per slice.
-const SLICE: usize = 5_000;
+const IDS_PER_SLICE: usize = 5_000;
 
 /// The state of both scans.
 #[derive(Debug, Default)]
@@ -53,13 +53,13 @@ impl TransactionCoordinator {
     }
 
     /// Handles a popped entry of the timeout scan's timer, and scans the next slice if it is due.
-    pub(super) fn timed_out_timer(&mut self, entry: &Entry, producer_ids: &mut dyn ProducerIds) {
+    pub(super) fn on_timeout_scan_timer(&mut self, entry: &Entry, producer_ids: &mut dyn ProducerIds) {
         let timer = &mut self.scans.timed_out.timer;
         if !self.timers.is_due(timer, entry, TimerKey::TimedOut, self.now.mono) {
             return;
         }
         let after = self.scans.timed_out.last.take();
-        let (found, last) = self.slice(after, Self::is_timed_out);
+        let (found, last) = self.scan_slice(after, Self::is_timed_out);
         for id in found.into_iter().filter(|_| !has_bug(Bug::KeepAbandoned)) {
             self.fence_and_abort(&id, None, producer_ids);
         }
@@ -69,7 +69,7 @@ impl TransactionCoordinator {
     }
 
     /// Handles a popped entry of the expiry scan's timer, and scans the next slice if it is due.
-    pub(super) fn expired_timer(&mut self, entry: &Entry) {
+    pub(super) fn on_expiry_scan_timer(&mut self, entry: &Entry) {
         let timer = &mut self.scans.expired.timer;
         if !self.timers.is_due(timer, entry, TimerKey::Expired, self.now.mono) {
             return;
@@ -78,7 +78,7 @@ impl TransactionCoordinator {
         if after.is_none() && self.scans.clock.jump_ms(self.now).is_some() {
             return self.arm_expired(self.config.remove_expired_interval_ms);
         }
-        let (found, last) = self.slice(after, Self::is_expired);
+        let (found, last) = self.scan_slice(after, Self::is_expired);
         for id in found {
             self.write_tombstone(&id);
         }
@@ -89,7 +89,7 @@ impl TransactionCoordinator {
 
     /// Returns the ids in the next slice that satisfy `is_wanted`, and the slice's last id if the slice was
     /// full.
-    fn slice(
+    fn scan_slice(
         &self,
         after: Option<Arc<str>>,
         is_wanted: impl Fn(&Self, &Transaction) -> bool,
@@ -100,7 +100,7 @@ impl TransactionCoordinator {
             if is_wanted(self, transaction) {
                 found.push(Arc::clone(id));
             }
-            if index + 1 == SLICE {
+            if index + 1 == IDS_PER_SLICE {
                 return (found, Some(Arc::clone(id)));
             }
         }

@@ -1,6 +1,6 @@
 //! Comparison of streams group responses and records with a recording of Apache Kafka 4.3.1.
 //!
-//! `fixtures/streams_groups_4_3_1.txt` is the output of `client/examples/record_streams_group`. It has one
+//! `fixtures/streams_groups_4_3_1.txt` is the output of `client/examples/record_streams_group.rs`. It has one
 //! line per request to a Kafka 4.3.1 broker (API key, version, end offset of `__consumer_offsets-0` after the
 //! request, request, response), and lines for the topics and configs that apply from that point on.
 //! `fixtures/streams_groups_4_3_1.log` is that partition's segment.

@@ -17,7 +17,7 @@ struct Client {
     owned: BTreeSet<String>,
     /// Set if a response may have been lost. The client then sends a full request to get a full response.
     needs_full_request: bool,
-    is_away: bool,
+    has_left_temporarily: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -126,7 +126,7 @@ impl Group {
         let (epoch, has) =
             response.split_once(" has ").map_or((response, None), |(epoch, has)| (epoch, Some(has)));
         client.epoch = epoch.parse().unwrap();
-        client.is_away = false;
+        client.has_left_temporarily = false;
         client.needs_full_request = false;
         if let Some(has) = has {
             client.owned = partitions(has);
@@ -142,7 +142,7 @@ impl Group {
                 // A client revokes all its partitions before it sends the leave heartbeat.
                 let is_static = !instance(client).is_empty();
                 let epoch = if is_static { -2 } else { -1 };
-                self.clients[client] = Client { is_away: is_static, ..Client::default() };
+                self.clients[client] = Client { has_left_temporarily: is_static, ..Client::default() };
                 self.run(&format!("beat {} epoch={epoch}{}", CLIENTS[client], instance(client)));
             }
             Step::Rejoin { client } => {

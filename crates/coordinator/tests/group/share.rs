@@ -8,10 +8,10 @@ fn partitions_are_assigned_after_state_initialization() {
         r"
         topics t=2              =>
         share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
-                                => writes a @2 has nothing; writes states begun t:0,1
+                                => writes a @2 has nothing; writes states initializing t:0,1
                                 => share-beat a: epoch 2 has nothing; initializes state 2 of t:0,1 at [-1]
         share-beat a epoch=2    => share-beat a: epoch 2
-        states                  => writes states made t:0,1
+        states                  => writes states initialized t:0,1
         after 1s                =>
         share-beat a epoch=2    => writes g epoch 3; writes a wants t:0,1; writes target epoch 3
                                 => writes a @3 has t:0,1; share-beat a: epoch 3 has t:0,1
@@ -29,9 +29,9 @@ fn members_share_partitions_if_they_outnumber_them() {
         r"
         topics t=2              =>
         share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
-                                => writes a @2 has nothing; writes states begun t:0,1
+                                => writes a @2 has nothing; writes states initializing t:0,1
                                 => share-beat a: epoch 2 has nothing; initializes state 2 of t:0,1 at [-1]
-        states                  => writes states made t:0,1
+        states                  => writes states initialized t:0,1
         after 1s                =>
         share-beat b epoch=0    => writes b reads t; writes g epoch 3; writes a wants t:0; writes b wants t:1
                                 => writes target epoch 3; writes b @3 has t:1; share-beat b: epoch 3 has t:1
@@ -60,9 +60,9 @@ fn member_is_removed_on_session_timeout() {
         r"
         topics t=1              =>
         share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
-                                => writes a @2 has nothing; writes states begun t:0
+                                => writes a @2 has nothing; writes states initializing t:0
                                 => share-beat a: epoch 2 has nothing; initializes state 2 of t:0 at [-1]
-        states                  => writes states made t:0
+        states                  => writes states initialized t:0
         after 44999ms           =>
         share-show g            => share-show g: g Stable 2/2 simple (a @2 nothing)
         after 1ms               => writes a current gone; writes a target gone; writes a member gone; writes g epoch 3
@@ -77,16 +77,16 @@ fn failed_state_initialization_is_retried() {
         r"
         topics t=1              =>
         share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
-                                => writes a @2 has nothing; writes states begun t:0
+                                => writes a @2 has nothing; writes states initializing t:0
                                 => share-beat a: epoch 2 has nothing; initializes state 2 of t:0 at [-1]
         states COORDINATOR_NOT_AVAILABLE => writes states
-        share-beat a epoch=2    => writes states begun t:0; share-beat a: epoch 2; initializes state 2 of t:0 at [-1]
+        share-beat a epoch=2    => writes states initializing t:0; share-beat a: epoch 2; initializes state 2 of t:0 at [-1]
         # The share coordinator does not respond, so the request is retried after 30 s.
         after 29s               =>
         share-beat a epoch=2    => share-beat a: epoch 2
         after 1s                =>
-        share-beat a epoch=2    => writes states begun t:0; share-beat a: epoch 2; initializes state 2 of t:0 at [-1]
-        states                  => writes states made t:0
+        share-beat a epoch=2    => writes states initializing t:0; share-beat a: epoch 2; initializes state 2 of t:0 at [-1]
+        states                  => writes states initialized t:0
     ",
     );
 }
@@ -98,11 +98,11 @@ fn state_initialization_is_retried_after_wall_clock_moves_back() {
         topics t=1              =>
         clock-error 1d          =>
         share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
-                                => writes a @2 has nothing; writes states begun t:0
+                                => writes a @2 has nothing; writes states initializing t:0
                                 => share-beat a: epoch 2 has nothing; initializes state 2 of t:0 at [-1]
         clock-error 0s          =>
         after 30s               =>
-        share-beat a epoch=2    => writes states begun t:0; share-beat a: epoch 2; initializes state 2 of t:0 at [-1]
+        share-beat a epoch=2    => writes states initializing t:0; share-beat a: epoch 2; initializes state 2 of t:0 at [-1]
     ",
     );
 }
@@ -113,9 +113,9 @@ fn group_survives_restart() {
         r"
         topics t=1              =>
         share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
-                                => writes a @2 has nothing; writes states begun t:0
+                                => writes a @2 has nothing; writes states initializing t:0
                                 => share-beat a: epoch 2 has nothing; initializes state 2 of t:0 at [-1]
-        states                  => writes states made t:0
+        states                  => writes states initialized t:0
         after 1s                =>
         share-beat a epoch=2    => writes g epoch 3; writes a wants t:0; writes target epoch 3
                                 => writes a @3 has t:0; share-beat a: epoch 3 has t:0
@@ -135,12 +135,12 @@ fn failed_append_is_rolled_back() {
         topics t=1              =>
         log hold                =>
         share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
-                                => writes a @2 has nothing; writes states begun t:0
+                                => writes a @2 has nothing; writes states initializing t:0
         log fails NOT_ENOUGH_REPLICAS => share-beat a: COORDINATOR_NOT_AVAILABLE
         share-show g            => share-show g: GROUP_ID_NOT_FOUND
         log auto                =>
         share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
-                                => writes a @2 has nothing; writes states begun t:0
+                                => writes a @2 has nothing; writes states initializing t:0
                                 => share-beat a: epoch 2 has nothing; initializes state 2 of t:0 at [-1]
     ",
     );
@@ -151,18 +151,18 @@ fn admin_alters_offsets_and_deletes_empty_group() {
     check(
         r"
         topics t=2 u=1          =>
-        share-alter t-0=5       => writes states begun t:0; initializes state 1 of t:0 at [5]
-        states                  => writes states made t:0; share-alter t-0=5: ok
+        share-alter t-0=5       => writes states initializing t:0; initializes state 1 of t:0 at [5]
+        states                  => writes states initialized t:0; share-alter t-0=5: ok
         share-alter t-7=5       => share-alter t-7=5: UNKNOWN_TOPIC_OR_PARTITION
         share-alter t-0=-1      => share-alter t-0=-1: INVALID_REQUEST
         share-alter x-0=5       => share-alter x-0=5: UNKNOWN_TOPIC_OR_PARTITION
         share-partitions        => share-partitions: t:0
-        share-delete t          => writes states going t; deletes state of t:0
+        share-delete t          => writes states deleting t; deletes state of t:0
         states                  => writes states; share-delete t: ok
         share-delete u          => share-delete u: UNKNOWN_TOPIC_OR_PARTITION
-        share-alter u-0=1       => writes states begun u:0; initializes state 1 of u:0 at [1]
-        states                  => writes states made u:0; share-alter u-0=1: ok
-        delete g                => writes states going u; deletes state of u:0
+        share-alter u-0=1       => writes states initializing u:0; initializes state 1 of u:0 at [1]
+        states                  => writes states initialized u:0; share-alter u-0=1: ok
+        delete g                => writes states deleting u; deletes state of u:0
         states                  => writes target gone; writes states gone; writes g gone; delete g: ok
         share-show g            => share-show g: GROUP_ID_NOT_FOUND
         list                    => list:
@@ -178,9 +178,9 @@ fn non_empty_group_rejects_admin_changes_and_other_protocols() {
         r"
         topics t=1              =>
         share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
-                                => writes a @2 has nothing; writes states begun t:0
+                                => writes a @2 has nothing; writes states initializing t:0
                                 => share-beat a: epoch 2 has nothing; initializes state 2 of t:0 at [-1]
-        states                  => writes states made t:0
+        states                  => writes states initialized t:0
         share-alter t-0=5       => share-alter t-0=5: NON_EMPTY_GROUP
         share-delete t          => share-delete t: NON_EMPTY_GROUP
         delete g                => delete g: NON_EMPTY_GROUP
@@ -199,11 +199,11 @@ fn deleted_topic_is_removed_from_state_metadata() {
         r"
         topics t=1 u=1          =>
         share-beat a epoch=0 topics=t+u => writes a reads t+u; writes g epoch 2; writes a wants nothing; writes target epoch 2
-                                => writes a @2 has nothing; writes states begun t:0+u:0
+                                => writes a @2 has nothing; writes states initializing t:0+u:0
                                 => share-beat a: epoch 2 has nothing; initializes state 2 of t:0+u:0 at [-1]
-        states                  => writes states made t:0+u:0
+        states                  => writes states initialized t:0+u:0
         topic-gone u            =>
-        topic-deleted u id=117  => writes states made t:0
+        topic-deleted u id=117  => writes states initialized t:0
         share-partitions        => share-partitions: t:0
     ",
     );

@@ -153,11 +153,11 @@ pub fn show_share_record(topics: &Topics, record: &Record) -> String {
                     let _ = write!(shown, " {what} {list}");
                 }
             };
-            show("begun", &value.initializing_topics);
-            show("made", &value.initialized_topics);
+            show("initializing", &value.initializing_topics);
+            show("initialized", &value.initialized_topics);
             if !value.deleting_topics.is_empty() {
                 let names: Vec<&str> = value.deleting_topics.iter().map(|topic| &*topic.topic_name).collect();
-                let _ = write!(shown, " going {}", names.join("+"));
+                let _ = write!(shown, " deleting {}", names.join("+"));
             }
             shown
         }

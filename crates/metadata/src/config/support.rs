@@ -60,8 +60,8 @@ pub(crate) fn check_dynamic(key: &str, value: &str) -> Result<(), String> {
 pub fn why_ignored(kind: ConfigResourceType, key: &str, value: &str) -> Option<&'static str> {
     let plain = listener_scoped(key).filter(|_| kind == ConfigResourceType::Broker);
     let Some(def) = describe::def_of(kind, plain.unwrap_or(key)) else {
-        let is_provider_setting = kind == ConfigResourceType::Broker && key.starts_with(CONFIG_PROVIDERS);
-        return (!is_provider_setting).then_some("the key is unknown");
+        let is_provider_config = kind == ConfigResourceType::Broker && key.starts_with(CONFIG_PROVIDERS);
+        return (!is_provider_config).then_some("the key is unknown");
     };
     match def.status {
         Status::Implemented if plain.is_none() => None,

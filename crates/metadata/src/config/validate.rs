@@ -16,7 +16,6 @@ pub use groups::group_configs;
 
 use ottla_protocol::error::ErrorCode;
 
-use super::table::DYNAMIC_ONLY_BROKER_CONFIGS;
 use super::{BrokerConfig, ConfigDef, ConfigValue};
 use super::{ConfigLayers, UpdateMode, broker_def, client_metrics_def, support, topic_def};
 use crate::api_error::ApiError;
@@ -340,12 +339,6 @@ fn parse(def: Option<&ConfigDef>, text: &str) -> Result<Option<ConfigValue>, Api
 #[must_use]
 pub fn is_list(def: Option<&ConfigDef>) -> bool {
     def.is_some_and(|def| def.value_type == super::ConfigType::List)
-}
-
-/// Returns `true` if the key can only be set dynamically, not in the configuration file.
-#[must_use]
-pub fn is_dynamic_only(name: &str) -> bool {
-    DYNAMIC_ONLY_BROKER_CONFIGS.iter().any(|def| def.name == name)
 }
 
 #[cfg(test)]

@@ -180,12 +180,12 @@ impl Controller {
     fn replace_all(
         &self,
         resource: &ConfigResource,
-        given: NewValues,
+        requested: NewValues,
         context: &RequestContext<'_>,
         layers: &ConfigLayers,
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let nulls: Vec<_> =
-            given.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| &**name).collect();
+            requested.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| &**name).collect();
         if !nulls.is_empty() {
             let reason = format!("Null value not supported for : {}", nulls.join(", "));
             return Err(ApiError::invalid_request(reason));
@@ -195,10 +195,12 @@ impl Controller {
             resource.kind != ConfigResourceType::Broker
                 && existing.get(name.as_str()).map(|text| &**text) == value.as_deref()
         };
-        let deleted =
-            existing.keys().filter(|name| !given.contains_key(&***name)).map(|name| (name.to_string(), None));
+        let deleted = existing
+            .keys()
+            .filter(|name| !requested.contains_key(&***name))
+            .map(|name| (name.to_string(), None));
         let mut values: NewValues = deleted.collect();
-        values.extend(given.into_iter().filter(|(name, value)| !unchanged(name, value)));
+        values.extend(requested.into_iter().filter(|(name, value)| !unchanged(name, value)));
         self.check(resource, &existing, &values, context.is_forwarded, layers)?;
         self.check_exists(resource)?;
         Ok(to_records(resource, values))
@@ -453,12 +455,12 @@ fn new_values(
     let mut values = NewValues::new();
     for change in changes {
         let current = existing.get(change.name.as_str()).map(|text| text.to_string());
-        let given = change.value.as_deref().unwrap_or_default();
+        let requested = change.value.as_deref().unwrap_or_default();
         let new = match change.operation {
-            AlterOperation::Set => Some(given.to_string()),
+            AlterOperation::Set => Some(requested.to_string()),
             AlterOperation::Delete => None,
             AlterOperation::Append | AlterOperation::Subtract => {
-                Some(altered_list(resource, change, current.as_deref(), given)?)
+                Some(altered_list(resource, change, current.as_deref(), requested)?)
             }
         };
         if new != current || resource.kind == ConfigResourceType::Broker {
@@ -472,7 +474,7 @@ fn altered_list(
     resource: &ConfigResource,
     change: &ConfigChange,
     current: Option<&str>,
-    given: &str,
+    requested: &str,
 ) -> Result<String, ApiError> {
     let def = describe::def_of(resource.kind, &change.name);
     if !validate::is_list(def) {
@@ -487,10 +489,10 @@ fn altered_list(
     let mut counts = BTreeMap::<&str, usize>::new();
     if change.operation == AlterOperation::Append {
         counts.extend(items.iter().map(|item| (*item, 1)));
-        items.extend(given.split(',').filter(|item| counts.insert(item, 1).is_none()));
+        items.extend(requested.split(',').filter(|item| counts.insert(item, 1).is_none()));
     } else {
         // Each given item removes the first remaining occurrence.
-        given.split(',').for_each(|item| *counts.entry(item).or_default() += 1);
+        requested.split(',').for_each(|item| *counts.entry(item).or_default() += 1);
         items.retain(|item| {
             counts.get_mut(item).filter(|count| **count > 0).map(|count| *count -= 1).is_none()
         });

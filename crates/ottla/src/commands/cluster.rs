@@ -25,7 +25,7 @@ use super::output::{align_right, bytes, or_broken_pipe, print_json, print_table,
 use crate::cli::{ClusterArgs, ClusterCommand, MoveOptions};
 
 /// Maximum number of partitions that are listed in one line of the status.
-const NAMED_MAX: usize = 10;
+const LISTED_PARTITIONS_MAX: usize = 10;
 
 /// Runs `ottla cluster`.
 pub async fn run(args: ClusterArgs) -> anyhow::Result<ExitCode> {
@@ -331,13 +331,13 @@ fn state(broker: &BrokerDescription, dirs: &BTreeMap<BrokerId, Vec<LogDir>>) -> 
     }
 }
 
-/// Formats a count and at most [`NAMED_MAX`] names, as in `3 (a-0, a-1, b-0)`.
+/// Formats a count and at most [`LISTED_PARTITIONS_MAX`] names, as in `3 (a-0, a-1, b-0)`.
 fn list_partitions(partitions: &[String]) -> String {
     if partitions.is_empty() {
         return "0".to_owned();
     }
-    let shown = partitions[..partitions.len().min(NAMED_MAX)].join(", ");
-    let more = if partitions.len() > NAMED_MAX { ", ..." } else { "" };
+    let shown = partitions[..partitions.len().min(LISTED_PARTITIONS_MAX)].join(", ");
+    let more = if partitions.len() > LISTED_PARTITIONS_MAX { ", ..." } else { "" };
     format!("{} ({shown}{more})", partitions.len())
 }
 

@@ -67,6 +67,8 @@ pub struct BatchView<'a> {
 
 impl<'a> BatchView<'a> {
     /// Returns the batch at the start of `bytes`, ignoring any bytes after it. O(1).
+    ///
+    /// Errors: the header is invalid, or the batch is incomplete.
     pub fn first_of(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(bytes)?;
         let needed = header.size_bytes;
@@ -101,6 +103,8 @@ impl<'a> BatchView<'a> {
 
     /// Returns the uncompressed records, borrowed if the batch is not compressed. `limit` is the maximum
     /// decompressed size in bytes.
+    ///
+    /// Errors: the codec is unknown, or the compressed data is invalid or exceeds `limit`.
     pub fn uncompressed_records(&self, limit: usize) -> Result<Cow<'a, [u8]>, CompressionError> {
         match self.header.attributes.compression()? {
             Compression::None => Ok(Cow::Borrowed(self.records_bytes())),
@@ -160,6 +164,8 @@ pub struct BatchMut<'a> {
 
 impl<'a> BatchMut<'a> {
     /// Returns the batch at the start of `bytes`, ignoring any bytes after it. O(1).
+    ///
+    /// Errors: the header is invalid, or the batch is incomplete.
     pub fn first_of(bytes: &'a mut [u8]) -> Result<Self, BatchError> {
         let size_bytes = BatchView::first_of(bytes)?.bytes.len();
         Ok(Self { bytes: &mut bytes[..size_bytes] })

@@ -187,6 +187,7 @@ pub fn decompress(compression: Compression, bytes: &[u8], limit: usize) -> Resul
 
 /// Decompresses a magic 0 message set. Its LZ4 frames have an incorrect header checksum, which is ignored.
 ///
+/// Errors: the compressed data is invalid or exceeds `limit`.
 /// Source: KIP-57; Kafka `Lz4BlockInputStream.ignoreFlagDescriptorChecksum`.
 pub fn decompress_magic_0(
     compression: Compression,
@@ -241,6 +242,8 @@ impl<'a> Decoder<'a> {
 
     /// Appends the next chunk of output to `out` and returns its size, or 0 at the end of the stream. A chunk
     /// is at most 4 MiB, except that a raw snappy block is always one chunk.
+    ///
+    /// Errors: the compressed data is invalid, or the output exceeds the limit.
     pub fn read_onto(&mut self, out: &mut Vec<u8>) -> Result<usize, CompressionError> {
         let before = out.len();
         // Allow one extra byte, to distinguish a stream that ends exactly at the limit from a longer one.

@@ -86,6 +86,8 @@ impl ControlRecordType {
 
     /// Decodes the type from `key`. Returns `None` for an unknown type, which readers skip. Trailing bytes
     /// are ignored, because a newer key version may add fields.
+    ///
+    /// Errors: the key is too short, or its version is negative.
     pub fn from_key(key: Option<&[u8]>) -> Result<Option<Self>, ControlRecordError> {
         let key = key.unwrap_or_default();
         let Some(&[a, b, c, d]) = key.first_chunk() else {
@@ -97,12 +99,6 @@ impl ControlRecordType {
         }
         let code = i16::from_be_bytes([c, d]);
         Ok(Self::ALL.into_iter().find(|kind| kind.code() == code))
-    }
-
-    /// Returns `true` if records of this type end a transaction.
-    #[must_use]
-    pub const fn is_transaction_marker(self) -> bool {
-        matches!(self, Self::Abort | Self::Commit)
     }
 }
 
@@ -135,6 +131,8 @@ pub struct EndTransactionMarker {
 
 impl EndTransactionMarker {
     /// Decodes the marker in a control record. Returns `None` for any other type of control record.
+    ///
+    /// Errors: the key or the value is malformed.
     pub fn from_record(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Option<Self>, ControlRecordError> {
         let result = match ControlRecordType::from_key(key)? {
             Some(ControlRecordType::Abort) => TransactionResult::Abort,

@@ -106,6 +106,8 @@ pub enum AnyHeader {
 
 impl AnyHeader {
     /// Parses the header at the start of `bytes`. The rest of the batch need not be present.
+    ///
+    /// Errors: the header is incomplete or invalid.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         match BatchPeek::parse(bytes)?.magic {
             0 | 1 => LegacyHeader::parse(bytes).map(Self::Legacy),
@@ -176,6 +178,8 @@ pub struct LegacyView<'a> {
 
 impl<'a> LegacyView<'a> {
     /// Returns the message at the start of `bytes`, ignoring any bytes after it.
+    ///
+    /// Errors: the header is invalid, or the message is incomplete.
     pub fn first_of(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let header = LegacyHeader::parse(bytes)?;
         let needed = header.size_bytes;

@@ -74,6 +74,8 @@ pub struct RecordView<'a> {
 impl<'a> RecordView<'a> {
     /// Reads the record at `*position` in `bytes` and advances `*position` past it. Validates the whole
     /// record, including its headers.
+    ///
+    /// Errors: the record is incomplete or malformed.
     pub fn read(bytes: &'a [u8], position: &mut usize) -> Result<Self, RecordFault> {
         let start = *position;
         let body_size = read_varint(bytes, position)?;

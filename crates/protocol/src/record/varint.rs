@@ -20,6 +20,8 @@ pub const VARINT_SIZE_MAX: usize = 5;
 pub const VARLONG_SIZE_MAX: usize = 10;
 
 /// Reads a zigzag 32-bit integer at `*position` in `bytes` and advances `*position` past it.
+///
+/// Errors: the encoding is incomplete or too long.
 #[inline]
 pub fn read_varint(bytes: &[u8], position: &mut usize) -> Result<i32, VarintError> {
     match read_short_form(bytes, position) {
@@ -29,6 +31,8 @@ pub fn read_varint(bytes: &[u8], position: &mut usize) -> Result<i32, VarintErro
 }
 
 /// Reads a zigzag 64-bit integer at `*position` in `bytes` and advances `*position` past it.
+///
+/// Errors: the encoding is incomplete or too long.
 #[inline]
 pub fn read_varlong(bytes: &[u8], position: &mut usize) -> Result<i64, VarintError> {
     match read_short_form(bytes, position) {

@@ -50,6 +50,8 @@ enum Mode {
 }
 
 /// Reader that decodes values from a byte slice, in the classic or the compact encoding.
+///
+/// Errors: every read returns a [`DecodeError`] if the input ends early, is malformed, or exceeds a limit.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     bytes: &'a [u8],

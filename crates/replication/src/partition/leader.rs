@@ -163,7 +163,7 @@ impl Leader {
     /// Returns `true` if the high watermark has reached the start of this leader epoch. Until then it is only
     /// a lower bound of what earlier leaders committed.
     #[must_use]
-    pub fn knows_committed_end(&self) -> bool {
+    pub fn is_high_watermark_current(&self) -> bool {
         self.high_watermark >= self.epoch_start
     }
 

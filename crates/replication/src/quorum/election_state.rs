@@ -59,6 +59,8 @@ impl ElectionState {
 
     /// Parses the file's content. Also returns the voter ids, which only version 0 stores. As in Kafka, only
     /// the first line is read.
+    ///
+    /// Errors: the JSON is malformed, or its `data_version` is unknown.
     pub fn from_json(text: &str) -> Result<(Self, Vec<BrokerId>), ElectionStateError> {
         let line = text.lines().next().unwrap_or_default();
         let object: Map<String, Value> =

@@ -345,7 +345,7 @@ impl Joiner<'_> {
 
 fn next_id(running: &RunningCluster) -> BrokerId {
     let free = (1..).map(BrokerId).find(|id| !running.used_ids.contains(id));
-    free.expect("there are fewer nodes than numbers")
+    free.expect("an unused node id exists")
 }
 
 /// Returns `true` if a partition without a leader has a replica on `broker`.

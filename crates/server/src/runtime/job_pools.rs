@@ -129,7 +129,8 @@ impl Pool {
                 Err(error) => assert!(state.threads > 0, "cannot start a {} thread: {error}", self.name),
             }
         }
-        // Unlock first: a thread that wakes up to a held lock would sleep again, and delay an acknowledgment.
+        // Unlock first: a thread that wakes up to a held lock would sleep again, and delay an
+        // acknowledgement.
         drop(state);
         self.has_work.notify_one();
     }

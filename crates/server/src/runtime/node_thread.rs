@@ -42,7 +42,7 @@ pub(crate) enum NodeEvent {
 pub(crate) struct NodeSetup {
     pub node: Node,
     pub clock: Clock,
-    pub settings: ConfigResolver,
+    pub config_resolver: ConfigResolver,
     pub admission: Arc<Admission>,
     pub pools: Arc<JobPools>,
     pub inbox: Receiver<NodeInput>,
@@ -62,7 +62,7 @@ pub(crate) struct NodeSetup {
 pub(crate) fn run(setup: NodeSetup) {
     let mut host = NodeHost {
         node: setup.node,
-        settings: setup.settings,
+        config_resolver: setup.config_resolver,
         admission: setup.admission,
         shards: setup.shards,
         shard_count: setup.shard_count,
@@ -93,7 +93,7 @@ pub(crate) fn run(setup: NodeSetup) {
 
 struct NodeHost {
     node: Node,
-    settings: ConfigResolver,
+    config_resolver: ConfigResolver,
     admission: Arc<Admission>,
     shards: Vec<UnboundedSender<ShardMessage>>,
     shard_count: usize,
@@ -122,9 +122,9 @@ impl NodeHost {
             NodeEffect::SendToPeer(request) => drop(self.to_peers.send(request)),
             NodeEffect::Publish { image, changes } => {
                 if changes.has_broker_configs()
-                    && let Ok(config) = self.settings.broker(&image)
+                    && let Ok(config) = self.config_resolver.broker(&image)
                 {
-                    self.admission.configure(&config, &self.settings.layers(&image));
+                    self.admission.configure(&config, &self.config_resolver.layers(&image));
                     self.report(NodeEvent::Configured(Box::new(config)));
                 }
                 // Data shards that have not started yet get their first image from `StartShards`.

@@ -90,15 +90,15 @@ impl Threads {
         let total_count = shard_count + u16::from(booted.is_cluster_mode);
         let (to_shards, mut unstarted): (Vec<_>, Vec<_>) =
             (0..total_count).map(|_| mpsc::unbounded_channel()).unzip();
-        let settings = ConfigResolver::new(Arc::clone(&static_config), config.node.id);
-        let dynamic_config = settings.broker_at_start(&booted.image)?;
-        let admission = Admission::new(&dynamic_config, &settings.layers(&booted.image), descriptors);
+        let config_resolver = ConfigResolver::new(Arc::clone(&static_config), config.node.id);
+        let dynamic_config = config_resolver.broker_at_start(&booted.image)?;
+        let admission = Admission::new(&dynamic_config, &config_resolver.layers(&booted.image), descriptors);
         to_supervisor.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs)?);
         let node = node_thread::NodeSetup {
             node: booted.node,
             clock,
-            settings,
+            config_resolver,
             admission: Arc::clone(&admission),
             pools: Arc::clone(&pools),
             inbox: node_inbox,

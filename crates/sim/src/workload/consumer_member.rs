@@ -45,7 +45,7 @@ pub trait Heartbeat: Request {
     fn assignment(response: Self::Response) -> (i32, Option<Vec<i32>>);
 }
 
-/// The way in which a membership ended.
+/// The reason why a membership ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Crashed,

@@ -151,11 +151,11 @@ pub async fn run(context: ClientContext, guarantee: Guarantee, topic: &'static s
             let request = produce(&topic_partition, topic_id, acks, batch.records.clone());
             batch.response = Some(client.send(node, &request, TIMEOUT));
         }
-        let response = window[0].response.take().expect("everything is sent").get().await;
+        let response = window[0].response.take().expect("every batch in the window was sent").get().await;
         let outcome = response.as_ref().map(produced);
         match outcome {
             Ok((ErrorCode::NONE, offset)) => {
-                let batch = window.pop_front().expect("it was sent");
+                let batch = window.pop_front().expect("the window is not empty");
                 sim.log(|| {
                     let first = batch.values[0];
                     format!("{}: {first} is at {offset} of {topic}-{partition}", client.name)
@@ -165,7 +165,7 @@ pub async fn run(context: ClientContext, guarantee: Guarantee, topic: &'static s
                 sim.think(0, pace).await;
             }
             Ok((ErrorCode::DUPLICATE_SEQUENCE_NUMBER, _)) if is_idempotent => {
-                let batch = window.pop_front().expect("it was sent");
+                let batch = window.pop_front().expect("the window is not empty");
                 context.history().acknowledge(&topic_partition, None, &batch.values);
                 has_begun = true;
             }

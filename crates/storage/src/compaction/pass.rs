@@ -48,7 +48,7 @@ impl MapPass {
 
     /// Removes and returns the map, once the pass is done.
     pub(super) fn take_map(&mut self) -> OffsetMap {
-        self.map.take().expect("taken once")
+        self.map.take().expect("the map is taken only once")
     }
 
     /// Processes the next batch.

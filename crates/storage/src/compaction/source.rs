@@ -92,7 +92,7 @@ impl BatchReader {
         let bytes = &self.buffer[at..at + size];
         let batch = match BatchView::first_of(bytes) {
             Ok(batch) => Batch::Current(batch),
-            Err(_) => Batch::Legacy(LegacyView::first_of(bytes).expect("checked")),
+            Err(_) => Batch::Legacy(LegacyView::first_of(bytes).expect("the batch was validated")),
         };
         self.position += size as u32;
         self.expected = batch.header().next_offset();

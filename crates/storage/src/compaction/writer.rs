@@ -55,7 +55,7 @@ impl CleanedSegment {
 
     /// Appends a batch, which must come after the last one.
     pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), CleanError> {
-        let header = AnyHeader::parse(bytes).expect("a whole batch");
+        let header = AnyHeader::parse(bytes).expect("the batch is complete");
         // Recompressed batches may be larger than they were.
         if u64::from(self.segment.size) + bytes.len() as u64 > i32::MAX as u64 {
             return Err(CleanError::TooLarge { base_offset: self.segment.base_offset });

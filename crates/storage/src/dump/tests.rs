@@ -1,3 +1,5 @@
+//! Tests of file dumps.
+
 use std::ops::ControlFlow;
 
 use ottla_protocol::record::control::TransactionResult;

@@ -238,7 +238,7 @@ mod tests {
         let Err(ReadFault::Cold(cold)) =
             neighbors(&index, Key::Offset(2), &mut block, location, Access::Cached)
         else {
-            panic!("it is cold");
+            panic!("expected a cold read");
         };
         cold.run().unwrap();
         let found = neighbors(&index, Key::Offset(2), &mut block, location, Access::Cached).unwrap();

@@ -149,7 +149,7 @@ impl SimulatedDisk {
     /// Flips one bit of a file, counted from 0, as [`Self::corrupt`] does.
     pub fn flip_bit(&self, path: &Path, bit: u64) {
         self.corrupt(path, |bytes| {
-            let index = usize::try_from(bit / 8).expect("a position in memory");
+            let index = usize::try_from(bit / 8).expect("the position fits `usize`");
             bytes[index] ^= 1 << (bit % 8);
         });
     }

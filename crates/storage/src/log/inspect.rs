@@ -11,7 +11,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
 use super::open::{Extent, OpenContext};
-use super::recover::{BadBatch, BatchBounds, Previous, blame, check_batch};
+use super::recover::{BadBatch, BatchBounds, Previous, check_batch, locate_corruption};
 use crate::batch_scanner::{Access, BatchFault, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
 use crate::config::LogConfig;
 use crate::error::StorageError;
@@ -247,7 +247,8 @@ fn find_corrupt_ranges_in_segment(
             Err(fault) => fault,
         };
         let before = previous.take();
-        let bad = blame(before.as_ref(), BadBatch { position, expected, epoch_before: *epoch, fault });
+        let bad =
+            locate_corruption(before.as_ref(), BadBatch { position, expected, epoch_before: *epoch, fault });
         let search = Search {
             file,
             segment: segment.base_offset,

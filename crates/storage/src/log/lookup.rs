@@ -6,7 +6,7 @@ use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::Offset;
 
 use super::Log;
-use super::recover::{BadBatch, BatchBounds, Previous, blame, check_batch};
+use super::recover::{BadBatch, BatchBounds, Previous, check_batch, locate_corruption};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, check_crc};
 use crate::error::StorageError;
 use crate::index::lookup::{Key, neighbors};
@@ -279,7 +279,7 @@ impl Log {
             let before = last.take();
             let entry = before.as_ref().map(|(position, header, _)| (*position, *header));
             let bad = BadBatch { position, expected, epoch_before: None, fault };
-            let bad = blame(before.as_ref().map(|(.., previous)| previous), bad);
+            let bad = locate_corruption(before.as_ref().map(|(.., previous)| previous), bad);
             expected = bad.expected;
             if bad.has_valid_crc() {
                 // The previous batch was the corrupt one, so check the current one again.

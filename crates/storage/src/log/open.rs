@@ -100,6 +100,9 @@ impl Log {
     /// After an unclean shutdown, every segment from the recovery point on is scanned: its batches are
     /// verified, its indexes, the leader epochs and the producer state are rebuilt, and the log is truncated
     /// at the first invalid batch. Blocks on disk I/O.
+    ///
+    /// Errors: the log is corrupt and `context` does not allow truncation, the directory has another topic
+    /// id, or a disk operation fails.
     /// Source: Kafka `LogLoader`.
     pub fn open(
         disk: Arc<dyn Disk>,
@@ -243,18 +246,6 @@ impl Log {
             has_failed: false,
             random: Random::new(seed),
             changes: Vec::new(),
-        }
-    }
-
-    /// Assigns a topic id to a log that has none. The next flush syncs the file. Panics if the log has a
-    /// different id.
-    pub fn assign_topic_id(&mut self, topic_id: TopicId) -> Result<(), StorageError> {
-        match self.topic_id {
-            None => self.write_topic_id(topic_id),
-            Some(known) => {
-                assert!(known == topic_id, "topic id {topic_id} for a log of {known}");
-                Ok(())
-            }
         }
     }
 

@@ -177,6 +177,8 @@ pub struct AbortedTransaction {
 impl Log {
     /// Returns the region that starts with the batch containing `request.offset`, or `None` if there is no
     /// batch below the upper bound. May block on disk I/O if the data is not cached.
+    ///
+    /// Errors: the offset is out of range, or the data cannot be read.
     pub fn read(&mut self, request: &ReadRequest) -> Result<Option<Region>, ReadError> {
         self.check_in_range(request.offset)?;
         let region = match self.find_region(request, Access::Cached) {

@@ -155,7 +155,7 @@ impl Log {
         let segment = &mut self.segments[index];
         let (base_offset, size) = (segment.base_offset, segment.size);
         let file = segment.file(&*disk, &dir)?;
-        let indexes = segment.indexes().expect("opened before");
+        let indexes = segment.indexes().expect("the indexes are open");
         let (entry, time_entry) = (indexes.offsets.last(), indexes.times.last());
         let mut buffer = [0; 1024];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
@@ -282,7 +282,7 @@ impl Log {
                 Ok(header) => header,
                 Err(fault) => {
                     let bad = BadBatch { position, expected, epoch_before: epoch, fault };
-                    return Ok(Some(blame(previous.as_ref(), bad)));
+                    return Ok(Some(locate_corruption(previous.as_ref(), bad)));
                 }
             };
             self.apply_scanned_batch(index, position, &header, &file)?;
@@ -356,7 +356,7 @@ impl Log {
         }
         let mut size = u64::from(self.segments[index].size - bad.position);
         while self.segments.len() > index + 1 {
-            let later = self.segments.pop_back().expect("a later segment");
+            let later = self.segments.pop_back().expect("a later segment exists");
             size += u64::from(later.size);
             report.files_removed += self.remove_segment_files(later.base_offset)?;
         }
@@ -505,7 +505,7 @@ pub(super) fn epoch_of(header: &AnyHeader) -> LeaderEpoch {
 /// Decides which of two adjacent batches is corrupt, since the CRC covers neither the base offset nor the
 /// leader epoch. The previous batch is blamed if it left an offset gap that the current batch fills, or if it
 /// raised the epoch and the current batch continues with the earlier one.
-pub(super) fn blame(previous: Option<&Previous>, bad: BadBatch) -> BadBatch {
+pub(super) fn locate_corruption(previous: Option<&Previous>, bad: BadBatch) -> BadBatch {
     let Some(&Previous { position, expected, epoch_before, header }) = previous else { return bad };
     let fault = match bad.fault {
         BatchFault::Order { got, .. } => {

@@ -145,7 +145,7 @@ impl Log {
     /// Removes a segment from the log, and renames its files and the producer snapshot at its base offset to
     /// `.deleted`.
     pub(super) fn drop_segment(&mut self, index: usize, unlink: &mut Unlink) -> Result<(), StorageError> {
-        let segment = self.segments.remove(index).expect("a segment of the log");
+        let segment = self.segments.remove(index).expect("the segment index is in range");
         self.index_block = None;
         self.bound = None;
         for kind in FileKind::OF_SEGMENT {

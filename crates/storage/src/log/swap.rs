@@ -39,6 +39,9 @@ impl Log {
     /// their files. Does nothing if no group is ready.
     ///
     /// Only renames files and does not block. The round's next step syncs the directory.
+    ///
+    /// Errors: [`SwapError::Busy`] while a lookup uses the segments. A failed replacement marks the log as
+    /// failed.
     pub fn swap_in(&mut self, cleaning: &mut Cleaning) -> Result<Unlink, SwapError> {
         let Some(first) = self.ready_group_index(cleaning)? else { return Ok(Unlink::default()) };
         if Arc::strong_count(&self.lookups) > 1 {

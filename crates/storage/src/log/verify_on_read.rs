@@ -18,7 +18,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
 use super::read::{ColdRead, Region};
-use super::recover::{BadBatch, BatchBounds, Previous, blame, check_batch};
+use super::recover::{BadBatch, BatchBounds, Previous, check_batch, locate_corruption};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
 use crate::error::StorageError;
 use crate::io::DiskFile;
@@ -159,8 +159,10 @@ impl BatchVerification {
                     position += header.size_bytes() as u32;
                 }
                 Err(fault) => {
-                    let bad =
-                        blame(previous.as_ref(), BadBatch { position, expected, epoch_before: epoch, fault });
+                    let bad = locate_corruption(
+                        previous.as_ref(),
+                        BadBatch { position, expected, epoch_before: epoch, fault },
+                    );
                     self.verified.add(good_to(bad.position, bad.expected, bad.epoch_before));
                     if bad.position >= self.to {
                         return Ok(());

@@ -102,6 +102,8 @@ pub(crate) fn encode(states: &ProducerStates) -> Vec<u8> {
 }
 
 /// Decodes the content of a snapshot file.
+///
+/// Errors: the snapshot is incomplete or corrupt, or has an unknown version.
 pub fn decode(bytes: &[u8]) -> Result<Vec<SnapshotEntry>, SnapshotError> {
     let incomplete = SnapshotError::Incomplete(bytes.len());
     let (version, rest) = bytes.split_first_chunk().ok_or(incomplete.clone())?;

@@ -1,3 +1,5 @@
+//! Tests of the producer state.
+
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::record::{Attributes, BatchHeader};
 use ottla_protocol::types::LeaderEpoch;

@@ -12,7 +12,7 @@ use ottla_storage::io::Disk;
 pub(super) struct PreviousIncarnation {
     /// Its broker epoch, if all data that it wrote is intact.
     pub epoch: Option<i64>,
-    /// See [`BrokerLife::successor`].
+    /// See [`IncarnationFile::successor`].
     successor: Option<Uuid>,
 }
 

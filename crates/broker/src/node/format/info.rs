@@ -56,6 +56,8 @@ pub fn info(disk: &dyn Disk, directories: &[PathBuf]) -> StorageInfo {
 
 /// Returns the ids in a directory's `meta.properties`, or `None` if it is not formatted. Used to start a node
 /// from a directory alone.
+///
+/// Errors: the file is unreadable or malformed.
 pub fn stored_identity(
     disk: &dyn Disk,
     directory: &Path,

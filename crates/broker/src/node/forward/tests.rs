@@ -1,3 +1,5 @@
+//! Tests of forwarding requests to the active controller.
+
 use std::net::{IpAddr, Ipv4Addr};
 
 use ottla_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;

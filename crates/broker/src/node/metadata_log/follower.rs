@@ -136,8 +136,8 @@ impl MetadataLog {
     ) -> Result<(), QuorumError> {
         let name = file_name(name);
         if position == 0 {
-            self.snapshots_begun += 1;
-            let part = self.dir.join(part_name(name, self.snapshots_begun));
+            self.snapshot_fetches_started += 1;
+            let part = self.dir.join(part_name(name, self.snapshot_fetches_started));
             let file = self.disk.open(&part, OpenMode::Truncate)?;
             if let Some(abandoned) = self.receiving.replace(Receiving { name, part, file }) {
                 self.disk.remove_file(&abandoned.part)?;

@@ -138,7 +138,7 @@ impl MetadataLog {
             next_offset,
             is_syncing: false,
             is_snapshotting: false,
-            snapshots_begun: 0,
+            snapshot_fetches_started: 0,
             persisting: Persisting::default(),
             deferred_effect: None,
             sync_retry_at: None,

@@ -71,6 +71,8 @@ pub enum ScramArgumentError {
 
 /// Parses an `--add-scram` argument into a credential. If the argument has no salt, one is drawn from
 /// `random`, which the caller must seed from the operating system.
+///
+/// Errors: the argument is malformed or incomplete.
 pub fn credential_of_argument(
     argument: &str,
     random: &mut SecretRandom,

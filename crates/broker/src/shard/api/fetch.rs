@@ -96,7 +96,7 @@ pub(crate) fn handle(
         params.rack = None;
     }
     let (context, targets) = match apis.state.sessions.begin(session, now.mono) {
-        Ok(begun) => begun,
+        Ok(started) => started,
         Err(error) => {
             fetch_response::encode_error(&origin, error, sink);
             return Dispatch::Done;

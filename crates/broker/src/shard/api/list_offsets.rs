@@ -186,7 +186,7 @@ fn find(
     partition.get_or_open_log(&disk, now)?;
     let high_watermark = partition.high_watermark;
     // A new leader's high watermark is only a lower bound of the committed offsets.
-    let stale_error = (request.replica_id == -1 && !partition.knows_committed_end()).then(|| {
+    let stale_error = (request.replica_id == -1 && !partition.is_high_watermark_current()).then(|| {
         let is_known = origin.context.api_version >= NOT_AVAILABLE_FROM;
         if is_known { ErrorCode::OFFSET_NOT_AVAILABLE } else { ErrorCode::LEADER_NOT_AVAILABLE }
     });

@@ -140,7 +140,7 @@ impl LogDirs {
 
     /// Returns the checkpointed recovery point of a replica if it was discarded at startup, and otherwise 0.
     #[must_use]
-    pub fn former_recovery_point(&self, topic: &str, partition: i32) -> Offset {
+    pub fn previous_recovery_point(&self, topic: &str, partition: i32) -> Offset {
         self.missing.get(&(topic.to_owned(), partition)).copied().unwrap_or(Offset::ZERO)
     }
 
@@ -301,9 +301,9 @@ mod tests {
             "it may be the one that is offline"
         );
         assert_eq!(two.choose(ANYWHERE, ShardId(1)), Placement::Online(0));
-        let taken_away = dirs(&[0, 0], &[]);
+        let removed_dir = dirs(&[0, 0], &[]);
         assert_eq!(
-            taken_away.choose(Some(id(7)), ShardId(0)),
+            removed_dir.choose(Some(id(7)), ShardId(0)),
             Placement::Online(0),
             "the directory was removed"
         );

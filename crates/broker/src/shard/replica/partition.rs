@@ -423,11 +423,11 @@ impl Partition {
         self.replicas.as_ref().is_none_or(|replicas| replicas.are_enough())
     }
 
-    /// Returns `true` if the committed offset is known. A new leader must wait for its followers' fetches
-    /// first.
-    pub fn knows_committed_end(&self) -> bool {
+    /// Returns `true` if the high watermark covers everything that earlier leaders committed. A new leader
+    /// must wait for its followers' fetches first.
+    pub fn is_high_watermark_current(&self) -> bool {
         let leader = self.replicas.as_ref().and_then(|replicas| replicas.leading());
-        leader.is_none_or(|leader| leader.knows_committed_end())
+        leader.is_none_or(|leader| leader.is_high_watermark_current())
     }
 
     /// Returns `true` if consumers may read from this replica: the leader, or a follower (KIP-392). A power
@@ -643,6 +643,8 @@ impl Partition {
     }
 
     /// Compares a client's leader epoch with the current one; -1 skips the check.
+    ///
+    /// Errors: `FENCED_LEADER_EPOCH` if `client_epoch` is older, and `UNKNOWN_LEADER_EPOCH` if it is newer.
     pub fn check_epoch(&self, client_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         if client_epoch == LeaderEpoch::UNKNOWN || client_epoch == self.leader_epoch {
             Ok(())

@@ -43,8 +43,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Begins to check the logs for which this broker is still eligible to lead. No log may have been opened
-    /// yet.
+    /// Starts the data-loss check of each log whose partition this broker is still eligible to lead. No log
+    /// may have been opened yet.
     pub(super) fn begin_log_checks(&mut self, cx: &ShardContext) {
         // The loss of a whole log directory is reported separately.
         for partition in self.partitions.values_mut().filter(|partition| !partition.has_lost_log) {
@@ -54,14 +54,14 @@ impl ReplicaManager {
                 registration.and_then(|registration| LogCheck::at_start(registration, cx.identity.node_id));
             let Some(check) = check.filter(|_| !has_bug(Bug::TrustMissingLog)) else { continue };
             let recovery_point =
-                self.logs.dirs().former_recovery_point(&partition.topic, partition.id.partition);
+                self.logs.dirs().previous_recovery_point(&partition.topic, partition.id.partition);
             partition.log_check =
                 if is_new { check.missing(recovery_point) } else { Some(check.found(recovery_point)) };
         }
     }
 
     /// Opens up to `count` logs that are still unused, so that every partition soon has its directory.
-    pub(super) fn open_some(&mut self, cx: &mut ShardContext, count: usize, now: Now) {
+    pub(super) fn open_unused_logs(&mut self, cx: &mut ShardContext, count: usize, now: Now) {
         let mut unusable = Vec::new();
         for _ in 0..count {
             let Some(id) = self.unopened.pop_front() else { break };

@@ -48,7 +48,7 @@ pub(super) fn report_tiered(partition: &Partition) {
     tracing::error!(
         partition = partition.name(),
         "replica is offline: its topic uses tiered storage, which Ottla does not support yet. Reassign the \
-         partition to Kafka brokers or disable tiered storage; until then this broker refuses to start with the \
+         partition to Kafka brokers or disable tiered storage; until then this broker will not start with the \
          partition's directory"
     );
 }

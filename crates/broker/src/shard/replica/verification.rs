@@ -162,7 +162,7 @@ mod tests {
         verifications.appended(&marker(1));
         assert!(verifications.holds(PRODUCER, guard));
         verifications.appended(&batch(1));
-        assert!(!verifications.holds(PRODUCER, guard), "it has begun");
+        assert!(!verifications.holds(PRODUCER, guard), "the transaction has started");
     }
 
     #[test]

@@ -17,7 +17,7 @@ impl GroupCoordinator {
     }
 
     /// Handles a popped timer entry of a classic group.
-    pub(in super::super) fn group_timer(&mut self, entry: &Entry, key: TimerKey) {
+    pub(in super::super) fn on_group_timer(&mut self, entry: &Entry, key: TimerKey) {
         let Self { groups, shared, .. } = self;
         let (TimerKey::Session(id, _) | TimerKey::Join(id) | TimerKey::Sync(id)) = &key else { return };
         let Some(group) = groups.get_mut::<ClassicGroup>(id) else { return };

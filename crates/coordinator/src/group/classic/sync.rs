@@ -136,8 +136,8 @@ impl ClassicGroup {
         let mut by_member: BTreeMap<_, _> =
             self.members.keys().map(|id| (Arc::clone(id), Bytes::new())).collect();
         for assignment in &request.assignments {
-            if let Some(given) = by_member.get_mut(assignment.member_id.as_str()) {
-                *given = assignment.assignment.clone();
+            if let Some(assigned) = by_member.get_mut(assignment.member_id.as_str()) {
+                *assigned = assignment.assignment.clone();
             }
         }
         by_member

@@ -139,7 +139,7 @@ impl MemberTimers {
 
 impl GroupCoordinator {
     /// Handles a popped timer entry of a member, and fences the member if the timeout has expired.
-    pub(in super::super) fn member_timer(
+    pub(in super::super) fn on_member_timer(
         &mut self,
         entry: &Entry,
         timer: MemberTimer,

@@ -218,7 +218,7 @@ impl GroupCoordinator {
     }
 
     /// Handles a popped entry of the retry timer, and retries the deletion if it is due.
-    pub(in super::super) fn deletion_retry_timer(&mut self, entry: &Entry) {
+    pub(in super::super) fn on_deletion_retry_timer(&mut self, entry: &Entry) {
         let Self { deletion_retry: retry, shared, .. } = self;
         if shared.timers.is_due(&mut retry.timer, entry, TimerKey::DeletionRetry, shared.now.mono) {
             let topics = std::mem::take(&mut retry.topics);

@@ -47,7 +47,7 @@ impl GroupCoordinator {
     }
 
     /// Handles a popped entry of the expiry timer, and scans the next slice if it is due.
-    pub(in super::super) fn expiry_timer(&mut self, entry: &Entry) {
+    pub(in super::super) fn on_expiry_timer(&mut self, entry: &Entry) {
         let now = self.shared.now.mono;
         if self.shared.timers.is_due(&mut self.expiry.timer, entry, TimerKey::Expiry, now) {
             self.expire_slice();

@@ -71,8 +71,8 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
         }
         _ => {}
     }
-    let given = [active.is_some(), standby.is_some(), warmup.is_some()];
-    let is_partial = given.contains(&true) && given.contains(&false);
+    let is_present = [active.is_some(), standby.is_some(), warmup.is_some()];
+    let is_partial = is_present.contains(&true) && is_present.contains(&false);
     reject_if(is_partial, "If one task-type is non-null, all must be non-null.")?;
     let is_late = request.member_epoch != JOIN_EPOCH && request.topology.is_some();
     reject_if(is_late, "Topology can only be provided when (re-)joining.")

@@ -26,7 +26,7 @@ impl StreamsGroup {
 
 impl GroupCoordinator {
     /// Handles a popped entry of the initial delay timer, and assigns the tasks if it is due.
-    pub(in super::super) fn streams_assignment_timer(&mut self, entry: &Entry, group_id: &Arc<str>) {
+    pub(in super::super) fn on_streams_assignment_timer(&mut self, entry: &Entry, group_id: &Arc<str>) {
         let Self { groups, shared, .. } = self;
         let Some(group) = groups.get_mut::<StreamsGroup>(group_id) else { return };
         let key = TimerKey::StreamsAssignment(Arc::clone(group_id));

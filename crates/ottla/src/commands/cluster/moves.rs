@@ -49,7 +49,7 @@ pub async fn wait_for_existing(
     }
 }
 
-/// Tracks since when destination brokers have been down. A reassignment to such a broker cannot complete.
+/// The downtime of destination brokers. A reassignment to such a broker cannot complete.
 #[derive(Default)]
 struct DownBrokers {
     since: BTreeMap<BrokerId, Instant>,

@@ -37,10 +37,10 @@ impl Groups {
             let offsets = self.admin.list_group_offsets(group).await?;
             offsets.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect()
         };
-        let (partitions, given) = match &scope.from_file {
+        let (partitions, file_offsets) = match &scope.from_file {
             Some(file) => {
-                let given = read_file(file)?;
-                (given.keys().cloned().collect(), Some(given))
+                let file_offsets = read_file(file)?;
+                (file_offsets.keys().cloned().collect(), Some(file_offsets))
             }
             None => (self.partitions_of(group, scope, &committed).await?, None),
         };
@@ -49,8 +49,8 @@ impl Groups {
             latest: self.offsets(&partitions, OffsetSpec::Latest).await?,
             committed,
         };
-        let wanted = match given {
-            Some(given) => given,
+        let wanted = match file_offsets {
+            Some(file_offsets) => file_offsets,
             None => self.targets(target, &partitions, &known).await?,
         };
         let offsets: Vec<(TopicPartition, Offset)> = wanted

@@ -149,7 +149,7 @@ mod tests {
     fn options(arguments: &[&str]) -> ProduceOptions {
         let arguments = ["ottla", "produce", "t"].iter().chain(arguments);
         let Command::Produce(options) = Cli::parse_from(arguments).into_command() else {
-            panic!("not produce")
+            panic!("expected the produce command")
         };
         options
     }

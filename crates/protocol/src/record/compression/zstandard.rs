@@ -20,7 +20,7 @@ const WINDOW_SIZE_MAX: u64 = (1 << 27) + 1;
 const WINDOW_LOG_MIN: u32 = 10;
 /// Window size of level 3, the default of Kafka's producers. A decoder that used a larger window is not
 /// cached.
-const WINDOW_SIZE_KEPT: u64 = 2 << 20;
+const CACHED_WINDOW_SIZE_MAX: u64 = 2 << 20;
 /// Above this size in bytes, an input is compressed at [`LARGE_INPUT_LEVEL_MAX`] at most. The compressor's
 /// tables grow with the input, to 700 MB at the highest level.
 const LARGE_INPUT_SIZE: usize = 4 << 20;
@@ -38,7 +38,7 @@ pub(super) struct ZstdReader<'a> {
     head: Vec<u8>,
     /// Always `Some` until the reader is dropped, unless allocating the decoder failed.
     decoder: Option<Decoder<'static>>,
-    /// Whether the decoder's window is at most [`WINDOW_SIZE_KEPT`], so that it can be cached.
+    /// Whether the decoder's window is at most [`CACHED_WINDOW_SIZE_MAX`], so that it can be cached.
     is_decoder_small: bool,
     in_frame: bool,
     limit: usize,
@@ -98,7 +98,7 @@ impl<'a> ZstdReader<'a> {
             let size =
                 content_size(descriptor, &self.input[HEAD_SIZE - 1..]).ok_or(corrupt("truncated frame"))?;
             // The window of a single-segment frame is its content size, so it cannot be reduced.
-            self.is_decoder_small &= size <= WINDOW_SIZE_KEPT;
+            self.is_decoder_small &= size <= CACHED_WINDOW_SIZE_MAX;
             return if size > self.limit as u64 { Err(StepError::LimitExceeded) } else { Ok(()) };
         }
         let base = 1u64 << (WINDOW_LOG_MIN + u32::from(window >> 3));
@@ -106,10 +106,11 @@ impl<'a> ZstdReader<'a> {
             return Err(unsupported("a window of more than 128 MiB").into());
         }
         let useful_log = (self.limit.max(1) as u64).next_power_of_two().ilog2().clamp(WINDOW_LOG_MIN, 27);
-        self.is_decoder_small &= base.min(1 << useful_log) <= WINDOW_SIZE_KEPT;
+        self.is_decoder_small &= base.min(1 << useful_log) <= CACHED_WINDOW_SIZE_MAX;
         if base > 1 << useful_log {
             let mut head = *head;
-            head[HEAD_SIZE - 1] = u8::try_from(useful_log - WINDOW_LOG_MIN).expect("17 at most") << 3;
+            head[HEAD_SIZE - 1] =
+                u8::try_from(useful_log - WINDOW_LOG_MIN).expect("the window exponent is at most 17") << 3;
             self.head = head.to_vec();
             self.input = rest;
         }

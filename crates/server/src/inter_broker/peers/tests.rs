@@ -1,3 +1,5 @@
+//! Tests of the connections to other nodes.
+
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::thread::JoinHandle;

@@ -1,3 +1,5 @@
+//! Tests of the memory budget of connections.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;

@@ -1,3 +1,5 @@
+//! Tests of the overlay disk.
+
 use std::io::IoSlice;
 
 use proptest::prelude::*;

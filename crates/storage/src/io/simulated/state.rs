@@ -303,7 +303,7 @@ impl State {
             return;
         }
         let (at, now) = (self.faults.operations(), self.now);
-        let position = usize::try_from(position).expect("a position in memory");
+        let position = usize::try_from(position).expect("the position fits `usize`");
         let file = self.file(inode);
         put(&mut file.current, position, bytes);
         file.changes.push(Change::Write { at, position, bytes: bytes.to_vec() });

@@ -1,3 +1,5 @@
+//! Tests of the simulated disk.
+
 use std::io::IoSlice;
 use std::path::Path;
 

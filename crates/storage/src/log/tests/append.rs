@@ -1,3 +1,5 @@
+//! Tests of appends and segment rolls.
+
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::record::{BatchError, batches};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};

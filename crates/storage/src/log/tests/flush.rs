@@ -1,3 +1,5 @@
+//! Tests of flushing and closing a log.
+
 use std::path::Path;
 
 use ottla_protocol::types::{LeaderEpoch, Offset};

@@ -1,3 +1,5 @@
+//! Tests of log inspection and repair.
+
 use std::path::Path;
 use std::sync::Arc;
 

@@ -1,3 +1,5 @@
+//! Tests of opening and recovering a log.
+
 use ottla_protocol::random::Random;
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
@@ -517,8 +519,8 @@ fn removed_indexes_are_rebuilt_including_transaction_index() {
     assert_eq!(log.names().iter().filter(|name| name.ends_with(".txnindex")).count(), 4);
 }
 
-/// A producer that lost its connection resends all in-flight batches, and must receive their original offsets
-/// (reliability.md, fault 19).
+/// A producer that lost its connection resends all in-flight batches, and must receive their original
+/// offsets.
 #[test]
 fn last_five_batches_are_deduplicated_after_any_restart() {
     let size = idempotent(7, 0, 0, 2).len() as u32;

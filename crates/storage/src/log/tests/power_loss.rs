@@ -122,17 +122,17 @@ fn epoch_starts_at_partly_deleted_batch() {
 /// Seed 83: an abort marker was lost, but its transaction index entry survived.
 #[test]
 fn transaction_index_entry_beyond_log_end_is_discarded() {
-    let begun = || {
+    let with_open_transaction = || {
         let mut log = Fixture::new(small_segments(10_000));
         log.append(&transactional(1, 0, 0, 2));
         log.restart_cleanly();
         log
     };
-    let index = begun().path("00000000000000000000.txnindex");
-    let mut aborted = begun();
+    let index = with_open_transaction().path("00000000000000000000.txnindex");
+    let mut aborted = with_open_transaction();
     aborted.mark(&marker(1, 0, TransactionResult::Abort));
     aborted.restart_cleanly();
-    let mut log = begun();
+    let mut log = with_open_transaction();
     let file = log.disk.open(&index, OpenMode::Create).unwrap();
     file.write_at(&[IoSlice::new(&aborted.disk.contents(&index).unwrap())], 0).unwrap();
     (log.open.had_clean_shutdown, log.open.recovery_point) = (false, Offset(2));

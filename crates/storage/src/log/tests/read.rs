@@ -1,3 +1,5 @@
+//! Tests of reads from a log.
+
 use ottla_protocol::record::{BatchOptions, Compression, batches};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};

@@ -1,3 +1,5 @@
+//! Tests of truncation and the deletion of segments.
+
 use ottla_protocol::types::{LeaderEpoch, Offset, Uuid};
 
 use crate::config::LogConfig;

@@ -1,3 +1,5 @@
+//! Tests of the verification of batches when they are read.
+
 use std::path::Path;
 
 use ottla_protocol::types::Offset;

@@ -77,7 +77,7 @@ fn append_to(
     if !partition.is_leader {
         return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
-    let (settings, log_dir) = (Arc::clone(&partition.topic_config), partition.log_dir);
+    let (topic_config, log_dir) = (Arc::clone(&partition.topic_config), partition.log_dir);
     if acks == -1 && !partition.has_enough_replicas() {
         return Err(Rejection::Code(ErrorCode::NOT_ENOUGH_REPLICAS));
     }
@@ -85,7 +85,7 @@ fn append_to(
     if version < 7 && codec == Some(Compression::Zstd) {
         return Err(Rejection::Code(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
     }
-    let inline = || apis.state.validation_queue.try_inline(params, records, &settings.rules, now.wall);
+    let inline = || apis.state.validation_queue.try_inline(params, records, &topic_config.rules, now.wall);
     let Some(validated) = validated.or_else(inline) else {
         return Ok((PartitionProduceResponse::default(), Pending::Validation));
     };
@@ -128,7 +128,7 @@ fn append_to(
         }
     };
     let log_start_offset = log.log_start_offset();
-    let is_stamped = settings.rules.timestamp_type == TimestampType::LogAppendTime;
+    let is_stamped = topic_config.rules.timestamp_type == TimestampType::LogAppendTime;
     let appended = batch.into_outcome().map_err(Rejection::Append)?;
     partition.verifications.appended(&header);
     partition.advance_high_watermark(now.mono);

@@ -53,7 +53,7 @@ struct QueuedBatch {
     params: AppendParams,
     batch: ShardBatch,
     verification_result: VerificationResult,
-    settings: Arc<EffectiveTopicConfig>,
+    topic_config: Arc<EffectiveTopicConfig>,
     /// Set if the batch failed to decompress within [`UNRESERVED_BYTES_MAX`].
     is_large: bool,
     _reservation: Reservation,
@@ -105,9 +105,10 @@ pub(super) fn enqueue(
     let limit = apis.cx.budgets.process_memory.0 / 8;
     for (batch, verification_result) in batches {
         let bytes = size_of::<QueuedBatch>() + batch.records.len();
-        let settings = apis.replicas.partition(batch.id).map(|partition| Arc::clone(&partition.topic_config));
+        let topic_config =
+            apis.replicas.partition(batch.id).map(|partition| Arc::clone(&partition.topic_config));
         let reservation = apis.cx.budgets.validation_queue_bytes.try_reserve(bytes, limit);
-        let Some((settings, _reservation)) = settings.zip(reservation) else {
+        let Some((topic_config, _reservation)) = topic_config.zip(reservation) else {
             let response = super::append::rejected(batch.id.partition, ErrorCode::REQUEST_TIMED_OUT);
             update_outcome(apis, waiter, batch.index, (response, Pending::Nothing));
             continue;
@@ -122,7 +123,7 @@ pub(super) fn enqueue(
             params,
             batch,
             verification_result,
-            settings,
+            topic_config,
             is_large: false,
             _reservation,
         });
@@ -149,7 +150,7 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
         let (count, reservation) = if batches[0].is_large {
             // The decoder's window; for recompression also the growing buffers of decompressed and rebuilt
             // records.
-            let rules = &batches[0].settings.rules;
+            let rules = &batches[0].topic_config.rules;
             let copies = if rules.compression.is_some() { 5 } else { 2 };
             let bytes_max = rules.decompressed_bytes_max.min(request_bytes_max / copies);
             let Some(reservation) =
@@ -162,7 +163,7 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
             (JOB_BATCHES_MAX, None)
         };
         let batches =
-            batches.iter().take(count).map(|it| (it.batch.records.clone(), Arc::clone(&it.settings)));
+            batches.iter().take(count).map(|it| (it.batch.records.clone(), Arc::clone(&it.topic_config)));
         let job = ValidationJob { connection, batches: batches.collect(), reservation, now: now.wall };
         queue.ready.remove(index);
         queue.is_running = true;

@@ -17,7 +17,7 @@ const PERIOD: Duration = Duration::from_millis(5);
 /// Latencies in microseconds.
 #[derive(Clone, Debug)]
 pub struct Latencies {
-    /// Time from the send call to the acknowledgment (acks=1).
+    /// Time from the send call to the acknowledgement (acks=1).
     pub produce: Histogram<u64>,
     /// Time from the send call until the consumer receives the record.
     pub end_to_end: Histogram<u64>,
