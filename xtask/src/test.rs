@@ -12,7 +12,12 @@ const SUITES: &[Suite] = &[
         "dependencies, config table, module rules, comments, vocabulary",
         &["cargo xtask tidy"],
     ),
-    Suite::new("lints", 20, "clippy", &["cargo clippy --workspace --all-targets -- -D warnings"]),
+    Suite::new(
+        "lints",
+        20,
+        "clippy",
+        &["cargo clippy --workspace --all-targets --all-features -- -D warnings"],
+    ),
     Suite::new(
         "tests",
         40,

@@ -7,6 +7,8 @@ INVALID_RECORD (87).
 import struct
 import zlib
 
+import xxhash
+
 from ottla_compat.bad_input.probe import case
 from ottla_compat.lib import wire
 
@@ -46,7 +48,7 @@ def zstd_zeros(head, size):
 
 def lz4_descriptor(flags, block, content_size=b""):
     descriptor = bytes([flags, block]) + content_size
-    return struct.pack("<I", 0x184D2204) + descriptor + bytes([xxh32(descriptor) >> 8 & 0xFF])
+    return struct.pack("<I", 0x184D2204) + descriptor + bytes([xxhash.xxh32_intdigest(descriptor) >> 8 & 0xFF])
 
 
 def lz4_zeros(head, size):
@@ -82,27 +84,6 @@ def snappy_zeros(head, size):
         + (bytes([63 << 2 | 2]) + b"\1\0") * (copies - 1)
         + (bytes([(rest - 1) << 2 | 2]) + b"\1\0" if rest else b"")
     )
-
-
-def xxh32(data):
-    """Returns the xxHash32 (seed 0) of fewer than 16 bytes, for the header checksum of an LZ4 frame."""
-    mask, at = 0xFFFFFFFF, 0
-    value = (0x165667B1 + len(data)) & mask
-
-    def rotated(x, bits):
-        return (x << bits | x >> (32 - bits)) & mask
-
-    while at + 4 <= len(data):
-        value = (
-            rotated((value + struct.unpack_from("<I", data, at)[0] * 0xC2B2AE3D) & mask, 17) * 0x27D4EB2F
-            & mask
-        )
-        at += 4
-    for byte in data[at:]:
-        value = rotated((value + byte * 0x165667B1) & mask, 11) * 0x9E3779B1 & mask
-    value = (value ^ value >> 15) * 0x85EBCA77 & mask
-    value = (value ^ value >> 13) * 0xC2B2AE3D & mask
-    return value ^ value >> 16
 
 
 BUILDERS = {

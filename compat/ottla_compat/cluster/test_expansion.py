@@ -184,7 +184,7 @@ def grow(run, tools):
     code, plan = run.ottla("rebalance")
     run.check(
         "the plan moves a fair share to it",
-        code == 0 and sum(4 in step["will_be"] for step in plan) >= PARTITIONS // 2,
+        code == 0 and sum(4 in step["target_replicas"] for step in plan) >= PARTITIONS // 2,
         plan,
     )
     line = [
@@ -274,7 +274,7 @@ def drain_voter(run, node):
     )
 
     def is_planned_for():
-        return any(leaving in step["will_be"] for step in run.ottla("rebalance")[1])
+        return any(leaving in step["target_replicas"] for step in run.ottla("rebalance")[1])
 
     run.check("the plan moves no replica to a cordoned node", not is_planned_for())
     run.command("cluster", "uncordon", leaving)
@@ -294,7 +294,7 @@ def replace_voter(run):
     third.stop()
     run.check(
         "the stopped voter is reported",
-        cluster.wait(lambda: run.status()["quorum"]["voters_away"] == [leaving]),
+        cluster.wait(lambda: run.status()["quorum"]["voters_unavailable"] == [leaving]),
     )
     run.expect_output("the status reports it as a problem", [], 1, f"voters away: {leaving}")
     run.expect_output(

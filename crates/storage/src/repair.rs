@@ -17,7 +17,7 @@ use crate::log::CorruptRange;
 /// Size of the copy buffer in bytes.
 const COPY_SIZE: usize = 1 << 20;
 /// Suffix of the backup of a replaced file. Both Ottla and Kafka ignore such files.
-const BACKUP_SUFFIX: &str = ".damaged";
+const BACKUP_SUFFIX: &str = ".corrupt";
 
 /// Removes corrupt ranges from the segment at `path`; `ranges` must be in file order. Empty batches, like
 /// those of compaction, replace the lost offsets so that the log has no gap. A batch whose only fault is its

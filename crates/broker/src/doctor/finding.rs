@@ -110,11 +110,11 @@ impl fmt::Display for Repair {
                 let bytes: u64 = ranges.iter().map(|range| range.to - range.from).sum();
                 write!(
                     f,
-                    "remove the {bytes} corrupt bytes, and keep the original file with the suffix .damaged"
+                    "remove the {bytes} corrupt bytes, and keep the original file with the suffix .corrupt"
                 )
             }
             Self::SetAside(_) => {
-                f.write_str("rename the file with the suffix .damaged; the next start rebuilds it")
+                f.write_str("rename the file with the suffix .corrupt; the next start rebuilds it")
             }
             Self::RemoveDir(_) => f.write_str("remove the directory and the records in it"),
         }

@@ -52,13 +52,12 @@ fn write_txn_markers_is_rejected_on_client_listener() {
 #[test]
 fn inter_broker_coordinator_requests_are_rejected_on_client_listener() {
     let mut host = host();
-    assert_eq!(host.call_deferred(&AddPartitionsToTxnRequest::default()).error_code, 31);
+    assert_eq!(host.call(&AddPartitionsToTxnRequest::default()).error_code, 31);
     let find =
         FindCoordinatorRequest { key_type: 2, coordinator_keys: vec!["key".into()], ..Default::default() };
     assert_eq!(host.call(&find).coordinators[0].error_code, 31);
     let state =
         DeleteStateData { topic_id: Uuid::from_u128(7), partitions: vec![PartitionData { partition: 0 }] };
-    let response =
-        host.call_deferred(&DeleteShareGroupStateRequest { group_id: "group".into(), topics: vec![state] });
+    let response = host.call(&DeleteShareGroupStateRequest { group_id: "group".into(), topics: vec![state] });
     assert_eq!(response.results[0].partitions[0].error_code, 31);
 }

@@ -370,7 +370,7 @@ fn status_json(
             "epoch": quorum.leader_epoch.0,
             "high_watermark": quorum.high_watermark.0,
             "voters": quorum.voters.iter().map(|voter| voter.id.0).collect::<Vec<_>>(),
-            "voters_away": voters::unavailable(quorum).iter().map(|id| id.0).collect::<Vec<_>>(),
+            "voters_unavailable": voters::unavailable(quorum).iter().map(|id| id.0).collect::<Vec<_>>(),
             "voters_lagging": voters::lagging(quorum).iter().map(|id| id.0).collect::<Vec<_>>(),
             "observers": quorum.observers.iter().map(|observer| observer.id.0).collect::<Vec<_>>(),
         })
@@ -392,7 +392,7 @@ fn move_json(step: &Move) -> Value {
         "topic": &*step.partition.topic,
         "partition": step.partition.partition,
         "replicas": ids(&step.from),
-        "will_be": ids(&step.to),
+        "target_replicas": ids(&step.to),
     })
 }
 
