@@ -23,7 +23,7 @@ TOPIC, PARTITIONS = "steady", 12
 RECORDS_PER_SECOND = 500
 # Leader imbalance check interval. The default of 300 s is too long for a test.
 BALANCE_S = 3
-# Maximum time without an acknowledgment during controlled shutdowns.
+# Maximum time without an acknowledgement during controlled shutdowns.
 GAP_MAX_S = 1.0
 # The `--timeout` of commands that run without a quorum, and the allowance for process start and exit.
 TIMEOUT_S, OVERTIME_S = 2, 1.5
@@ -168,7 +168,7 @@ def restart_all(run, producer):
     run.check(
         f"rolling restart under load: {len(waits)} records, p50 {p50:.0f} ms, p99 {p99:.0f} ms, "
         f"p99.9 {p999:.0f} ms, "
-        f"slowest {waits[-1] * 1000:.0f} ms, longest time without an acknowledgment {gap * 1000:.0f} ms",
+        f"slowest {waits[-1] * 1000:.0f} ms, longest time without an acknowledgement {gap * 1000:.0f} ms",
         gap <= GAP_MAX_S,
         "too long",
     )
@@ -184,7 +184,7 @@ def grow(run, tools):
     code, plan = run.ottla("rebalance")
     run.check(
         "the plan moves a fair share to it",
-        code == 0 and sum(4 in step["will_be"] for step in plan) >= PARTITIONS // 2,
+        code == 0 and sum(4 in step["target_replicas"] for step in plan) >= PARTITIONS // 2,
         plan,
     )
     line = [
@@ -274,7 +274,7 @@ def drain_voter(run, node):
     )
 
     def is_planned_for():
-        return any(leaving in step["will_be"] for step in run.ottla("rebalance")[1])
+        return any(leaving in step["target_replicas"] for step in run.ottla("rebalance")[1])
 
     run.check("the plan moves no replica to a cordoned node", not is_planned_for())
     run.command("cluster", "uncordon", leaving)
@@ -294,7 +294,7 @@ def replace_voter(run):
     third.stop()
     run.check(
         "the stopped voter is reported",
-        cluster.wait(lambda: run.status()["quorum"]["voters_away"] == [leaving]),
+        cluster.wait(lambda: run.status()["quorum"]["voters_unavailable"] == [leaving]),
     )
     run.expect_output("the status reports it as a problem", [], 1, f"voters away: {leaving}")
     run.expect_output(

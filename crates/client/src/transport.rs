@@ -19,14 +19,14 @@ pub type OpenFuture<'a> = Pin<Box<dyn Future<Output = io::Result<(BoxReader, Box
 /// Opens byte streams to brokers; see [`ConnectionOptions::transport`](crate::ConnectionOptions::transport).
 ///
 /// ```no_run
-/// use ottla_client::{Address, Opening, Transport};
+/// use ottla_client::{Address, OpenFuture, Transport};
 ///
 /// /// Brokers behind a Unix socket.
 /// #[derive(Debug)]
 /// struct UnixSocket(std::path::PathBuf);
 ///
 /// impl Transport for UnixSocket {
-///     fn open<'a>(&'a self, _address: &'a Address) -> Opening<'a> {
+///     fn open<'a>(&'a self, _address: &'a Address) -> OpenFuture<'a> {
 ///         Box::pin(async {
 ///             let (reader, writer) = tokio::net::UnixStream::connect(&self.0).await?.into_split();
 ///             Ok((Box::new(reader) as _, Box::new(writer) as _))

@@ -22,8 +22,8 @@ const RANKS: [(&str, i8); 9] = [
     ("log_manager", 2),
     ("context", 1),
     ("rpc", 0),
-    ("purgatory", -2),
     ("job", -1),
+    ("purgatory", -2),
 ];
 
 /// A path from the crate root, without the leading `crate`.
@@ -240,11 +240,7 @@ mod tests {
             "use crate::shard::{rpc, coordinator::X};",
             "`coordinator` is not",
         );
-        assert_rejected(
-            "shard/job.rs",
-            "mod a { use super::super::purgatory::X; }",
-            "`purgatory` is not one",
-        );
+        assert_rejected("shard/purgatory.rs", "mod a { use super::super::job::X; }", "`job` is not one");
     }
 
     #[test]

@@ -25,7 +25,7 @@ use super::output::{align_right, bytes, or_broken_pipe, print_json, print_table,
 use crate::cli::{ClusterArgs, ClusterCommand, MoveOptions};
 
 /// Maximum number of partitions that are listed in one line of the status.
-const NAMED_MAX: usize = 10;
+const LISTED_PARTITIONS_MAX: usize = 10;
 
 /// Runs `ottla cluster`.
 pub async fn run(args: ClusterArgs) -> anyhow::Result<ExitCode> {
@@ -331,13 +331,13 @@ fn state(broker: &BrokerDescription, dirs: &BTreeMap<BrokerId, Vec<LogDir>>) -> 
     }
 }
 
-/// Formats a count and at most [`NAMED_MAX`] names, as in `3 (a-0, a-1, b-0)`.
+/// Formats a count and at most [`LISTED_PARTITIONS_MAX`] names, as in `3 (a-0, a-1, b-0)`.
 fn list_partitions(partitions: &[String]) -> String {
     if partitions.is_empty() {
         return "0".to_owned();
     }
-    let shown = partitions[..partitions.len().min(NAMED_MAX)].join(", ");
-    let more = if partitions.len() > NAMED_MAX { ", ..." } else { "" };
+    let shown = partitions[..partitions.len().min(LISTED_PARTITIONS_MAX)].join(", ");
+    let more = if partitions.len() > LISTED_PARTITIONS_MAX { ", ..." } else { "" };
     format!("{} ({shown}{more})", partitions.len())
 }
 
@@ -370,7 +370,7 @@ fn status_json(
             "epoch": quorum.leader_epoch.0,
             "high_watermark": quorum.high_watermark.0,
             "voters": quorum.voters.iter().map(|voter| voter.id.0).collect::<Vec<_>>(),
-            "voters_away": voters::unavailable(quorum).iter().map(|id| id.0).collect::<Vec<_>>(),
+            "voters_unavailable": voters::unavailable(quorum).iter().map(|id| id.0).collect::<Vec<_>>(),
             "voters_lagging": voters::lagging(quorum).iter().map(|id| id.0).collect::<Vec<_>>(),
             "observers": quorum.observers.iter().map(|observer| observer.id.0).collect::<Vec<_>>(),
         })
@@ -392,7 +392,7 @@ fn move_json(step: &Move) -> Value {
         "topic": &*step.partition.topic,
         "partition": step.partition.partition,
         "replicas": ids(&step.from),
-        "will_be": ids(&step.to),
+        "target_replicas": ids(&step.to),
     })
 }
 

@@ -1,3 +1,5 @@
+//! Tests of file dumps.
+
 use std::ops::ControlFlow;
 
 use ottla_protocol::record::control::TransactionResult;
@@ -100,7 +102,7 @@ fn corrupt_files_are_reported() {
     assert_eq!(problems(log, &|bytes| bytes[70] ^= 1), ["the crc of the batch at position 0 does not match"]);
     assert_eq!(
         problems(log, &|bytes| bytes.truncate(200)),
-        ["38 bytes at the end are not a batch: the batch needs 61 bytes, of which 38 are here"]
+        ["38 bytes at the end are not a batch: truncated batch: 61 bytes expected, 38 available"]
     );
 }
 

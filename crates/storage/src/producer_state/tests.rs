@@ -1,3 +1,5 @@
+//! Tests of the producer state.
+
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::record::{Attributes, BatchHeader};
 use ottla_protocol::types::LeaderEpoch;
@@ -98,8 +100,8 @@ fn out_of_order_sequence_is_rejected() {
     let mut log = Producers::default();
     assert_eq!(log.data(0, 0, 3), "@0");
     assert_eq!(log.data(0, 3, 2), "@3");
-    assert_eq!(log.data(0, 6, 1), "sequence 6 of producer 7 follows 4");
-    assert_eq!(log.data(0, 4, 1), "sequence 4 of producer 7 follows 4");
+    assert_eq!(log.data(0, 6, 1), "out of order sequence 6 of producer 7: the last sequence is 4");
+    assert_eq!(log.data(0, 4, 1), "out of order sequence 4 of producer 7: the last sequence is 4");
     assert_eq!(log.data(0, 5, 1), "@5");
 }
 
@@ -124,15 +126,23 @@ fn last_five_batches_are_detected_as_duplicates() {
     for batch in 1..6 {
         assert_eq!(log.data(0, batch * 2, 2), format!("duplicate @{}..={}", batch * 2, batch * 2 + 1));
     }
-    assert_eq!(log.data(0, 0, 2), "sequence 0 of producer 7 follows 11", "the sixth last is not");
-    assert_eq!(log.data(0, 10, 1), "sequence 10 of producer 7 follows 11", "a part of one is not");
+    assert_eq!(
+        log.data(0, 0, 2),
+        "out of order sequence 0 of producer 7: the last sequence is 11",
+        "the sixth last is not"
+    );
+    assert_eq!(
+        log.data(0, 10, 1),
+        "out of order sequence 10 of producer 7: the last sequence is 11",
+        "a part of one is not"
+    );
 }
 
 #[test]
 fn higher_epoch_starts_at_sequence_zero_and_fences_lower_epoch() {
     let mut log = Producers { end: 10, ..Producers::default() };
     assert_eq!(log.data(3, 5, 1), "@10", "an unknown producer may start at any sequence");
-    assert_eq!(log.data(4, 1, 1), "sequence 1 of producer 7 follows 5");
+    assert_eq!(log.data(4, 1, 1), "out of order sequence 1 of producer 7: the last sequence is 5");
     assert_eq!(log.data(4, 0, 1), "@11");
     assert_eq!(log.data(3, 6, 1), "epoch 3 of producer 7 is below its current 4");
     assert_eq!(
@@ -146,7 +156,10 @@ fn higher_epoch_starts_at_sequence_zero_and_fences_lower_epoch() {
 #[test]
 fn version_2_transaction_starts_at_sequence_zero() {
     let mut log = Producers { transaction_version: 2, end: 10, ..Producers::default() };
-    assert_eq!(log.in_transaction(1, 0, 5, 1), "sequence 5 of producer 1 follows -1");
+    assert_eq!(
+        log.in_transaction(1, 0, 5, 1),
+        "out of order sequence 5 of producer 1: the last sequence is -1"
+    );
     assert_eq!(log.in_transaction(1, 0, 0, 1), "@10");
     assert_eq!(log.data(0, 5, 1), "@11", "outside of transactions, any first sequence is still accepted");
 }

@@ -1,3 +1,5 @@
+//! Tests of appends and segment rolls.
+
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::record::{BatchError, batches};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
@@ -67,7 +69,15 @@ fn rejected_batch_does_not_affect_other_batches() {
             Err(error) => error.to_string(),
         })
         .collect();
-    assert_eq!(outcomes, ["0..=1 false", "sequence 7 of producer 1 follows 1", "2..=2 false", "0..=1 true"]);
+    assert_eq!(
+        outcomes,
+        [
+            "0..=1 false",
+            "out of order sequence 7 of producer 1: the last sequence is 1",
+            "2..=2 false",
+            "0..=1 true"
+        ]
+    );
     assert_eq!(log.log().log_end_offset(), Offset(3));
 }
 
