@@ -48,7 +48,8 @@ def zstd_zeros(head, size):
 
 def lz4_descriptor(flags, block, content_size=b""):
     descriptor = bytes([flags, block]) + content_size
-    return struct.pack("<I", 0x184D2204) + descriptor + bytes([xxhash.xxh32_intdigest(descriptor) >> 8 & 0xFF])
+    checksum = xxhash.xxh32_intdigest(descriptor) >> 8 & 0xFF
+    return struct.pack("<I", 0x184D2204) + descriptor + bytes([checksum])
 
 
 def lz4_zeros(head, size):
