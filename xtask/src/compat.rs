@@ -4,14 +4,14 @@
 //! The suites are the pytest package in `compat/`. Its README describes them and lists the programs they
 //! need.
 
+use std::env;
 use std::path::{self, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 
-use crate::optimized;
 use crate::suite::{self, Selection, Suite};
+use crate::{optimized, python};
 
 /// The longest suites come first, so that the jobs end at about the same time.
 const SUITES: &[Suite] = &[
@@ -109,6 +109,12 @@ const SUITES: &[Suite] = &[
         "a controller quorum that loses voters",
         &["pytest compat/ottla_compat/quorum -m compat"],
     ),
+    Suite::new(
+        "examples",
+        15,
+        "the messaging and event-sourcing examples",
+        &["cargo xtask example messaging", "cargo xtask example event-sourcing"],
+    ),
     Suite::new("acls", 10, "ACL requests", &["pytest compat/ottla_compat/acls -m compat"]),
     Suite::new(
         "checkers",
@@ -159,7 +165,7 @@ impl BrokerOptions {
             Some(path) => path::absolute(path).context("invalid --binary")?,
             None => optimized::build(optimized::BROKERS, &[])?.join("ottla"),
         };
-        let venv_bin = install_python_tools()?;
+        let venv_bin = python::install("pytest", &crate::root().join("compat/requirements.txt"))?;
         let inherited = env::var_os("PATH").unwrap_or_default();
         let search_path = env::join_paths([venv_bin].into_iter().chain(env::split_paths(&inherited)))?;
         let configure = |line: &str, command: &mut Command| {
@@ -171,27 +177,6 @@ impl BrokerOptions {
         };
         suite::run(suites, jobs, &configure)
     }
-}
-
-/// Installs `compat/requirements.txt` into a virtual environment in the cache directory, unless it is up to
-/// date. Returns the environment's `bin` directory.
-fn install_python_tools() -> anyhow::Result<PathBuf> {
-    let cache = env::var_os("OTTLA_CACHE").map_or_else(|| crate::root().join("compat/.cache"), PathBuf::from);
-    let venv = path::absolute(cache.join("pytest"))?;
-    let requirements = crate::root().join("compat/requirements.txt");
-    let pinned = fs::read(&requirements).context("cannot read compat/requirements.txt")?;
-    let installed = venv.join("requirements.txt");
-    if !fs::read(&installed).is_ok_and(|installed| installed == pinned) {
-        let status = Command::new("python3").args(["-m", "venv", "--clear"]).arg(&venv).status();
-        ensure!(status.context("cannot run python3")?.success(), "cannot create {}", venv.display());
-        let status = Command::new(venv.join("bin/pip"))
-            .args(["install", "--quiet", "--disable-pip-version-check", "--requirement"])
-            .arg(&requirements)
-            .status();
-        ensure!(status.context("cannot run pip")?.success(), "cannot install compat/requirements.txt");
-        fs::write(installed, pinned)?;
-    }
-    Ok(venv.join("bin"))
 }
 
 /// Runs the selected suites. Errors: one of them failed.

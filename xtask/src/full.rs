@@ -10,7 +10,8 @@ const fn long(name: &'static str, description: &'static str, commands: &'static 
     Suite::new(name, TIMEOUT_MINUTES, description, commands)
 }
 
-const SUITES: &[Suite] = &[
+/// The suites of the third tier.
+pub const SUITES: &[Suite] = &[
     long(
         "sim",
         "simulator: 500 seeds of one node and 3,000 of three",
@@ -89,6 +90,28 @@ const SUITES: &[Suite] = &[
         "cluster-faults",
         "30 minutes of kills, pauses, full disks and network partitions (needs root)",
         &["pytest compat/ottla_compat/cluster_faults -m full"],
+    ),
+    long(
+        "examples",
+        "the examples of the six use cases",
+        &[
+            "cargo xtask example messaging",
+            "cargo xtask example stream-processing",
+            "cargo xtask example log-aggregation",
+            "cargo xtask example metrics",
+            "cargo xtask example activity-tracking",
+            "cargo xtask example event-sourcing",
+        ],
+    ),
+    long(
+        "engines",
+        "the examples with Hadoop, Spark, Storm and Flink",
+        &[
+            "cargo xtask example hadoop",
+            "cargo xtask example spark",
+            "cargo xtask example storm",
+            "cargo xtask example flink",
+        ],
     ),
 ];
 

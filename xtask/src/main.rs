@@ -7,17 +7,20 @@ mod configs;
 mod crashes;
 mod dependencies;
 mod docs;
+mod example;
 mod full;
 mod fuzz;
 mod lines;
 mod optimized;
 mod oracle;
+mod python;
 mod sim;
 mod source;
 mod suite;
 mod test;
 mod tidy;
 
+use std::env;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -44,6 +47,8 @@ enum Task {
     Crashes(crashes::Options),
     /// Generate the reference pages from tables in the code.
     Docs,
+    /// Build and run one of the examples, and check its result.
+    Example(example::Options),
     /// Test tier 3: the long suites, each within 45 minutes.
     Full(full::Options),
     /// Run the fuzz targets.
@@ -77,6 +82,7 @@ fn run(task: &Task) -> anyhow::Result<()> {
         Task::Compat(options) => compat::run(options),
         Task::Crashes(options) => crashes::run(options),
         Task::Docs => docs::run(),
+        Task::Example(options) => example::run(options),
         Task::Full(options) => full::run(options),
         Task::Fuzz(options) => fuzz::run(options),
         Task::Lines(options) => lines::run(options),
@@ -92,4 +98,9 @@ fn root() -> PathBuf {
     let mut root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     root.pop();
     root
+}
+
+/// Returns the download cache: `$OTTLA_CACHE`, else `compat/.cache`.
+fn cache_dir() -> PathBuf {
+    env::var_os("OTTLA_CACHE").map_or_else(|| root().join("compat/.cache"), PathBuf::from)
 }

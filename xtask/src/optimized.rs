@@ -19,8 +19,12 @@ pub fn build(packages: &[&str], features: &[&str]) -> anyhow::Result<PathBuf> {
         .current_dir(crate::root())
         .status()?;
     ensure!(status.success(), "failed to build {}", packages.join(" and "));
-    let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| crate::root().join("target"), PathBuf::from);
-    Ok(target.join("checked"))
+    Ok(target_dir().join("checked"))
+}
+
+/// Returns Cargo's target directory.
+pub fn target_dir() -> PathBuf {
+    env::var_os("CARGO_TARGET_DIR").map_or_else(|| crate::root().join("target"), PathBuf::from)
 }
 
 /// Builds `packages` and runs the binary of the last one. Errors: the build or the program failed.

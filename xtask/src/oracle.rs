@@ -28,7 +28,7 @@ const KAFKA_VERSIONS: [(&str, bool); 2] = [("4.3.1", false), ("4.4.0", true)];
 
 /// Compares in both directions with each version of Kafka; fails if one sample differs.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let dir = cache_dir().join("oracle");
+    let dir = crate::cache_dir().join("oracle");
     for (version, is_complete) in KAFKA_VERSIONS {
         let jars = resolve_jars(&dir, version)?;
         let kafka = Kafka::compile(&dir.join(format!("{version}-classes")), jars)?;
@@ -62,11 +62,6 @@ fn compare(
     fs::remove_file(theirs)?;
     fs::remove_file(ours_file)?;
     Ok(())
-}
-
-/// Returns the download cache: `$OTTLA_CACHE`, else `compat/.cache`.
-fn cache_dir() -> PathBuf {
-    env::var_os("OTTLA_CACHE").map_or_else(|| crate::root().join("compat/.cache"), PathBuf::from)
 }
 
 /// Returns the jars with Kafka's message classes, fetched from Maven Central if they are not in the cache.

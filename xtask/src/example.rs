@@ -1,0 +1,255 @@
+//! `cargo xtask example`: builds and runs one of the programs in `examples/` against a broker.
+//!
+//! Every example takes `--bootstrap-server`, checks its own result, and exits with 0 only if that is correct.
+
+use std::io::{BufRead, BufReader};
+use std::path::{self, Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Instant;
+use std::{env, fs};
+
+use anyhow::{Context, bail, ensure};
+
+use crate::{optimized, python};
+
+/// The language of an example, which determines how it is built and started.
+#[derive(Clone, Copy)]
+enum Language {
+    /// A Maven project that builds the executable `target/NAME.jar`.
+    Java,
+    /// `main.py`, with the packages of `requirements.txt`.
+    Python,
+    /// The workspace's package `NAME`.
+    Rust,
+}
+
+/// One directory of `examples/`.
+struct Example {
+    name: &'static str,
+    language: Language,
+    description: &'static str,
+    /// Additional arguments of `ottla serve`.
+    broker_arguments: &'static [&'static str],
+}
+
+const fn example(name: &'static str, language: Language, description: &'static str) -> Example {
+    Example { name, language, description, broker_arguments: &[] }
+}
+
+const EXAMPLES: &[Example] = &[
+    Example {
+        // Dead-letter queues need `share.version` 2.
+        broker_arguments: &["--release-version", "4.4"],
+        ..example(
+            "messaging",
+            Language::Java,
+            "a work queue with retries and a dead-letter topic, beside publish/subscribe",
+        )
+    },
+    example(
+        "stream-processing",
+        Language::Java,
+        "Kafka Streams: a windowed join, exactly once across a kill",
+    ),
+    example("log-aggregation", Language::Java, "Kafka Connect collects log files; a consumer counts errors"),
+    example("metrics", Language::Python, "this host's CPU and memory in windows, with an alert and a plot"),
+    example("activity-tracking", Language::Java, "clicks from a web page, as sessions and a funnel"),
+    example("event-sourcing", Language::Rust, "accounts as events, with transactions, snapshots and replay"),
+    example("hadoop", Language::Java, "a topic into HDFS exactly once, and back through MapReduce"),
+    example("spark", Language::Java, "Structured Streaming to Parquet and back to a topic, across a kill"),
+    example("storm", Language::Java, "a topology with KafkaSpout and KafkaBolt"),
+    example("flink", Language::Java, "an exactly-once source and sink"),
+];
+
+/// The oldest Java release that Kafka 4's tools and the engines support.
+const JAVA_VERSION_MIN: u32 = 17;
+
+/// Options of `cargo xtask example`.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  cargo xtask example --list
+  cargo xtask example messaging
+  cargo xtask example spark --bootstrap-server localhost:9092")]
+pub struct Options {
+    /// The example to run.
+    #[arg(required_unless_present = "list")]
+    name: Option<String>,
+    /// Print the examples and exit.
+    #[arg(long)]
+    list: bool,
+    /// Use this cluster (default: start a temporary broker on a free port).
+    #[arg(short, long, value_name = "HOST:PORT")]
+    bootstrap_server: Option<String>,
+    /// Start the broker from this binary (default: the release build).
+    #[arg(long, value_name = "PATH", env = "OTTLA_BIN")]
+    binary: Option<PathBuf>,
+    /// Arguments for the example itself; see its README.
+    #[arg(last = true)]
+    arguments: Vec<String>,
+}
+
+/// Runs the selected example. Errors: an unknown name, a missing prerequisite, or a failed build or example.
+pub fn run(options: &Options) -> anyhow::Result<()> {
+    let Some(name) = options.name.as_deref().filter(|_| !options.list) else {
+        EXAMPLES.iter().for_each(|example| println!("{:20} {}", example.name, example.description));
+        return Ok(());
+    };
+    let example = EXAMPLES.iter().find(|example| example.name == name).with_context(|| {
+        let names: Vec<&str> = EXAMPLES.iter().map(|example| example.name).collect();
+        format!("no example `{name}`; the examples are {}", names.join(", "))
+    })?;
+    let started = Instant::now();
+    println!("Building {name}; the first build also downloads its libraries");
+    let mut command = build(example)?;
+
+    let output_dir = optimized::target_dir().join("example-output").join(name);
+    if output_dir.exists() {
+        fs::remove_dir_all(&output_dir).with_context(|| format!("cannot remove {}", output_dir.display()))?;
+    }
+    fs::create_dir_all(&output_dir).with_context(|| format!("cannot create {}", output_dir.display()))?;
+    let (address, _broker) = match &options.bootstrap_server {
+        Some(address) => (address.clone(), None),
+        None => {
+            let (address, broker) = Broker::start(example, options.binary.as_deref(), &output_dir)?;
+            (address, Some(broker))
+        }
+    };
+
+    println!("Running {name} against {address}\n");
+    command.args(["--bootstrap-server", &address]).args(&options.arguments).current_dir(&output_dir);
+    let status = command.status().with_context(|| format!("cannot start {name}"))?;
+    ensure!(status.success(), "\n{name} failed ({status}); its logs are in {}", output_dir.display());
+    println!(
+        "\n{name} passed in {} s; its files are in {}",
+        started.elapsed().as_secs(),
+        output_dir.display()
+    );
+    Ok(())
+}
+
+/// Builds an example, and returns the command that starts it.
+fn build(example: &Example) -> anyhow::Result<Command> {
+    let dir = crate::root().join("examples").join(example.name);
+    match example.language {
+        Language::Java => {
+            let java = find_java()?;
+            let status = Command::new("mvn")
+                .args(["--quiet", "--batch-mode", "-Dstyle.color=never", "package"])
+                .current_dir(&dir)
+                .status()
+                .ok()
+                .context("Maven is missing: install it, on Debian or Ubuntu with `apt-get install maven`")?;
+            ensure!(status.success(), "cannot build {}", dir.display());
+            let mut command = Command::new(java);
+            command.arg("-jar").arg(dir.join(format!("target/{}.jar", example.name)));
+            Ok(command)
+        }
+        Language::Python => {
+            let bin = python::install(&format!("example-{}", example.name), &dir.join("requirements.txt"))?;
+            let mut command = Command::new(bin.join("python"));
+            command.arg("-u").arg(dir.join("main.py"));
+            Ok(command)
+        }
+        Language::Rust => {
+            let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+            let status = Command::new(cargo).args(["build", "--quiet"]).current_dir(&dir).status()?;
+            ensure!(status.success(), "cannot build {}", dir.display());
+            Ok(Command::new(optimized::target_dir().join("debug").join(example.name)))
+        }
+    }
+}
+
+/// Returns the `java` program of the JDK that Maven uses. Errors: there is none, or it is too old.
+fn find_java() -> anyhow::Result<PathBuf> {
+    let bin = env::var_os("JAVA_HOME").map(|home| PathBuf::from(home).join("bin")).unwrap_or_default();
+    let output = Command::new(bin.join("javac")).arg("-version").output();
+    let version = output.ok().and_then(|output| java_version(&String::from_utf8_lossy(&output.stdout)));
+    ensure!(
+        version.is_some_and(|version| version >= JAVA_VERSION_MIN),
+        "a JDK of Java {JAVA_VERSION_MIN} or newer is missing: install one, on Debian or Ubuntu with \
+         `apt-get install default-jdk-headless`"
+    );
+    Ok(bin.join("java"))
+}
+
+/// Parses the major version from the output of `javac -version`.
+fn java_version(output: &str) -> Option<u32> {
+    output.strip_prefix("javac ")?.split(|character: char| !character.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// A temporary broker. It is killed, and its data removed, when this is dropped.
+struct Broker {
+    process: Child,
+    _data_dir: tempfile::TempDir,
+}
+
+impl Broker {
+    /// Starts a broker on a free port, with its log in `output_dir`. Returns its address too.
+    fn start(example: &Example, binary: Option<&Path>, output_dir: &Path) -> anyhow::Result<(String, Self)> {
+        let binary = match binary {
+            Some(path) => path::absolute(path).context("invalid --binary")?,
+            None => {
+                println!("Building the broker; the first build takes some minutes");
+                optimized::build_release()?;
+                optimized::target_dir().join("release/ottla")
+            }
+        };
+        let (data_dir, log) = (tempfile::tempdir_in(output_dir)?, output_dir.join("broker.log"));
+        let process = Command::new(&binary)
+            .args(["serve", "--listen", "127.0.0.1:0", "--data-dir"])
+            .arg(data_dir.path())
+            .args(example.broker_arguments)
+            .stdout(Stdio::piped())
+            .stderr(fs::File::create(&log)?)
+            .spawn()
+            .with_context(|| format!("cannot start {}", binary.display()))?;
+        let mut broker = Self { process, _data_dir: data_dir };
+        let stdout = broker.process.stdout.as_mut().context("the broker has no stdout")?;
+        let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
+        match lines.find_map(|line| ready_address(&line).map(str::to_owned)) {
+            Some(address) => Ok((address, broker)),
+            None => bail!("the broker did not start:\n{}", fs::read_to_string(log)?.trim_end()),
+        }
+    }
+}
+
+impl Drop for Broker {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Returns the address in the broker's line `ready PLAINTEXT://HOST:PORT after N ms`.
+fn ready_address(line: &str) -> Option<&str> {
+    line.strip_prefix("ready PLAINTEXT://")?.split(' ').next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn java_version_is_parsed() {
+        let versions = ["javac 17.0.15\n", "javac 25\n", "javac 1.8.0_402\n", ""].map(java_version);
+        assert_eq!(versions, [Some(17), Some(25), Some(1), None]);
+    }
+
+    #[test]
+    fn every_example_has_row_readme_and_full_suite() {
+        let mut names: Vec<&str> = EXAMPLES.iter().map(|example| example.name).collect();
+        names.sort_unstable();
+        let entries = fs::read_dir(crate::root().join("examples")).unwrap().map(Result::unwrap);
+        let dirs = entries.filter(|entry| entry.path().join("README.md").exists());
+        let mut dirs: Vec<String> = dirs.map(|entry| entry.file_name().into_string().unwrap()).collect();
+        dirs.sort_unstable();
+        assert_eq!(dirs, names);
+        let readme = fs::read_to_string(crate::root().join("README.md")).unwrap();
+        for name in names {
+            assert!(readme.contains(&format!("(examples/{name})")), "README.md does not link to {name}");
+            let line = format!("cargo xtask example {name}");
+            let mut commands = crate::full::SUITES.iter().flat_map(|suite| suite.commands);
+            assert!(commands.any(|command| *command == line), "no full suite runs {name}");
+        }
+    }
+}
