@@ -195,7 +195,7 @@ def assert_rejected(directory, port, reason):
 @pytest.mark.full
 def test_newer_metadata_version_is_rejected(port, work_dir):
     configs = {"unstable.feature.versions.enable": "true"}
-    broker.Broker("kafka", work_dir, port, configs, release="4.4-IV0").start().stop()
+    broker.Broker("kafka", work_dir, port, configs, version="4.4.0", release="4.5-IV0").start().stop()
     assert_rejected(work_dir, port, "metadata.version")
 
 

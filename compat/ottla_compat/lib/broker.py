@@ -47,7 +47,7 @@ class Broker:
     """One broker process. `start` waits for a Metadata response and stores the time in `ready_seconds`."""
 
     def __init__(self, kind, directory, port, configs=None, version=None, release=None, has_many_shards=True):
-        """`version` overrides the Apache Kafka version, and `release` the release it is formatted for."""
+        """`version` overrides the Apache Kafka version, and `release` the feature levels of either kind."""
         if kind not in KINDS:
             raise ValueError(f"unknown broker kind {kind!r}: one of {', '.join(KINDS)}")
         self.kind, self.port = kind, port
@@ -102,6 +102,7 @@ class Broker:
     def _ottla_command(self):
         command = [paths.ottla_binary(), "serve", "--data-dir", self.data, "--listen", self.address]
         command += ["--controller-listen", f"127.0.0.1:{self.port + 1}"]
+        command += ["--release-version", self.release] if self.release else []
         # Use a static quorum, like the Apache Kafka broker.
         command += ["--set", f"controller.quorum.voters=1@127.0.0.1:{self.port + 1}"]
         for name, value in {**(MANY_SHARDS if self.has_many_shards else {}), **self.configs}.items():

@@ -20,7 +20,8 @@ class Node(broker.Broker):
     """One cluster node.
 
     `quorum` holds the configs that name the controllers, `roles` is the value of `process.roles`, and
-    `first_voters` holds the options for formatting the directory.
+    `first_voters` holds the options for formatting the directory. Set `version` and `release` (see `Broker`)
+    before the first start.
     """
 
     def __init__(
@@ -67,7 +68,8 @@ class Node(broker.Broker):
     def _format(self, command, properties):
         if os.path.exists(os.path.join(self.data, "meta.properties")):
             return
-        done = subprocess.run([*command, properties, *self.first_voters], capture_output=True, text=True)
+        options = [*self.first_voters, *(["--release-version", self.release] if self.release else [])]
+        done = subprocess.run([*command, properties, *options], capture_output=True, text=True)
         if done.returncode:
             raise broker.StartFailed(f"{self.kind} could not format {self.data}:\n{done.stdout}{done.stderr}")
 
@@ -79,7 +81,7 @@ class Node(broker.Broker):
         return [program, "serve", "--config", properties], dict(os.environ)
 
     def _kafka_command(self):
-        properties, libs = self._write_properties(), paths.kafka_libs()
+        properties, libs = self._write_properties(), paths.kafka_libs(self.version)
         tools = f"-Dlog4j2.configurationFile={broker.log_configuration('tools')}"
         java = [paths.java(), "-Xmx256m", tools, "-cp", f"{libs}/*"]
         self._format([*java, "kafka.tools.StorageTool", "format", "-t", broker.CLUSTER_ID, "-c"], properties)

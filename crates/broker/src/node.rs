@@ -27,6 +27,7 @@ use std::sync::Arc;
 use ottla_metadata::config::{BrokerConfig, check_startup};
 use ottla_metadata::controller::Outcome;
 use ottla_metadata::delta::MetadataChanges;
+use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
@@ -157,6 +158,8 @@ pub struct Node {
     random: Random,
     log_levels: Arc<LogLevels>,
     kraft_version: KRaftLevel,
+    /// [`NodeSetup::release_version`], until it has been compared with the cluster's feature levels.
+    unchecked_release_version: Option<MetadataVersion>,
     /// The time of the last input.
     now: Now,
     /// Number of jobs in progress.
@@ -211,6 +214,7 @@ impl Node {
             random,
             log_levels: Arc::default(),
             kraft_version: KRaftLevel::default(),
+            unchecked_release_version: parts.release_version,
             now,
             jobs: 0,
             effects: VecDeque::new(),
@@ -357,6 +361,7 @@ impl Node {
             Ok(()) => self.send_due_requests(),
             Err(failure) => self.fail(failure),
         }
+        self.maybe_check_release_version();
     }
 
     /// Returns the next effect for the host to perform, or `None` if there is none at the moment.
@@ -600,6 +605,15 @@ impl Node {
             self.maybe_snapshot();
         }
         Ok(())
+    }
+
+    /// Compares `--release-version` with the cluster's feature levels, once the node has caught up with them.
+    fn maybe_check_release_version(&mut self) {
+        let features = &self.published.features;
+        let is_known = self.phase == Phase::Running && features.metadata_version.is_some();
+        if let Some(requested) = self.unchecked_release_version.take_if(|_| is_known) {
+            warnings::warn_of_other_release(requested, features);
+        }
     }
 
     fn publish(&mut self, committed: Committed) {

@@ -80,11 +80,11 @@ impl BootstrapMetadata {
         Ok(Self { records: records.collect() })
     }
 
-    /// Returns the fallback for a missing `bootstrap.checkpoint`: the latest metadata version and no other
+    /// Returns the fallback for a missing `bootstrap.checkpoint`: the default metadata version and no other
     /// feature.
     #[must_use]
     pub fn missing() -> Self {
-        Self { records: vec![feature_level(METADATA_VERSION, MetadataVersion::LATEST_PRODUCTION.level())] }
+        Self { records: vec![feature_level(METADATA_VERSION, MetadataVersion::DEFAULT.level())] }
     }
 
     /// Decodes the contents of a `bootstrap.checkpoint` file.

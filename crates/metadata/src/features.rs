@@ -18,7 +18,8 @@ pub const GROUP_VERSION: &str = "group.version";
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// Name of the feature that enables eligible leader replicas (KIP-966).
 pub const ELIGIBLE_LEADER_REPLICAS_VERSION: &str = "eligible.leader.replicas.version";
-/// Name of the feature that enables share groups (KIP-932).
+/// Name of the feature that enables share groups (level 1, KIP-932) and their dead-letter queues (level 2,
+/// KIP-1191).
 pub const SHARE_VERSION: &str = "share.version";
 /// Name of the feature that enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
@@ -39,7 +40,7 @@ const fn row(release: &'static str, name: &'static str, format_changed: bool) ->
 const MINIMUM_LEVEL: i16 = 7;
 
 /// One row per level, starting at [`MINIMUM_LEVEL`].
-const METADATA_VERSIONS: [MetadataVersionRow; 25] = [
+const METADATA_VERSIONS: [MetadataVersionRow; 28] = [
     row("3.3", "3.3-IV3", true),
     row("3.4", "3.4-IV0", true),
     row("3.5", "3.5-IV0", false),
@@ -65,6 +66,9 @@ const METADATA_VERSIONS: [MetadataVersionRow; 25] = [
     row("4.2", "4.2-IV1", false),
     row("4.3", "4.3-IV0", true),
     row("4.4", "4.4-IV0", false),
+    row("4.4", "4.4-IV1", true),
+    row("4.4", "4.4-IV2", true),
+    row("4.5", "4.5-IV0", false),
 ];
 
 /// A known level of `metadata.version`. Versions are ordered by level.
@@ -74,14 +78,20 @@ pub struct MetadataVersion(i16);
 impl MetadataVersion {
     /// The oldest level that can be read: 3.3-IV3.
     pub const MINIMUM: Self = Self(MINIMUM_LEVEL);
-    /// The latest stable level, and the default for a new cluster: 4.3-IV0.
-    pub const LATEST_PRODUCTION: Self = Self(30);
-    /// The latest known level: 4.4-IV0. It is unstable and may change before its release.
-    pub const LATEST_TESTING: Self = Self(31);
+    /// The default level of a new cluster: 4.3-IV0, so that nodes of Kafka 4.3 can join the cluster.
+    pub const DEFAULT: Self = Self(30);
+    /// The latest stable level: 4.4-IV2.
+    pub const LATEST_PRODUCTION: Self = Self(33);
+    /// The latest known level: 4.5-IV0. It is unstable and may change before its release.
+    pub const LATEST_TESTING: Self = Self(34);
     /// First level with metadata transactions (KIP-868).
     pub const IBP_3_6_IV1: Self = Self(13);
     /// First level with directory assignment (KIP-858).
     pub const IBP_3_7_IV2: Self = Self(17);
+    /// First level with CIDR blocks as ACL hosts.
+    pub const IBP_4_4_IV1: Self = Self(32);
+    /// First level with `UnregisterControllerRecord`.
+    pub const IBP_4_4_IV2: Self = Self(33);
 
     /// Returns the version with this level, or `None` if the level is unknown.
     #[must_use]
@@ -161,6 +171,25 @@ impl MetadataVersion {
     #[must_use]
     pub fn is_cordoned_log_dirs_supported(self) -> bool {
         self.0 >= 30
+    }
+
+    /// Returns `true` if the host of an ACL may be a CIDR block.
+    #[must_use]
+    pub fn is_cidr_acl_supported(self) -> bool {
+        self >= Self::IBP_4_4_IV1
+    }
+
+    /// Returns `true` if controllers can be unregistered.
+    #[must_use]
+    pub fn is_controller_unregistration_supported(self) -> bool {
+        self >= Self::IBP_4_4_IV2
+    }
+
+    /// Returns the default level of every feature that has a `FeatureLevelRecord`, starting with
+    /// `metadata.version` itself. These are the levels that `--release-version` selects.
+    pub fn default_levels(self) -> impl Iterator<Item = (&'static str, i16)> {
+        let others = FEATURES.iter().map(move |feature| (feature.name, feature.default_level(self)));
+        std::iter::once((METADATA_VERSION, self.0)).chain(others)
     }
 
     /// Returns the version of `RegisterBrokerRecord` to write.
@@ -321,7 +350,7 @@ const fn feature(name: &'static str, bootstrap: &'static [i16], latest: i16, nee
 pub const FEATURES: [Feature; 5] = [
     feature(ELIGIBLE_LEADER_REPLICAS_VERSION, &[26], 1, 23),
     feature(GROUP_VERSION, &[22], 1, 0),
-    feature(SHARE_VERSION, &[28], 1, 0),
+    feature(SHARE_VERSION, &[28, 31], 2, 0),
     feature(STREAMS_VERSION, &[29], 1, 0),
     feature(TRANSACTION_VERSION, &[24, 24], 2, 0),
 ];
@@ -386,8 +415,10 @@ mod tests {
             ("4.2-IV0", Some(28)),
             ("3.3-IV3", Some(7)),
             ("3.3", Some(7)),
-            ("4.4", None),
-            ("4.4-IV0", None),
+            ("4.4", Some(33)),
+            ("4.4-IV0", Some(31)),
+            ("4.5", None),
+            ("4.5-IV0", None),
             ("3.3-IV0", None),
             ("", None),
             ("4", None),
@@ -401,10 +432,11 @@ mod tests {
     fn table_has_row_for_every_level() {
         let names: Vec<_> = MetadataVersion::all().map(|version| (version.level(), version.name())).collect();
         assert_eq!(names.first(), Some(&(7, "3.3-IV3")));
-        assert_eq!(names.last(), Some(&(31, "4.4-IV0")));
-        assert_eq!(MetadataVersion::LATEST_PRODUCTION.name(), "4.3-IV0");
+        assert_eq!(names.last(), Some(&(34, "4.5-IV0")));
+        assert_eq!(MetadataVersion::LATEST_PRODUCTION.name(), "4.4-IV2");
+        assert_eq!(MetadataVersion::DEFAULT.name(), "4.3-IV0");
         assert_eq!(MetadataVersion::from_level(6), None);
-        assert_eq!(MetadataVersion::from_level(32), None);
+        assert_eq!(MetadataVersion::from_level(35), None);
     }
 
     #[test]
@@ -414,6 +446,9 @@ mod tests {
         };
         assert!(!changed("4.3", "4.3"));
         assert!(changed("4.3", "4.2"));
+        assert!(!changed("4.4-IV0", "4.3"));
+        assert!(changed("4.4-IV1", "4.4-IV0"));
+        assert!(changed("4.4-IV2", "4.4-IV1"));
         assert!(!changed("4.2", "4.0-IV1"));
         assert!(changed("4.0-IV1", "4.0-IV0"));
         assert!(!changed("4.0-IV0", "3.7-IV2"));
@@ -426,6 +461,7 @@ mod tests {
             let version: MetadataVersion = text.parse().unwrap();
             FEATURES.iter().map(|feature| feature.default_level(version)).collect::<Vec<_>>()
         };
+        assert_eq!(levels("4.4-IV0"), [1, 1, 2, 1, 2]);
         assert_eq!(levels("4.3"), [1, 1, 1, 1, 2]);
         assert_eq!(levels("4.0"), [0, 1, 0, 0, 2]);
         assert_eq!(levels("4.0-IV0"), [0, 1, 0, 0, 0]);

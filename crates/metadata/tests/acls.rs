@@ -67,7 +67,7 @@ fn describe(scenario: &Scenario, name: Option<&str>, pattern_type_filter: i8) ->
 }
 
 fn with_authorizer() -> Scenario {
-    Scenario::with_config(&[1], MetadataVersion::LATEST_PRODUCTION, AUTHORIZER)
+    Scenario::with_config(&[1], MetadataVersion::DEFAULT, AUTHORIZER)
 }
 
 #[test]

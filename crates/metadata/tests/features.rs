@@ -52,7 +52,7 @@ fn features_can_be_upgraded_and_downgraded() {
         update(&mut scenario, &[("metadata.version", 30, UPGRADE), ("share.version", 1, UPGRADE)]).0,
         0
     );
-    assert_eq!(scenario.controller.metadata_version(), MetadataVersion::LATEST_PRODUCTION);
+    assert_eq!(scenario.controller.metadata_version(), MetadataVersion::DEFAULT);
     assert_eq!(scenario.image().features.level("share.version"), 1);
     assert_eq!(update(&mut scenario, &[("share.version", 0, SAFE_DOWNGRADE)]).0, 0);
     assert_eq!(scenario.image().features.level("share.version"), 0);
@@ -92,7 +92,7 @@ fn invalid_update_rejects_whole_request() {
         ("4.3", "nope", 1, UPGRADE, "Local controller 1 does not support this feature."),
         ("4.3", "group.version", -1, UPGRADE, "A feature version cannot be less than 0."),
         ("4.3", "group.version", 1, 0, "The controller does not support the given upgrade type."),
-        ("4.3", "metadata.version", 31, UPGRADE, "Local controller 1 only supports versions 7-30"),
+        ("4.3", "metadata.version", 34, UPGRADE, "Local controller 1 only supports versions 7-33"),
         (
             "3.9",
             "eligible.leader.replicas.version",
@@ -176,7 +176,7 @@ fn activation(records: &[MetadataRecord]) -> Vec<MetadataRecord> {
 }
 
 fn bootstrap() -> BootstrapMetadata {
-    BootstrapMetadata::new(MetadataVersion::LATEST_PRODUCTION, &BTreeMap::new()).unwrap()
+    BootstrapMetadata::new(MetadataVersion::DEFAULT, &BTreeMap::new()).unwrap()
 }
 
 #[test]

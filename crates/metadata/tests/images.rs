@@ -384,7 +384,7 @@ proptest! {
     ) {
         let mut delta = MetadataDelta::default();
         for original in &records {
-            let mut value = record::encode(original, MetadataVersion::LATEST_PRODUCTION).to_vec();
+            let mut value = record::encode(original, MetadataVersion::DEFAULT).to_vec();
             for (index, byte) in &flips {
                 let index = index.index(value.len());
                 value[index] ^= byte;

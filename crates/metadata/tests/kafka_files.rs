@@ -78,12 +78,8 @@ fn image_before(end_offset: Offset) -> MetadataImage {
 fn every_record_encodes_to_same_version_and_bytes_as_kafka() {
     for LogRecord { at, version, value, record } in log_records() {
         let offset = at.last_contained_offset;
-        assert_eq!(
-            record::version_at(&record, MetadataVersion::LATEST_PRODUCTION),
-            version,
-            "{offset}: {record:?}"
-        );
-        let encoded = record::encode(&record, MetadataVersion::LATEST_PRODUCTION);
+        assert_eq!(record::version_at(&record, MetadataVersion::DEFAULT), version, "{offset}: {record:?}");
+        let encoded = record::encode(&record, MetadataVersion::DEFAULT);
         assert_eq!(&encoded[..], &value[..], "{offset}: {record:?}");
     }
 }
@@ -149,7 +145,7 @@ fn headers(bytes: &[u8]) -> Vec<BatchHeader> {
 
 #[test]
 fn bootstrap_file_and_activation_records_match_kafka() {
-    let ours = BootstrapMetadata::new(MetadataVersion::LATEST_PRODUCTION, &BTreeMap::new()).unwrap();
+    let ours = BootstrapMetadata::new(MetadataVersion::DEFAULT, &BTreeMap::new()).unwrap();
     assert_eq!(BootstrapMetadata::decode(BOOTSTRAP).unwrap(), ours);
     assert_eq!(headers(&ours.encode(Timestamp(1))), headers(BOOTSTRAP));
     let config = ControllerConfig {

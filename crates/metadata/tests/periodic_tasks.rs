@@ -89,7 +89,7 @@ fn leadership_returns_to_preferred_replica_automatically() {
 #[test]
 fn leadership_stays_when_auto_rebalance_is_disabled() {
     let off = "auto.leader.rebalance.enable=false";
-    let mut scenario = Scenario::with_config(&[1, 2], MetadataVersion::LATEST_PRODUCTION, off);
+    let mut scenario = Scenario::with_config(&[1, 2], MetadataVersion::DEFAULT, off);
     scenario.create_ok(assigned("a", &[&[1, 2]]));
     scenario.heartbeat(1, fence());
     scenario.heartbeat(1, BrokerHeartbeatRequest::default());
@@ -168,7 +168,7 @@ fn join(scenario: &mut Scenario, id: i32) {
 
 #[test]
 fn internal_topics_gain_replicas_as_brokers_join() {
-    let mut scenario = Scenario::with_config(&[1], MetadataVersion::LATEST_PRODUCTION, AUTOMATIC);
+    let mut scenario = Scenario::with_config(&[1], MetadataVersion::DEFAULT, AUTOMATIC);
     for name in INTERNAL_TOPICS.into_iter().chain(["orders"]) {
         scenario.create_ok(topic(name, 2, -1));
     }
@@ -186,7 +186,7 @@ fn internal_topics_gain_replicas_as_brokers_join() {
 #[test]
 fn explicit_replication_factor_keys_override_broker_count() {
     let keys = format!("{AUTOMATIC}offsets.topic.replication.factor=1\ndefault.replication.factor=2");
-    let mut scenario = Scenario::with_config(&[1, 2], MetadataVersion::LATEST_PRODUCTION, &keys);
+    let mut scenario = Scenario::with_config(&[1, 2], MetadataVersion::DEFAULT, &keys);
     scenario.create_ok(topic("__consumer_offsets", 1, 1));
     join(&mut scenario, 3);
     scenario.create_ok(topic("orders", 1, -1));
@@ -197,7 +197,7 @@ fn explicit_replication_factor_keys_override_broker_count() {
 
 #[test]
 fn fenced_or_stopping_brokers_count_toward_replication_factor() {
-    let mut scenario = Scenario::with_config(&[1, 2, 3], MetadataVersion::LATEST_PRODUCTION, AUTOMATIC);
+    let mut scenario = Scenario::with_config(&[1, 2, 3], MetadataVersion::DEFAULT, AUTOMATIC);
     scenario.create_ok(assigned("led-by-3", &[&[3, 1]]));
     scenario.heartbeat(2, fence());
     let shut_down = || BrokerHeartbeatRequest { want_shut_down: true, ..Default::default() };
@@ -215,7 +215,7 @@ fn fenced_or_stopping_brokers_count_toward_replication_factor() {
 #[test]
 fn topic_is_not_created_with_too_few_replicas_before_other_seeds_register() {
     let keys = format!("{AUTOMATIC}ottla.initial.broker.count=3");
-    let mut scenario = Scenario::with_config(&[1], MetadataVersion::LATEST_PRODUCTION, &keys);
+    let mut scenario = Scenario::with_config(&[1], MetadataVersion::DEFAULT, &keys);
     let code = scenario.create(vec![topic("orders", 1, -1)])[0].1;
     assert_eq!(ErrorCode::from(code), ErrorCode::INVALID_REPLICATION_FACTOR);
     [2, 3].into_iter().for_each(|id| scenario.register(id, -1));

@@ -132,7 +132,7 @@ fn duplicate_name_is_rejected_once_and_other_topics_are_created() {
 
 #[test]
 fn response_describes_created_topic() {
-    let mut scenario = Scenario::with_config(&[1], MetadataVersion::LATEST_PRODUCTION, "num.partitions=3");
+    let mut scenario = Scenario::with_config(&[1], MetadataVersion::DEFAULT, "num.partitions=3");
     let topics = vec![with_configs(topic("a", -1, -1), &[("retention.ms", Some("5"))])];
     let request = CreateTopicsRequest { topics, ..Default::default() };
     let response = scenario.run(|controller, context| controller.create_topics(&request, context));
@@ -369,7 +369,7 @@ fn topic_given_by_both_name_and_id_is_not_deleted() {
 #[test]
 fn deletion_can_be_disabled() {
     let config = "delete.topic.enable=false";
-    let mut scenario = Scenario::with_config(&[1], MetadataVersion::LATEST_PRODUCTION, config);
+    let mut scenario = Scenario::with_config(&[1], MetadataVersion::DEFAULT, config);
     scenario.create_ok(topic("mine", 1, 1));
     let request = DeleteTopicsRequest { topic_names: vec!["mine".into()], ..Default::default() };
     assert_eq!(delete(&mut scenario, &request)[0].2, 73);

@@ -93,6 +93,10 @@ pub struct ServeOptions {
     /// include this node
     #[arg(long, short = 'j', value_name = "HOST:PORT,...", conflicts_with = "config")]
     pub join: Option<String>,
+    /// Kafka release that selects the feature levels of a new cluster, such as 4.4; `ottla cluster upgrade`
+    /// changes those of an existing one [default: 4.3]
+    #[arg(long, short = 'r', value_name = "VERSION")]
+    pub release_version: Option<String>,
     /// A server.properties file with Kafka's config keys
     #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
@@ -626,7 +630,7 @@ pub struct FormatOptions {
     /// ID of this node; overrides node.id
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
-    /// Release that determines the initial feature levels, such as 4.3 or 4.3-IV0
+    /// Release that determines the initial feature levels, such as 4.4 or 4.4-IV0 [default: 4.3]
     #[arg(long, short = 'r', value_name = "VERSION")]
     pub release_version: Option<String>,
     /// Level of one feature, such as transaction.version=2; repeatable

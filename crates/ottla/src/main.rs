@@ -32,6 +32,7 @@ fn serve(options: ServeOptions) -> anyhow::Result<()> {
         controller_listen: options.controller_listen,
         node_id: options.node_id,
         join: options.join,
+        release_version: options.release_version,
         set: options.set,
     })
 }

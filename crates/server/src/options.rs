@@ -25,6 +25,9 @@ pub struct Options {
     pub node_id: Option<i32>,
     /// The seeds through which the node finds or forms its cluster: a comma-separated list of `HOST:PORT`.
     pub join: Option<String>,
+    /// The Kafka release, such as `4.4`, that selects the feature levels if the node forms a new cluster. The
+    /// default is 4.3. An existing cluster keeps its levels, and the node logs a warning if they differ.
+    pub release_version: Option<String>,
     /// Additional configs, as `key=value`.
     pub set: Vec<String>,
 }

@@ -199,6 +199,7 @@ impl Machine {
             controller_listeners: resolved.node.listeners.iter().filter(is_controller).cloned().collect(),
             shard_count: self.shard_count,
             process_memory: Default::default(),
+            release_version: None,
             auto_format: AutoFormat::Always { cluster_id: Some(CLUSTER_ID.to_owned()) },
         };
         let seed = || sim.random(crate::random::Random::next_u64);
@@ -372,7 +373,7 @@ fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, cluster_config: Cl
         node_id: broker_id(index),
         log_dirs: vec!["/data".into()],
         metadata_log_dir: "/data".into(),
-        metadata_version: format::newest_metadata_version(),
+        metadata_version: format::MetadataVersion::DEFAULT,
         features: BTreeMap::from([(ELR_FEATURE.to_owned(), i16::from(cluster_config.has_elr))]),
         quorum,
         scram_credentials: Vec::new(),

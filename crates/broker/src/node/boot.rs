@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, check_startup};
+use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Now;
@@ -61,6 +62,10 @@ pub struct NodeSetup {
     pub process_memory: ProcessMemory,
     /// Policy for unformatted log directories.
     pub auto_format: AutoFormat,
+    /// The release that selects the feature levels if this node formats its directories and forms a new
+    /// cluster; `None` selects [`MetadataVersion::DEFAULT`]. In a cluster with other levels, the node logs a
+    /// warning.
+    pub release_version: Option<MetadataVersion>,
 }
 
 /// Policy for log directories that are not formatted at startup.
@@ -185,6 +190,7 @@ impl Node {
             identity,
             shard_count: setup.shard_count,
             process_memory: setup.process_memory,
+            release_version: setup.release_version,
             control,
             registration_info,
             controller_channel,
@@ -244,6 +250,7 @@ pub(super) struct NodeParts {
     pub(super) identity: Identity,
     pub(super) shard_count: u16,
     pub(super) process_memory: ProcessMemory,
+    pub(super) release_version: Option<MetadataVersion>,
     pub(super) config: BrokerConfig,
     pub(super) control: QuorumController,
     pub(super) registration_info: Option<RegistrationInfo>,

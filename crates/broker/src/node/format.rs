@@ -15,7 +15,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_metadata::bootstrap::{BootstrapError, BootstrapMetadata};
-use ottla_metadata::features::{KRAFT_VERSION, KRAFT_VERSION_LATEST, METADATA_VERSION, MetadataVersion};
+pub use ottla_metadata::features::MetadataVersion;
+use ottla_metadata::features::{KRAFT_VERSION, KRAFT_VERSION_LATEST, METADATA_VERSION};
 use ottla_metadata::record::MetadataRecord;
 use ottla_metadata::snapshot::{self, Snapshot};
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
@@ -184,12 +185,6 @@ impl fmt::Display for Formatted {
         }
         Ok(())
     }
-}
-
-/// Returns the default metadata version of a new cluster.
-#[must_use]
-pub fn newest_metadata_version() -> MetadataVersion {
-    MetadataVersion::LATEST_PRODUCTION
 }
 
 /// Formats the directories that are not formatted yet. Blocks on disk I/O.

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use ottla_metadata::config::support::why_ignored;
 use ottla_metadata::config::{ConfigLayers, ConfigSource};
 use ottla_metadata::delta::MetadataChanges;
-use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage};
+use ottla_metadata::features::MetadataVersion;
+use ottla_metadata::image::{ConfigResource, ConfigResourceType, FeaturesImage, MetadataImage};
 use ottla_protocol::types::BrokerId;
 
 /// Logs a warning for each ignored setting that differs between `before` and `after`.
@@ -41,6 +42,27 @@ pub(super) fn warn_of_ignored(
             }
         }
     }
+}
+
+/// Warns if the cluster's feature levels differ from those that `--release-version` selects.
+pub(super) fn warn_of_other_release(requested: MetadataVersion, features: &FeaturesImage) {
+    let differing = requested.default_levels().filter(|(name, level)| features.level(name) != *level);
+    let differences: Vec<_> =
+        differing.map(|(name, level)| format!("{name} is {}, not {level}", features.level(name))).collect();
+    if differences.is_empty() {
+        return;
+    }
+    let differences = differences.join("; ");
+    let is_upgrade = requested.default_levels().all(|(name, level)| features.level(name) <= level);
+    let remedy = if is_upgrade {
+        format!("Upgrade it with `ottla cluster upgrade --release-version {requested}`")
+    } else {
+        format!("Omit the option, or run `kafka-features.sh downgrade --release-version {requested}`")
+    };
+    tracing::warn!(
+        differences,
+        "--release-version has no effect: the cluster already exists, with other feature levels. {remedy}"
+    );
 }
 
 /// Warns if `min.insync.replicas` in the configuration file is hidden by a dynamic value. The first

@@ -30,7 +30,7 @@ pub struct Scenario {
 impl Scenario {
     /// Creates a cluster with these unfenced brokers, at the latest stable metadata version.
     pub fn new(brokers: &[i32]) -> Self {
-        Self::with_config(brokers, MetadataVersion::LATEST_PRODUCTION, "")
+        Self::with_config(brokers, MetadataVersion::DEFAULT, "")
     }
 
     pub fn with_config(brokers: &[i32], metadata_version: MetadataVersion, properties: &str) -> Self {

@@ -9,7 +9,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
 use ottla_broker::config::{BrokerConfig, ConfigLayers};
-use ottla_broker::node::format::{self, InitialQuorum, ReplicaKey, StorageInfo, VoterEndpoint};
+use ottla_broker::node::format::{
+    self, InitialQuorum, MetadataVersion, ReplicaKey, StorageInfo, VoterEndpoint,
+};
 use ottla_broker::security::scram::credential_of_argument;
 use ottla_client::{Address, Timestamp};
 use ottla_protocol::random::SecretRandom;
@@ -22,9 +24,6 @@ use super::output::print_json;
 use crate::cli::{
     FormatOptions, InitialController, KeyValue, StorageArgs, StorageCommand, StorageInfoOptions,
 };
-
-/// The release that determines the default feature levels of a new cluster.
-const RELEASE_DEFAULT: &str = "4.3";
 
 /// Runs `ottla storage`.
 pub fn run(args: StorageArgs) -> anyhow::Result<ExitCode> {
@@ -40,7 +39,7 @@ pub fn run(args: StorageArgs) -> anyhow::Result<ExitCode> {
 
 fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
     let cluster_id: Uuid = options.cluster_id.parse().context("--cluster-id")?;
-    let release = options.release_version.as_deref().unwrap_or(RELEASE_DEFAULT);
+    let release = options.release_version.as_deref().unwrap_or(MetadataVersion::DEFAULT.name());
     let metadata_version = release.parse().context("--release-version")?;
     let features = options.feature.iter().map(level).collect::<anyhow::Result<BTreeMap<String, i16>>>()?;
     let mut salts = SecretRandom::new(random_bytes()?);

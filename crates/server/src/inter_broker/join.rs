@@ -409,7 +409,8 @@ fn format_options(config: &BrokerConfig, cluster_id: &str) -> FormatOptions {
         node_id: config.node.id,
         log_dirs: config.node.log_dirs.iter().map(PathBuf::from).collect(),
         metadata_log_dir: PathBuf::from(&config.node.metadata_log_dir),
-        metadata_version: format::newest_metadata_version(),
+        // A joining node gets the feature levels from its cluster.
+        metadata_version: format::MetadataVersion::DEFAULT,
         features: std::collections::BTreeMap::new(),
         quorum: InitialQuorum::Unknown,
         scram_credentials: Vec::new(),

@@ -56,6 +56,8 @@ impl Supervisor {
         let is_auto = options.config.is_none();
         let disk: Arc<dyn Disk> = Arc::new(PosixDisk);
         let seeds = options.join.as_deref().map(Address::parse_list).transpose().context("invalid --join")?;
+        let release_version = options.release_version.as_deref().map(str::parse);
+        let release_version = release_version.transpose().context("invalid --release-version")?;
         let is_node_id_set = options.is_node_id_set();
         let mut static_config = options.into_config()?;
         check_config(&static_config)?;
@@ -83,6 +85,7 @@ impl Supervisor {
             shard_count,
             process_memory: threads::process_memory(),
             auto_format: if is_auto { AutoFormat::Always { cluster_id: None } } else { AutoFormat::Never },
+            release_version,
         };
         let booted = Node::boot(Arc::clone(&disk), &setup, clock.now(), random_seed()?)?;
         if let Some(level) = log_filter::level_at_start() {

@@ -174,7 +174,7 @@ fn format_if_needed(
         node_id: config.node.id,
         log_dirs: config.node.log_dirs.iter().map(PathBuf::from).collect(),
         metadata_log_dir: metadata.to_path_buf(),
-        metadata_version: MetadataVersion::LATEST_PRODUCTION,
+        metadata_version: setup.release_version.unwrap_or(MetadataVersion::DEFAULT),
         features: std::collections::BTreeMap::new(),
         quorum: initial_quorum(setup, config),
         scram_credentials: Vec::new(),

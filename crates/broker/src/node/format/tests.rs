@@ -14,7 +14,7 @@ fn options(dirs: &[&str]) -> FormatOptions {
         node_id: BrokerId(1),
         log_dirs: dirs.iter().map(PathBuf::from).collect(),
         metadata_log_dir: dirs[0].into(),
-        metadata_version: MetadataVersion::LATEST_PRODUCTION,
+        metadata_version: MetadataVersion::DEFAULT,
         features: BTreeMap::new(),
         quorum: InitialQuorum::Standalone(endpoint()),
         scram_credentials: Vec::new(),

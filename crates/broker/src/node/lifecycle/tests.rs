@@ -68,8 +68,7 @@ impl Cluster {
             events: Vec::new(),
             is_reachable: true,
         };
-        let bootstrap =
-            BootstrapMetadata::new(MetadataVersion::LATEST_PRODUCTION, &Default::default()).unwrap();
+        let bootstrap = BootstrapMetadata::new(MetadataVersion::DEFAULT, &Default::default()).unwrap();
         let first = cluster.controller.activate(&bootstrap);
         cluster.append(first);
         for id in 0..brokers {

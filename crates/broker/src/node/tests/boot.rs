@@ -20,7 +20,7 @@ fn fresh_node_formats_directories_and_forms_cluster() {
     assert_eq!(harness.booted.cluster_id, "MkU3OEVBNTcwNTJENDM2Qg");
     assert_eq!(harness.booted.kraft_version, 1);
     let image = harness.node.image();
-    assert_eq!(image.features.metadata_version, Some(MetadataVersion::LATEST_PRODUCTION));
+    assert_eq!(image.features.metadata_version, Some(MetadataVersion::DEFAULT));
     assert_eq!(image.features.finalized().len(), 6);
     let cluster = image.configs.get(&ConfigResource::cluster_default()).unwrap();
     assert_eq!(cluster.get("min.insync.replicas").map(|value| &**value), Some("1"));

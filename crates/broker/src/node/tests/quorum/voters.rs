@@ -31,7 +31,7 @@ fn joining_the_first(id: i32) -> NodeSetup {
 
 /// Formats the disk of a controller that is not yet a voter.
 fn format_observer(disk: &SimulatedDisk, id: i32) {
-    let version = ottla_metadata::features::MetadataVersion::LATEST_PRODUCTION;
+    let version = ottla_metadata::features::MetadataVersion::DEFAULT;
     format_with(disk, id, version, InitialQuorum::Unknown);
 }
 
@@ -169,7 +169,7 @@ fn brokers_register_directories_after_metadata_version_upgrade() {
         timeout_ms: 10_000,
         feature_updates: vec![FeatureUpdateKey {
             feature: ottla_metadata::features::METADATA_VERSION.into(),
-            max_version_level: ottla_metadata::features::MetadataVersion::LATEST_PRODUCTION.level(),
+            max_version_level: ottla_metadata::features::MetadataVersion::DEFAULT.level(),
             upgrade_type: UPGRADE,
             ..Default::default()
         }],
