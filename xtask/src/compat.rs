@@ -87,7 +87,7 @@ const SUITES: &[Suite] = &[
     ),
     Suite::new(
         "metadata",
-        10,
+        25,
         "one metadata log used alternately by both brokers",
         &["pytest compat/ottla_compat/metadata -m compat"],
     ),

@@ -66,9 +66,10 @@ const SUITES: &[Suite] = &[
     ),
     long(
         "directories",
-        "log directories of three Kafka versions; moves between directories",
+        "log directories of four Kafka versions; moves between directories",
         &["pytest compat/ottla_compat/directories -m full"],
     ),
+    long("metadata", "metadata logs of Kafka 4.3 and 4.4", &["pytest compat/ottla_compat/metadata -m full"]),
     long("acls", "ACL requests in mixed clusters", &["pytest compat/ottla_compat/acls -m full"]),
     long(
         "quorum",

@@ -89,7 +89,7 @@ BEFORE_RESTART = {
         acl(GROUP, principal="User:*", host="10.0.0.1", operation=ALL, permission=DENY),
         acl(CLUSTER, "kafka-cluster"),
         acl(**NUMBERS),
-        acl(name="odd", principal=":", host=""),
+        acl(name="odd", principal=":", host="?"),
     ),
     "create, each rejected separately": create(
         acl(CLUSTER), acl(name=""), acl(principal="alice"), acl(name="good"), acl(CLUSTER, "")

@@ -79,6 +79,8 @@ def normalize(text, nodes):
         text = re.sub(rf"\b{node.port}\b", f"port-{node_id}", text)
     text = text.replace(broker.CLUSTER_ID, "ID")
     text = re.sub(r"/[\w/]*ottla-cluster-\w+", "DIR", text)
+    # Ottla supports the levels of Kafka 4.4.
+    text = re.sub(r"((?:metadata|share)\.version\s.*SupportedMaxVersion:).*?\s(?=Finalized)", r"\1 N ", text)
     text = re.sub(r"TopicId: \S+", "TopicId: ID", text)
     text = re.sub(
         r"(Epoch|LeaderId|HighWatermark|MaxFollowerLag|MaxFollowerLagTimeMs):\s*-?\d+", r"\1: N", text

@@ -1,4 +1,4 @@
-"""Handover of log directories between Apache Kafka (4.3.1, 4.0.2, 3.9.1) and Ottla, in place.
+"""Handover of log directories between Apache Kafka (4.4.0, 4.3.1, 4.0.2, 3.9.1) and Ottla, in place.
 
 Each case starts a sequence of brokers on one directory, with clean shutdowns and kills. Each broker must
 serve the state that its predecessor left: topic IDs and configs, records of every codec, committed and
@@ -30,7 +30,6 @@ BROKER_CONFIGS = {
     "offsets.topic.num.partitions": "3",
     "transaction.state.log.num.partitions": "3",
 }
-NEWEST = "4.3.1"
 
 
 class Incarnation:
@@ -57,7 +56,7 @@ def there_and_back(version):
     ]
 
 
-CASES = {version: there_and_back(version) for version in (NEWEST, "4.0.2", "3.9.1")}
+CASES = {version: there_and_back(version) for version in ("4.4.0", "4.3.1", "4.0.2", "3.9.1")}
 QUICK = [Incarnation("kafka", "kill"), Incarnation("ottla", "kill"), Incarnation("kafka", "kill")]
 
 

@@ -98,6 +98,11 @@ class Node(broker.Broker):
             properties,
         ], dict(os.environ)
 
+    def format(self):
+        """Formats the directory with the storage tool of this node's kind, without starting the node."""
+        os.makedirs(self.directory, exist_ok=True)
+        getattr(self, f"_{self.kind}_command")()
+
     def pause(self):
         os.kill(self.pid, signal.SIGSTOP)
 

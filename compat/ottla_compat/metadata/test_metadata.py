@@ -135,7 +135,9 @@ class Case:
             self.call_tool(CONFIGS, "--describe", *entity)
             for entity in (["--entity-type", "topics"], ["--broker-defaults"], ["--entity-type", "clients"])
         ]
-        features = re.sub(r"\s+Epoch: \d+", "", self.call_tool(FEATURES, "describe"))
+        # The supported levels differ, because Ottla has those of Kafka 4.4.
+        features = self.call_tool(FEATURES, "describe")
+        features = re.sub(r"SupportedMaxVersion: .*(?=Finalized)|\s+Epoch: \d+", "", features)
         return ["\n".join(sorted(text.strip().splitlines())) for text in (topics, *configs, features)]
 
     def changed_state(self):

@@ -36,9 +36,14 @@ MASKS = [
     (re.compile(r"^(LeaderEpoch|HighWatermark|MaxFollowerLagTimeMs):(\s+)\d+", re.M), r"\1:\2<n>"),
     (re.compile(r"^(\d+ +\t<id>\t)\d+ +\t", re.M), r"\1<n>\t"),
     (re.compile(r"\bEpoch: \d+$", re.M), "Epoch: <n>"),
+    # Ottla supports the levels of Kafka 4.4.
+    (re.compile(r"((?:metadata|share)\.version .*SupportedMaxVersion:) .*?(?= Finalized)"), r"\1 <max>"),
+    (re.compile(r"(only supports versions 7)-\d+"), r"\1-<max>"),
 ]
-# A config that only Ottla has.
-OTTLA_ONLY_CONFIG = re.compile(r"^  ack\.durability=.*\n?", re.M)
+# The topic configs that Kafka 4.3 lacks: one of Ottla, and those of Kafka 4.4.
+OTTLA_ONLY_CONFIG = re.compile(
+    r"^  (ack\.durability|max\.decompressed\.message\.bytes|remote\.copy\.lag\.(bytes|ms))=.*\n?", re.M
+)
 TOPIC_CONFIGS = re.compile(r"(?<=\tConfigs: ).*$", re.M)
 NUMBER = re.compile(r"\d+(\.\d+)?")
 
@@ -129,6 +134,8 @@ def apis(lines):
     found = re.findall(
         r"^\s*(\w+)\((\d+)\): (\d+)(?: to (\d+))?(?: \[usable: (\d+)\])?", "\n".join(lines), re.M
     )
+    # The tool does not know the APIs of Kafka 4.4.
+    found = [api for api in found if api[0] != "UNKNOWN"]
     return sorted(f"{name}({key}): from {low}, usable {usable}" for name, key, low, _, usable in found)
 
 

@@ -3,6 +3,7 @@
 mod by_leader;
 mod cluster;
 mod configs;
+mod features;
 mod group_offsets;
 mod groups;
 mod offsets;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 pub use self::cluster::{BrokerDescription, ClusterDescription, LogDir, LogDirReplica};
 pub use self::configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource};
+pub use self::features::FeatureDescription;
 pub(crate) use self::groups::decode_assignment;
 pub use self::groups::{CommittedOffset, GroupDescription, GroupListing, GroupMember};
 pub use self::offsets::{IsolationLevel, ListedOffset, OffsetSpec};

@@ -63,9 +63,9 @@ mod versions;
 pub use address::{Address, ParseAddressError};
 pub use admin::{
     Admin, BrokerDescription, ClusterDescription, CommittedOffset, ConfigChange, ConfigEntry, ConfigResource,
-    ConfigSource, CreatedTopic, EachResult, GroupDescription, GroupListing, GroupMember, HangingTransaction,
-    IsolationLevel, ListedOffset, LogDir, LogDirReplica, NewTopic, OffsetSpec, ProducerState,
-    QuorumDescription, QuorumReplica, Reassignment, ShareGroupOffset, TransactionDescription,
+    ConfigSource, CreatedTopic, EachResult, FeatureDescription, GroupDescription, GroupListing, GroupMember,
+    HangingTransaction, IsolationLevel, ListedOffset, LogDir, LogDirReplica, NewTopic, OffsetSpec,
+    ProducerState, QuorumDescription, QuorumReplica, Reassignment, ShareGroupOffset, TransactionDescription,
     TransactionFilter, TransactionListing,
 };
 pub use client::{AutoCreate, Client, ClientBuilder, ClientOptions};

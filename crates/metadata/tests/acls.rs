@@ -137,3 +137,23 @@ fn delete_acls_response_is_bounded_when_many_filters_match_long_entry() {
     let results = delete(&mut scenario, &vec![(None, ANY); 2_000]);
     assert_eq!((results[0], results[1_999]), ((0, 1), (42, 0)));
 }
+
+#[test]
+fn cidr_host_requires_metadata_version_4_4_iv1() {
+    for (version, codes) in [("4.4-IV0", [0, 42, 35, 35]), ("4.4-IV1", [0, 42, 0, 42])] {
+        let mut scenario = Scenario::with_config(&[1], version.parse().unwrap(), AUTHORIZER);
+        let creations = ["10.0.0.1", "", "10.0.0.0/8", "10.0.0.0/33"].map(|host| AclCreation {
+            resource_type: 2,
+            resource_name: "orders".into(),
+            resource_pattern_type: LITERAL,
+            principal: "User:alice".into(),
+            host: host.into(),
+            operation: 3,
+            permission_type: 3,
+        });
+        let request = CreateAclsRequest { creations: creations.into() };
+        let response = scenario.run(|controller, context| controller.create_acls(&request, context));
+        assert_eq!(response.results.iter().map(|result| result.error_code).collect::<Vec<_>>(), codes);
+        assert_eq!(scenario.image().acls.by_id.len(), codes.iter().filter(|code| **code == 0).count());
+    }
+}

@@ -15,6 +15,7 @@ use ottla_protocol::messages::alter_client_quotas_request::{
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use ottla_protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use ottla_protocol::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
+use ottla_protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use ottla_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -123,6 +124,45 @@ fn lossy_metadata_version_downgrade_is_rejected() {
     let (code, message) = update(&mut scenario, &[("metadata.version", 22, UNSAFE_DOWNGRADE)]);
     assert_eq!(code, 95);
     assert!(message.ends_with("Unsafe metadata downgrade is not supported in this version."), "{message}");
+}
+
+#[test]
+fn upgrade_to_4_4_is_reversible_only_up_to_iv0() {
+    let mut scenario = at("4.3");
+    assert_eq!(
+        update(&mut scenario, &[("metadata.version", 31, UPGRADE), ("share.version", 2, UPGRADE)]).0,
+        0
+    );
+    // `share.version` 2 does not depend on the metadata version.
+    assert_eq!(update(&mut scenario, &[("metadata.version", 30, SAFE_DOWNGRADE)]).0, 0);
+    assert_eq!(scenario.image().features.level("share.version"), 2);
+    for level in [32, 33] {
+        assert_eq!(update(&mut scenario, &[("metadata.version", level, UPGRADE)]).0, 0);
+        assert_eq!(update(&mut scenario, &[("metadata.version", level - 1, SAFE_DOWNGRADE)]).0, 95);
+    }
+    assert_eq!(update(&mut scenario, &[("share.version", 1, SAFE_DOWNGRADE)]).0, 0);
+}
+
+#[test]
+fn unregistered_controller_no_longer_blocks_upgrades() {
+    let unregister = |scenario: &mut Scenario, controller_id| {
+        let request = UnregisterControllerRequest { controller_id };
+        scenario.run(|controller, _| controller.unregister_controller(&request)).error_code
+    };
+    let register = |scenario: &mut Scenario| {
+        let request = ControllerRegistrationRequest { controller_id: 9, ..Default::default() };
+        scenario.run(|controller, _| controller.register_controller(&request));
+    };
+    let mut old = at("4.4-IV1");
+    register(&mut old);
+    assert_eq!([1, 9, 8].map(|id| unregister(&mut old, id)), [42, 35, 35]);
+
+    let mut scenario = at("4.4");
+    register(&mut scenario);
+    assert_eq!(update(&mut scenario, &[("share.version", 2, UPGRADE)]).0, 95);
+    assert_eq!([1, 9, 9].map(|id| unregister(&mut scenario, id)), [42, 0, 136]);
+    assert!(scenario.image().cluster.controllers.is_empty());
+    assert_eq!(update(&mut scenario, &[("share.version", 2, UPGRADE)]).0, 0);
 }
 
 #[test]

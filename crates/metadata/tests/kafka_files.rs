@@ -15,6 +15,16 @@ use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
+/// The config keys that the fixtures lack, because Kafka 4.4 has added them.
+const NEW_IN_4_4: &[&str] = &[
+    "log.remote.copy.lag.bytes",
+    "log.remote.copy.lag.ms",
+    "max.decompressed.message.bytes",
+    "remote.copy.lag.bytes",
+    "remote.copy.lag.ms",
+    "sasl.oauthbearer.allow.unverified.audience",
+    "sasl.oauthbearer.allow.unverified.issuer",
+];
 const LOG: &[u8] = include_bytes!("fixtures/kafka-4.3.1/metadata.log");
 const BOOTSTRAP: &[u8] = include_bytes!("fixtures/kafka-4.3.1/bootstrap.checkpoint");
 const PROPERTIES: &str = include_str!("fixtures/kafka-4.3.1/server.properties");
@@ -182,7 +192,7 @@ fn described(entries: Vec<ConfigEntry>, dynamic: &str) -> Vec<String> {
     let null = || "null".to_string();
     let mut lines: Vec<_> = entries
         .into_iter()
-        .filter(|entry| !describe::is_ottla_key(&entry.name))
+        .filter(|entry| !describe::is_ottla_key(&entry.name) && !NEW_IN_4_4.contains(&&*entry.name))
         .map(|entry| {
             let synonyms: Vec<_> = entry
                 .synonyms

@@ -54,7 +54,7 @@ pub enum Command {
     Group(GroupArgs),
     /// List and describe transactions, and find and abort hanging ones.
     Txn(TxnArgs),
-    /// Show the cluster status, rebalance replicas, and drain or remove nodes.
+    /// Show the cluster status, rebalance replicas, drain or remove nodes, and upgrade features.
     Cluster(ClusterArgs),
     /// Inspect log files.
     Log(LogArgs),

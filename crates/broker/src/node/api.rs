@@ -147,16 +147,8 @@ pub(super) fn forwarded(request: &NodeRequest, result: Result<Vec<u8>, ErrorCode
 
 /// Returns the response frame that fails the whole request with `code`. `None` closes the connection.
 fn error_frame(request: &NodeRequest, code: ErrorCode) -> Option<Vec<u8>> {
-    let context = &request.context;
-    // The senders of these requests get a closed connection instead of an error code.
-    if matches!(
-        context.api_key,
-        ApiKey::Envelope | ApiKey::ListPartitionReassignments | ApiKey::UpdateRaftVoter
-    ) {
-        return None;
-    }
     let mut sink = ResponseSink::default();
-    let dispatch = error_response::respond(&mut sink, context, &request.body, code);
+    let dispatch = error_response::respond(&mut sink, &request.context, &request.body, code);
     (dispatch == Dispatch::Done && !sink.is_broken).then_some(sink.bytes)
 }
 
@@ -277,6 +269,9 @@ impl Node {
             }
             NodeApi::UnregisterBroker => {
                 self.decide(request, |controller, request, _| controller.unregister_broker(request))
+            }
+            NodeApi::UnregisterController => {
+                self.decide(request, |controller, request, _| controller.unregister_controller(request))
             }
             NodeApi::DescribeClientQuotas => {
                 self.describe_client_quotas(&request);

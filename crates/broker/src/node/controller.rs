@@ -171,12 +171,18 @@ impl QuorumController {
         };
         let controller = Controller::new(controller_config.clone(), &loading.delta.apply(), now);
         let Loading { delta: committed, provenance, bytes: bytes_after_snapshot, open_transaction } = loading;
+        let records = metadata_log.take_bootstrap_records();
+        let bootstrap = if records.is_empty() {
+            read_bootstrap(&**disk, &directories.metadata)?
+        } else {
+            BootstrapMetadata { records }
+        };
         Ok(Self {
             metadata_log,
             controller,
             controller_config,
             is_active: false,
-            bootstrap: read_bootstrap(&**disk, &directories.metadata)?,
+            bootstrap,
             committed,
             open_transaction,
             provenance,

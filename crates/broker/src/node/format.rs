@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_metadata::bootstrap::{BootstrapError, BootstrapMetadata};
-pub use ottla_metadata::features::MetadataVersion;
-use ottla_metadata::features::{KRAFT_VERSION, KRAFT_VERSION_LATEST, METADATA_VERSION};
+use ottla_metadata::features::{KRAFT_VERSION, KRAFT_VERSION_LATEST};
+pub use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use ottla_metadata::record::MetadataRecord;
 use ottla_metadata::snapshot::{self, Snapshot};
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;

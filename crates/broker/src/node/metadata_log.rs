@@ -149,6 +149,8 @@ pub(crate) struct MetadataLog {
     log: Log,
     quorum: Quorum,
     snapshots: Snapshots,
+    /// See [`Self::take_bootstrap_records`].
+    bootstrap_records: Vec<MetadataRecord>,
     config: MetadataLogConfig,
     /// Records that wait to be written.
     pending: VecDeque<Pending>,

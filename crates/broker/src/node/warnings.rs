@@ -53,7 +53,8 @@ pub(super) fn warn_of_other_release(requested: MetadataVersion, features: &Featu
         return;
     }
     let differences = differences.join("; ");
-    let is_upgrade = requested.default_levels().all(|(name, level)| features.level(name) <= level);
+    let is_upgrade = features.metadata_version <= Some(requested)
+        && requested.default_levels().any(|(name, level)| features.level(name) < level);
     let remedy = if is_upgrade {
         format!("Upgrade it with `ottla cluster upgrade --release-version {requested}`")
     } else {

@@ -45,8 +45,10 @@ use ottla_protocol::messages::incremental_alter_configs_request::IncrementalAlte
 use ottla_protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse as IncrementalResourceResponse, IncrementalAlterConfigsResponse,
 };
+use ottla_protocol::messages::list_partition_reassignments_response::ListPartitionReassignmentsResponse;
 use ottla_protocol::messages::response::ResponseKind;
 use ottla_protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
+use ottla_protocol::messages::unregister_controller_response::UnregisterControllerResponse;
 use ottla_protocol::messages::update_features_response::UpdateFeaturesResponse;
 use ottla_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
 use ottla_protocol::messages::write_txn_markers_response::{
@@ -140,6 +142,20 @@ fn build(api: ApiKey, version: i16, body: &[u8], code: ErrorCode) -> Option<Resp
             UnregisterBrokerResponse {
                 error_message: message(code),
                 ..UnregisterBrokerResponse::from_error(code)
+            }
+            .into(),
+        ),
+        ApiKey::UnregisterController => Some(
+            UnregisterControllerResponse {
+                error_message: message(code),
+                ..UnregisterControllerResponse::from_error(code)
+            }
+            .into(),
+        ),
+        ApiKey::ListPartitionReassignments => Some(
+            ListPartitionReassignmentsResponse {
+                error_message: message(code),
+                ..ListPartitionReassignmentsResponse::from_error(code)
             }
             .into(),
         ),

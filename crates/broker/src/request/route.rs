@@ -250,7 +250,7 @@ route_table! {
     AlterShareGroupOffsets:        Group      -      Coordinators Request  Never   [Read Group, Read Topic];
     DeleteShareGroupOffsets:       Group      -      Coordinators Request  Never   [Delete Group, Read Topic];
     StreamsGroupTopologyDescriptionUpdate: -          -      None         Request  Never   [];
-    UnregisterController:          -          -      None         Request  Never   [];
+    UnregisterController:          Node       Node   None         Request  Never   [Alter Cluster];
 }
 
 #[cfg(test)]
@@ -271,7 +271,6 @@ mod tests {
                 ApiKey::ExpireDelegationToken,
                 ApiKey::DescribeDelegationToken,
                 ApiKey::StreamsGroupTopologyDescriptionUpdate,
-                ApiKey::UnregisterController
             ]
         );
         assert_eq!(
@@ -282,7 +281,6 @@ mod tests {
                 ApiKey::ExpireDelegationToken,
                 ApiKey::DescribeDelegationToken,
                 ApiKey::DescribeUserScramCredentials,
-                ApiKey::UnregisterController
             ]
         );
     }

@@ -5,6 +5,7 @@ use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
+use ottla_protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use ottla_protocol::types::BrokerId;
 
 use super::Admin;
@@ -104,6 +105,26 @@ impl Admin {
                         Err(Error::api(&what, error))
                     }
                     _ => Ok(()),
+                }
+            })
+            .await
+    }
+
+    /// Unregisters a controller, and returns `true` if it was registered. It does not remove a voter from the
+    /// quorum. A running controller registers again.
+    ///
+    /// Errors: `UNSUPPORTED_VERSION` before `metadata.version` 4.4-IV2; `INVALID_REQUEST` for the active
+    /// controller.
+    pub async fn unregister_controller(&self, id: BrokerId) -> Result<bool, Error> {
+        let (what, request) =
+            (format!("unregister controller {id}"), UnregisterControllerRequest { controller_id: id.0 });
+        self.client
+            .retry(&what, || async {
+                let response = self.client.send_to_any(&request).await?;
+                match ApiError::check(response.error_code, response.error_message) {
+                    Ok(()) => Ok(true),
+                    Err(error) if error.code == ErrorCode::CONTROLLER_ID_NOT_REGISTERED => Ok(false),
+                    Err(error) => Err(Error::api(&what, error)),
                 }
             })
             .await

@@ -1,7 +1,7 @@
 //! The config table: every key with its type, default, validator, update mode, description and status.
 //!
 //! It is the single source for parsing, DescribeConfigs and the reference documentation. Names, types,
-//! defaults, validators and update modes are those of Kafka 4.3.1 (`AbstractKafkaConfig`, `LogConfig`,
+//! defaults, validators and update modes are those of Kafka 4.4.0 (`AbstractKafkaConfig`, `LogConfig`,
 //! `GroupConfig`, `ClientMetricsConfigs`, `DynamicBrokerConfig`).
 //!
 //! `xtask/src/configs.rs` parses this file, so each row must stay on one line.
@@ -65,7 +65,7 @@ const fn internal(
 
 /// Kafka's broker keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
+pub(super) static BROKER_CONFIGS: [ConfigDef; 368] = [
     key("add.partitions.to.txn.retry.backoff.max.ms", Int, Text("100"), AtLeast(0.0), ReadOnly, "total time for which the broker retries implicitly adding a partition to a transaction", Implemented),
     key("add.partitions.to.txn.retry.backoff.ms", Int, Text("20"), AtLeast(1.0), ReadOnly, "backoff before the broker retries adding a partition to a transaction after CONCURRENT_TRANSACTIONS", Implemented),
     key("advertised.listeners", List, Null, ListOf(NotEmpty, &[]), ReadOnly, "addresses advertised to clients; a controller may also list its controller listeners", Implemented),
@@ -121,6 +121,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("fetch.purgatory.purge.interval.requests", Int, Text("1000"), Any, ReadOnly, "number of requests between purges of the purgatory", NotApplicable(PURGATORY)),
     key("follower.fetch.last.tiered.offset.enable", Boolean, Text("false"), Any, ClusterWide, "new follower starts at the last tiered offset", NotYet(TIERED)),
     key("group.consumer.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), ClusterWide, "minimum time between target assignment computations", Implemented),
+    internal("group.consumer.assignor.offload.enable", Boolean, Text("true"), Any, ClusterWide, "compute the assignments of consumer groups on a background thread", NotApplicable(SHARDS)),
     key("group.consumer.assignors", List, Text("uniform,range"), ListOf(NotEmpty, &[]), ReadOnly, "server-side assignors; first is default", Implemented),
     key("group.consumer.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "heartbeat interval given to members", Implemented),
     key("group.consumer.max.assignment.interval.ms", Int, Text("15000"), AtLeast(0.0), ReadOnly, "upper bound for group config", Implemented),
@@ -143,8 +144,10 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("group.max.size", Int, Text("2147483647"), AtLeast(1.0), ReadOnly, "maximum number of members in a classic group", Implemented),
     key("group.min.session.timeout.ms", Int, Text("6000"), Any, ReadOnly, "classic minimum session timeout", Implemented),
     key("group.share.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), ClusterWide, "minimum time between share assignments", Implemented),
+    internal("group.share.assignor.offload.enable", Boolean, Text("true"), Any, ClusterWide, "compute the assignments of share groups on a background thread", NotApplicable(SHARDS)),
     key("group.share.assignors", List, Text("simple"), ListOf(NotEmpty, &[]), ReadOnly, "share group assignor (exactly one)", Rejected(PLUGIN)),
     key("group.share.delivery.count.limit", Int, Text("5"), Between(2.0, 10.0), ReadOnly, "maximum number of delivery attempts per record", Implemented),
+    internal("group.share.dlq.manager.class.name", String, Text("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager"), Any, ReadOnly, "plug-in that writes to the dead-letter queues of share groups", Rejected(PLUGIN)),
     key("group.share.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "share heartbeat interval", Implemented),
     internal("group.share.initialize.retry.interval.ms", Int, Text("30000"), AtLeast(1.0), ReadOnly, "retry interval of share-partition initialization", Implemented),
     key("group.share.max.assignment.interval.ms", Int, Text("15000"), AtLeast(0.0), ReadOnly, "upper bound for group config", Implemented),
@@ -217,6 +220,8 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("log.message.timestamp.before.max.ms", Long, Text("9223372036854775807"), AtLeast(0.0), ClusterWide, "default message.timestamp.before.max.ms", Implemented),
     key("log.message.timestamp.type", String, Text("CreateTime"), OneOf(&["CreateTime", "LogAppendTime"]), ClusterWide, "default message.timestamp.type", Implemented),
     key("log.preallocate", Boolean, Text("false"), Any, ClusterWide, "default preallocate", NotYet(PREALLOCATE)),
+    key("log.remote.copy.lag.bytes", Long, Text("-1"), AtLeast(-1.0), ClusterWide, "size of newer local data after which a segment is copied to remote storage; -1 = the local retention size", NotYet(TIERED)),
+    key("log.remote.copy.lag.ms", Long, Text("0"), AtLeast(-1.0), ClusterWide, "age at which a segment is copied to remote storage; -1 = the local retention time", NotYet(TIERED)),
     key("log.retention.bytes", Long, Text("-1"), Any, ClusterWide, "default retention.bytes", Implemented),
     key("log.retention.check.interval.ms", Long, Text("300000"), AtLeast(1.0), ReadOnly, "interval between retention checks", Implemented),
     key("log.retention.hours", Int, Text("168"), Any, ReadOnly, "default retention.ms in hours, if log.retention.ms and log.retention.minutes are unset", Implemented),
@@ -232,6 +237,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("max.connections", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "maximum number of connections to the broker (also with listener prefix)", Implemented),
     key("max.connections.per.ip", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "maximum number of connections per IP address", Implemented),
     key("max.connections.per.ip.overrides", String, Text(""), Any, ClusterWide, "comma-separated host:count overrides of max.connections.per.ip", Implemented),
+    key("max.decompressed.message.bytes", Int, Text("2147483639"), Between(1.0, 2147483639.0), ClusterWide, "maximum size of one record after decompression", NotYet(LIMITS)),
     key("max.incremental.fetch.session.cache.slots", Int, Text("1000"), AtLeast(0.0), ReadOnly, "fetch session cache size (whole broker, 8 shards)", Implemented),
     key("max.request.partition.size.limit", Int, Text("2000"), AtLeast(1.0), ReadOnly, "maximum number of partitions in one DescribeTopicPartitions response", Implemented),
     key("message.max.bytes", Int, Text("1048588"), AtLeast(0.0), ClusterWide, "maximum batch size after compression; default max.message.bytes", Implemented),
@@ -336,6 +342,8 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("sasl.login.retry.backoff.ms", Long, Text("100"), Any, ReadOnly, "login: retry backoff ms", NotYet(SASL)),
     key("sasl.mechanism.controller.protocol", String, Text("GSSAPI"), Any, ReadOnly, "SASL mechanism for connections to controllers", NotYet(SASL)),
     key("sasl.mechanism.inter.broker.protocol", String, Text("GSSAPI"), Any, PerBroker, "SASL mechanism for inter-broker connections", NotYet(SASL)),
+    key("sasl.oauthbearer.allow.unverified.audience", Boolean, Text("false"), Any, ReadOnly, "OAuth: accept tokens of any audience", NotYet(SASL)),
+    key("sasl.oauthbearer.allow.unverified.issuer", Boolean, Text("false"), Any, ReadOnly, "OAuth: accept tokens of any issuer", NotYet(SASL)),
     key("sasl.oauthbearer.assertion.algorithm", String, Text("RS256"), OneOfAnyCase(&["ES256", "RS256"]), ReadOnly, "OAuth: assertion algorithm", NotYet(SASL)),
     key("sasl.oauthbearer.assertion.claim.aud", String, Null, Any, ReadOnly, "OAuth: assertion claim aud", NotYet(SASL)),
     key("sasl.oauthbearer.assertion.claim.exp.seconds", Int, Text("300"), Between(0.0, 86400.0), ReadOnly, "OAuth: assertion claim exp seconds", NotYet(SASL)),
@@ -430,7 +438,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
 
 /// Kafka's topic keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static TOPIC_CONFIGS: [ConfigDef; 34] = [
+pub(super) static TOPIC_CONFIGS: [ConfigDef; 37] = [
     key("cleanup.policy", List, Text("delete"), ListOf(AllowEmpty, &["compact", "delete"]), OnResource, "delete, compact, both, or empty list (keep all)", Implemented),
     key("compression.gzip.level", Int, Text("-1"), BetweenOr(1.0, 9.0, -1.0), OnResource, "gzip level when recompressing; -1 default", Implemented),
     key("compression.lz4.level", Int, Text("9"), Between(1.0, 17.0), OnResource, "lz4 level", Implemented),
@@ -447,6 +455,7 @@ pub(super) static TOPIC_CONFIGS: [ConfigDef; 34] = [
     key("local.retention.bytes", Long, Text("-2"), AtLeast(-2.0), OnResource, "maximum local size when tiered; -2 = use retention.bytes", NotYet(TIERED)),
     key("local.retention.ms", Long, Text("-2"), AtLeast(-2.0), OnResource, "local retention time when tiered; -2 = use retention.ms", NotYet(TIERED)),
     key("max.compaction.lag.ms", Long, Text("9223372036854775807"), AtLeast(1.0), OnResource, "roll the active segment and compact it once its first record is this old", Implemented),
+    key("max.decompressed.message.bytes", Int, Text("2147483639"), Between(1.0, 2147483639.0), OnResource, "maximum size of one record after decompression", NotYet(LIMITS)),
     key("max.message.bytes", Int, Text("1048588"), AtLeast(0.0), OnResource, "maximum batch size", Implemented),
     key("message.timestamp.after.max.ms", Long, Text("3600000"), AtLeast(0.0), OnResource, "maximum time by which a record's timestamp may be later than the broker's clock", Implemented),
     key("message.timestamp.before.max.ms", Long, Text("9223372036854775807"), AtLeast(0.0), OnResource, "maximum time by which a record's timestamp may be earlier than the broker's clock", Implemented),
@@ -455,6 +464,8 @@ pub(super) static TOPIC_CONFIGS: [ConfigDef; 34] = [
     key("min.compaction.lag.ms", Long, Text("0"), AtLeast(0.0), OnResource, "records younger than this stay uncompacted", Implemented),
     key("min.insync.replicas", Int, Text("1"), AtLeast(1.0), OnResource, "minimum ISR size for acks=all writes (with ELR enabled, the broker default is cluster-wide only)", Implemented),
     key("preallocate", Boolean, Text("false"), Any, OnResource, "allocate segment file up front", NotYet(PREALLOCATE)),
+    key("remote.copy.lag.bytes", Long, Text("-1"), AtLeast(-1.0), OnResource, "size of newer local data after which a segment is copied to remote storage; -1 = the local retention size", NotYet(TIERED)),
+    key("remote.copy.lag.ms", Long, Text("0"), AtLeast(-1.0), OnResource, "age at which a segment is copied to remote storage; -1 = the local retention time", NotYet(TIERED)),
     key("remote.log.copy.disable", Boolean, Text("false"), Any, OnResource, "stop copying segments to remote storage but keep reading from it", NotYet(TIERED)),
     key("remote.log.delete.on.disable", Boolean, Text("false"), Any, OnResource, "drop remote data when remote.storage.enable is set false", NotYet(TIERED)),
     key("remote.storage.enable", Boolean, Text("false"), Any, OnResource, "tiered storage on the topic", Rejected(TIERED)),
@@ -469,11 +480,13 @@ pub(super) static TOPIC_CONFIGS: [ConfigDef; 34] = [
 
 /// Kafka's group keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static GROUP_CONFIGS: [ConfigDef; 17] = [
+pub(super) static GROUP_CONFIGS: [ConfigDef; 19] = [
     key("consumer.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),
+    internal("consumer.assignor.offload.enable", Boolean, Text("true"), Any, OnResource, "compute the assignments of consumer groups on a background thread", NotApplicable(SHARDS)),
     key("consumer.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), OnResource, "heartbeat interval", Implemented),
     key("consumer.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), OnResource, "session timeout", Implemented),
     key("share.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),
+    internal("share.assignor.offload.enable", Boolean, Text("true"), Any, OnResource, "compute the assignments of share groups on a background thread", NotApplicable(SHARDS)),
     key("share.auto.offset.reset", String, Text("latest"), OffsetReset, OnResource, "initial offset of a new share-partition: latest, earliest, by_duration:ISO8601", Implemented),
     key("share.delivery.count.limit", Int, Text("5"), AtLeast(2.0), OnResource, "maximum number of delivery attempts per record", Implemented),
     key("share.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), OnResource, "heartbeat interval", Implemented),
@@ -551,7 +564,7 @@ const fn synonyms(topic_key: &'static str, broker_keys: &'static [(&'static str,
 ///
 /// Source: Kafka `ServerTopicConfigSynonyms`.
 #[rustfmt::skip]
-pub(super) static TOPIC_SYNONYMS: [TopicSynonyms; 29] = [
+pub(super) static TOPIC_SYNONYMS: [TopicSynonyms; 32] = [
     synonyms("ack.durability", &[("ack.durability", Unit::Same)]),
     synonyms("cleanup.policy", &[("log.cleanup.policy", Unit::Same)]),
     synonyms("compression.gzip.level", &[("compression.gzip.level", Unit::Same)]),
@@ -566,6 +579,7 @@ pub(super) static TOPIC_SYNONYMS: [TopicSynonyms; 29] = [
     synonyms("local.retention.bytes", &[("log.local.retention.bytes", Unit::Same)]),
     synonyms("local.retention.ms", &[("log.local.retention.ms", Unit::Same)]),
     synonyms("max.compaction.lag.ms", &[("log.cleaner.max.compaction.lag.ms", Unit::Same)]),
+    synonyms("max.decompressed.message.bytes", &[("max.decompressed.message.bytes", Unit::Same)]),
     synonyms("max.message.bytes", &[("message.max.bytes", Unit::Same)]),
     synonyms("message.timestamp.after.max.ms", &[("log.message.timestamp.after.max.ms", Unit::Same)]),
     synonyms("message.timestamp.before.max.ms", &[("log.message.timestamp.before.max.ms", Unit::Same)]),
@@ -574,6 +588,8 @@ pub(super) static TOPIC_SYNONYMS: [TopicSynonyms; 29] = [
     synonyms("min.compaction.lag.ms", &[("log.cleaner.min.compaction.lag.ms", Unit::Same)]),
     synonyms("min.insync.replicas", &[("min.insync.replicas", Unit::Same)]),
     synonyms("preallocate", &[("log.preallocate", Unit::Same)]),
+    synonyms("remote.copy.lag.bytes", &[("log.remote.copy.lag.bytes", Unit::Same)]),
+    synonyms("remote.copy.lag.ms", &[("log.remote.copy.lag.ms", Unit::Same)]),
     synonyms("retention.bytes", &[("log.retention.bytes", Unit::Same)]),
     synonyms("retention.ms", &[("log.retention.ms", Unit::Same), ("log.retention.minutes", Unit::Minutes), ("log.retention.hours", Unit::Hours)]),
     synonyms("segment.bytes", &[("log.segment.bytes", Unit::Same)]),
@@ -596,11 +612,13 @@ pub(super) static BROKER_SYNONYMS: [&[&str]; 4] = [
 /// Group keys, each with the broker key that provides its default.
 ///
 /// Source: Kafka `GroupConfig.brokerSynonym`.
-pub(super) static GROUP_SYNONYMS: [(&str, &str); 14] = [
+pub(super) static GROUP_SYNONYMS: [(&str, &str); 16] = [
     ("consumer.assignment.interval.ms", "group.consumer.assignment.interval.ms"),
+    ("consumer.assignor.offload.enable", "group.consumer.assignor.offload.enable"),
     ("consumer.heartbeat.interval.ms", "group.consumer.heartbeat.interval.ms"),
     ("consumer.session.timeout.ms", "group.consumer.session.timeout.ms"),
     ("share.assignment.interval.ms", "group.share.assignment.interval.ms"),
+    ("share.assignor.offload.enable", "group.share.assignor.offload.enable"),
     ("share.delivery.count.limit", "group.share.delivery.count.limit"),
     ("share.heartbeat.interval.ms", "group.share.heartbeat.interval.ms"),
     ("share.partition.max.record.locks", "group.share.partition.max.record.locks"),

@@ -3,6 +3,7 @@
 //! Source: KIP-140, KIP-290, KIP-801; Kafka `AclApis`, `AclControlManager`.
 
 mod filter;
+mod host;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,7 @@ use ottla_protocol::types::Uuid;
 use super::{Controller, Outcome, RECORDS_PER_REQUEST_MAX, RequestContext, check_record_count};
 use crate::api_error::ApiError;
 use crate::config::StaticConfig;
+use crate::features::MetadataVersion;
 use crate::image::{AclsImage, StandardAcl};
 use filter::{ANY, Filter, LITERAL, MATCH, OPERATIONS, PERMISSIONS, PREFIXED, RESOURCE_TYPES};
 
@@ -91,7 +93,7 @@ impl Controller {
         }
         let (mut missing, mut results) = (BTreeSet::new(), Vec::new());
         for creation in &request.creations {
-            results.push(match validate_creation(creation) {
+            results.push(match validate_creation(creation, self.metadata_version()) {
                 Ok(acl) => {
                     missing.insert(acl);
                     AclCreationResult::default()
@@ -209,7 +211,7 @@ fn has_filter_value(creation: &AclCreation) -> bool {
         || resource_pattern_type == MATCH
 }
 
-fn validate_creation(creation: &AclCreation) -> Result<StandardAcl, ApiError> {
+fn validate_creation(creation: &AclCreation, version: MetadataVersion) -> Result<StandardAcl, ApiError> {
     let AclCreation { resource_type, resource_pattern_type, operation, permission_type, .. } = *creation;
     let AclCreation { resource_name, principal, host, .. } = creation.clone();
     let reason = if resource_type == CLUSTER.0 && resource_name != CLUSTER.1 {
@@ -230,6 +232,7 @@ fn validate_creation(creation: &AclCreation) -> Result<StandardAcl, ApiError> {
              principal name)"
         )
     } else {
+        host::validate(&host, version)?;
         let pattern_type = resource_pattern_type;
         return Ok(StandardAcl {
             resource_type,

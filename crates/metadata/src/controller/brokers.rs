@@ -22,6 +22,9 @@ use ottla_protocol::messages::register_controller_record::{
 use ottla_protocol::messages::unregister_broker_record::UnregisterBrokerRecord;
 use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use ottla_protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
+use ottla_protocol::messages::unregister_controller_record::UnregisterControllerRecord;
+use ottla_protocol::messages::unregister_controller_request::UnregisterControllerRequest;
+use ottla_protocol::messages::unregister_controller_response::UnregisterControllerResponse;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, Uuid};
@@ -455,6 +458,36 @@ impl Controller {
                 .collect(),
         };
         Outcome::atomic(vec![record.into()], ControllerRegistrationResponse::default())
+    }
+
+    /// Handles an UnregisterController request. The set of voters does not change, and a running controller
+    /// registers again.
+    ///
+    /// Errors: `INVALID_REQUEST` for the active controller; `UNSUPPORTED_VERSION` before `metadata.version`
+    /// 4.4-IV2; `CONTROLLER_ID_NOT_REGISTERED`.
+    /// Source: Kafka `QuorumController.unregisterController`, `ClusterControlManager.unregisterController`.
+    #[must_use]
+    pub fn unregister_controller(
+        &self,
+        request: &UnregisterControllerRequest,
+    ) -> Outcome<UnregisterControllerResponse> {
+        let id = BrokerId(request.controller_id);
+        let (code, message) = if id == self.config.node_id {
+            (ErrorCode::INVALID_REQUEST, "Controller cannot unregister itself while it is active.".into())
+        } else if !self.metadata_version().is_controller_unregistration_supported() {
+            let message = "The current MetadataVersion is too old to support controller unregistration.";
+            (ErrorCode::UNSUPPORTED_VERSION, message.into())
+        } else if !self.latest.cluster.controllers.contains_key(&id) {
+            let message = format!("Controller ID {id} is not currently registered.");
+            (ErrorCode::CONTROLLER_ID_NOT_REGISTERED, message)
+        } else {
+            let record = UnregisterControllerRecord { controller_id: id.0 };
+            return Outcome::atomic(vec![record.into()], UnregisterControllerResponse::default());
+        };
+        Outcome::unchanged(UnregisterControllerResponse {
+            error_message: Some(message),
+            ..UnregisterControllerResponse::from_error(code)
+        })
     }
 
     /// Backdates the session of the broker that was the previous quorum leader to `last_contact`, so that the

@@ -11,6 +11,7 @@ use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::messages::no_op_record::NoOpRecord;
 use ottla_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use ottla_protocol::messages::update_features_response::{UpdatableFeatureResult, UpdateFeaturesResponse};
+use ottla_protocol::types::BrokerId;
 
 use super::{Controller, Outcome, RequestContext};
 use crate::api_error::ApiError;
@@ -75,6 +76,11 @@ impl Controller {
             error_message: None,
         });
         Outcome::atomic(records, UpdateFeaturesResponse { results: results.collect(), ..Default::default() })
+    }
+
+    /// Sets the ids of the current voters, each of which must be registered before a feature can change.
+    pub fn set_quorum_node_ids(&mut self, ids: Vec<BrokerId>) {
+        self.config.quorum_node_ids = ids;
     }
 
     fn update_feature(
@@ -188,9 +194,8 @@ impl Controller {
                 return Some(reason);
             }
         }
-        let known = |id: &ottla_protocol::types::BrokerId| {
-            *id == self.config.node_id || self.latest.cluster.controllers.contains_key(id)
-        };
+        let known =
+            |id: &BrokerId| *id == self.config.node_id || self.latest.cluster.controllers.contains_key(id);
         let missing = self.config.quorum_node_ids.iter().find(|id| !known(id))?;
         Some(format!("controller {missing} has not registered, and may not support this feature"))
     }

@@ -28,7 +28,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Creates a cluster with these unfenced brokers, at the latest stable metadata version.
+    /// Creates a cluster with these unfenced brokers, at the default metadata version.
     pub fn new(brokers: &[i32]) -> Self {
         Self::with_config(brokers, MetadataVersion::DEFAULT, "")
     }

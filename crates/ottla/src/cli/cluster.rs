@@ -1,6 +1,7 @@
 //! The command-line definition of `ottla cluster`.
 
 use clap::{Args, Subcommand};
+use ottla_broker::node::format::MetadataVersion;
 
 use super::{ByteCount, ClusterOptions, OutputOptions};
 
@@ -15,7 +16,9 @@ Examples:
   ottla cluster rebalance --run --replicas 3        also give every partition three replicas
   ottla cluster drain 3 --run      move everything off broker 3, and keep it empty
   ottla cluster uncordon 3         allow new replicas on it again
-  ottla cluster remove 3           or, once it is stopped, remove it from the cluster")]
+  ottla cluster remove 3           or, once it is stopped, remove it from the cluster
+  ottla cluster features           show the feature levels
+  ottla cluster upgrade --release-version 4.4       enable the features of Kafka 4.4")]
 pub struct ClusterArgs {
     /// The subcommand. The default is `status`.
     #[command(subcommand)]
@@ -62,6 +65,15 @@ pub enum ClusterCommand {
         /// ID of the node
         #[arg(value_name = "NODE")]
         node: i32,
+    },
+    /// Show the feature levels, such as metadata.version.
+    Features,
+    /// Raise the feature levels to those of a Kafka release. Nodes of older releases can then no longer join,
+    /// and most upgrades cannot be undone.
+    Upgrade {
+        /// The release, such as 4.4 or 4.4-IV0
+        #[arg(long, short, value_name = "VERSION")]
+        release_version: MetadataVersion,
     },
 }
 

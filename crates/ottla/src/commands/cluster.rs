@@ -2,6 +2,7 @@
 
 mod bandwidth;
 mod cordon;
+mod features;
 mod moves;
 mod plan;
 mod remove;
@@ -37,6 +38,8 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<ExitCode> {
         ClusterCommand::Drain { node, options } => cluster.drain(BrokerId(node), options).await,
         ClusterCommand::Uncordon { node } => cluster.uncordon(BrokerId(node)).await,
         ClusterCommand::Remove { node } => cluster.remove(BrokerId(node)).await,
+        ClusterCommand::Features => cluster.features().await,
+        ClusterCommand::Upgrade { release_version } => cluster.upgrade(release_version).await,
     };
     // The client is not closed, because that would wait for the responses to requests that timed out.
     or_broken_pipe(result).map_err(super::explain_timeout)

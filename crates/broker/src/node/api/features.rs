@@ -19,6 +19,9 @@ impl Node {
             return Ok(());
         };
         let control = self.control();
+        // A voter may have been removed and unregistered since the controller became active.
+        let voters = control.metadata_log.quorum().membership().voters().ids().collect();
+        control.controller.set_quorum_node_ids(voters);
         let level = control.metadata_log.quorum().membership().kraft_version().level();
         let update = body.feature_updates.iter().find(|update| update.feature == KRAFT_VERSION);
         let wanted = update.map(|update| update.max_version_level).filter(|wanted| *wanted > level);

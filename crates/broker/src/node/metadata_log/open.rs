@@ -26,7 +26,7 @@ use ottla_storage::recovery::{OnCorruption, OpenError};
 use super::batch::{self, BatchContent, MetadataReadError};
 use super::follower::membership_of;
 use super::messages::InboundRequests;
-use super::snapshots::{Snapshots, offset_and_epoch};
+use super::snapshots::{BOOTSTRAP_SNAPSHOT, Snapshots, offset_and_epoch};
 use super::{MetadataLog, Persisting};
 
 /// Maximum size of `quorum-state` in bytes. A real file has about a hundred.
@@ -105,7 +105,10 @@ impl MetadataLog {
         }
         let mut snapshots = Snapshots::open(Arc::clone(&disk), &dir)?;
         let newest = snapshots.newest();
-        let snapshot = newest.map(|name| snapshots.read(name)).transpose()?;
+        let mut snapshot = newest.map(|name| snapshots.read(name)).transpose()?;
+        let bootstrap = snapshot.as_mut().filter(|_| newest == Some(BOOTSTRAP_SNAPSHOT));
+        // These records are not committed, so they must stay out of the image.
+        let bootstrap_records = bootstrap.map(|it| std::mem::take(&mut it.records)).unwrap_or_default();
         let mut log = open_log(&disk, &dir, &options, newest, now)?;
         start_at_snapshot(&mut log, newest, now)?;
         if log.log_start_offset() > newest.map_or(Offset::ZERO, |name| name.offset) {
@@ -134,6 +137,7 @@ impl MetadataLog {
             log,
             quorum,
             snapshots,
+            bootstrap_records,
             config: options.config,
             pending: VecDeque::new(),
             next_offset,
@@ -155,6 +159,12 @@ impl MetadataLog {
             events: VecDeque::new(),
         };
         Ok((metadata_log, image))
+    }
+
+    /// Removes and returns the metadata records of the [bootstrap snapshot](BOOTSTRAP_SNAPSHOT), if that was
+    /// the newest snapshot when the log was opened.
+    pub(crate) fn take_bootstrap_records(&mut self) -> Vec<MetadataRecord> {
+        std::mem::take(&mut self.bootstrap_records)
     }
 
     /// Reads the log from `offset` and passes each batch to `replay` in order. Voter sets in the log take

@@ -26,7 +26,9 @@ pub(super) const SNAPSHOT_SIZE_MAX: u64 = 4 << 30;
 /// Number of bytes read to decode a snapshot's first batch: the header and the voters.
 const BEGINNING_SIZE: usize = 64 << 10;
 
-/// The snapshot that formatting writes for a dynamic quorum. It holds only the voters.
+/// The snapshot that formatting writes. Ottla and Kafka up to 4.3 write it only for a dynamic quorum, and
+/// only with the voters. Kafka 4.4 writes it for every controller, and stores the bootstrap records in it
+/// instead of in `bootstrap.checkpoint`. Source: Kafka `QuorumController.handleLoadBootstrap`.
 pub(crate) const BOOTSTRAP_SNAPSHOT: SnapshotName = SnapshotName { offset: Offset::ZERO, epoch: 0 };
 
 /// Cached attributes of a snapshot file.

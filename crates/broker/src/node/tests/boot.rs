@@ -40,6 +40,46 @@ fn fresh_node_formats_directories_and_forms_cluster() {
 }
 
 #[test]
+fn release_version_applies_only_to_new_cluster() {
+    let levels = |harness: &Harness| {
+        ["metadata.version", "share.version"].map(|name| harness.node.image().features.level(name))
+    };
+    let newer = NodeSetup { release_version: "4.4".parse().ok(), ..setup("") };
+    assert_eq!(levels(&Harness::start(&SimulatedDisk::new(0), &newer, 1)), [33, 2]);
+    let disk = Harness::start(&SimulatedDisk::new(0), &setup(""), 1).stop();
+    assert_eq!(levels(&Harness::start(&disk, &newer, 2)), [30, 1]);
+}
+
+/// Kafka 4.4 formats a directory in this way.
+#[test]
+fn bootstrap_records_of_bootstrap_snapshot_are_written_to_log() {
+    let disk = SimulatedDisk::new(0);
+    let setup = setup("controller.quorum.voters=1@localhost:9093");
+    let options = format::FormatOptions {
+        cluster_id: None,
+        node_id: BrokerId(1),
+        log_dirs: vec!["/a".into(), "/b".into()],
+        metadata_log_dir: "/a".into(),
+        metadata_version: MetadataVersion::LATEST_PRODUCTION,
+        features: Default::default(),
+        quorum: format::InitialQuorum::Static,
+        scram_credentials: Vec::new(),
+        ignore_formatted: false,
+    };
+    format::format(&disk.shared(), &options, start_time().wall, 1).unwrap();
+    let snapshot = Path::new("/a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");
+    disk.create_dir_all(snapshot.parent().unwrap()).unwrap();
+    disk.rename(Path::new("/a/bootstrap.checkpoint"), snapshot).unwrap();
+    let harness = Harness::start(&disk, &setup, 1);
+    let features = harness.node.image().features.clone();
+    assert_eq!((features.level("metadata.version"), features.level("share.version")), (33, 2));
+    // Other nodes never receive this snapshot, so the log alone must have the levels.
+    let disk = harness.stop();
+    disk.remove_file(snapshot).unwrap();
+    assert_eq!(Harness::start(&disk, &setup, 2).node.image().features, features);
+}
+
+#[test]
 fn broker_is_fenced_in_first_image_and_ready_follows_unfencing() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::boot_with(&disk, &setup(""), 1).unwrap();

@@ -9,6 +9,9 @@ use ottla_protocol::api::{ApiKey, Listener as Served};
 use ottla_protocol::messages::api_versions_response::{ApiVersionsResponse, SupportedFeatureKey};
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use ottla_protocol::messages::envelope_request::EnvelopeRequest;
+use ottla_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
+use ottla_protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use ottla_protocol::types::{BrokerId, PartitionId};
 use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
@@ -309,6 +312,53 @@ fn any_of_three_nodes_serves_controller_requests() {
         cluster.create_topic(through, name);
     }
     cluster.run_until("all nodes have the topics", |cluster| cluster.knows_topics(&["a", "b", "c"]));
+}
+
+#[test]
+fn inactive_controller_responds_with_not_controller() {
+    let mut cluster = three_node_cluster();
+    let inactive = cluster.leader().unwrap() % 3 + 1;
+    let envelope = cluster.call_by(inactive, "CONTROLLER", &EnvelopeRequest::default(), 0);
+    assert_eq!((ErrorCode(envelope.error_code), envelope.response_data), (ErrorCode::NOT_CONTROLLER, None));
+    let list = cluster.call_by(inactive, "CONTROLLER", &ListPartitionReassignmentsRequest::default(), 0);
+    assert_eq!(ErrorCode(list.error_code), ErrorCode::NOT_CONTROLLER);
+    let unregister = cluster.call_by(inactive, "CONTROLLER", &UnregisterControllerRequest::default(), 0);
+    assert_eq!(ErrorCode(unregister.error_code), ErrorCode::NOT_CONTROLLER);
+}
+
+#[test]
+fn forwarded_request_times_out_without_active_controller() {
+    let mut cluster = Cluster::start(&[1, 2], |id| {
+        let roles = if id == 1 { "controller" } else { "broker" };
+        node_setup(id, roles, "controller.quorum.voters=1@localhost:2001\nrequest.timeout.ms=5000\n")
+    });
+    cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
+    cluster.kill(1, None);
+    let response = cluster.call(2, &ListPartitionReassignmentsRequest::default(), 0);
+    assert_eq!(ErrorCode(response.error_code), ErrorCode::REQUEST_TIMED_OUT);
+}
+
+#[test]
+fn unregistered_controller_registers_again_only_while_it_runs() {
+    let mut cluster =
+        Cluster::start(&[1, 2, 3], |id| NodeSetup { release_version: "4.4".parse().ok(), ..combined(id) });
+    let have_controllers = |cluster: &Cluster, count| {
+        cluster.nodes.values().all(|running| running.node.image().cluster.controllers.len() == count)
+    };
+    cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
+    cluster.run_until("all controllers are registered", |cluster| have_controllers(cluster, 3));
+    let leader = cluster.leader().unwrap();
+    let (through, controller_id) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let request = UnregisterControllerRequest { controller_id };
+    assert_eq!(cluster.call(through, &request, 0).error_code, 0);
+    assert!(!have_controllers(&cluster, 3));
+    cluster.run_until("it registers again", |cluster| have_controllers(cluster, 3));
+
+    cluster.kill(controller_id, None);
+    assert_eq!(cluster.call_by(leader, "CONTROLLER", &request, 0).error_code, 0);
+    cluster.run_until("all nodes have replayed the record", |cluster| have_controllers(cluster, 2));
+    let again = cluster.call(through, &request, 0);
+    assert_eq!(ErrorCode(again.error_code), ErrorCode::CONTROLLER_ID_NOT_REGISTERED);
 }
 
 /// Source: Kafka `KafkaRaftServer.startup`, which starts the controller first.

@@ -119,6 +119,7 @@ pub(crate) enum NodeApi {
     BrokerRegistration,
     BrokerHeartbeat,
     UnregisterBroker,
+    UnregisterController,
     AllocateProducerIds,
     ControllerRegistration,
     AssignReplicasToDirs,

@@ -29,12 +29,15 @@ impl ClusterAdmin {
         if let Some(directory_id) = voter_directory {
             self.admin.remove_voter(node, directory_id).await?;
         }
+        // Below 4.4-IV2 the registration of a controller cannot be deleted.
+        let was_controller =
+            self.can_unregister_controllers().await? && self.admin.unregister_controller(node).await?;
         if self.is_json {
             print_json(
                 &json!({ "node": node.0, "was_broker": broker.is_some(), "was_voter": voter_directory.is_some() }),
             )?;
         }
-        let outcome = if broker.is_some() || voter_directory.is_some() {
+        let outcome = if broker.is_some() || voter_directory.is_some() || was_controller {
             "is removed"
         } else {
             "is not in the cluster"

@@ -122,6 +122,38 @@ fn removed_first_controller_finds_new_leader() {
     });
 }
 
+#[test]
+fn removed_and_unregistered_voter_does_not_block_feature_updates() {
+    let mut cluster =
+        Cluster::start(&[1], |id| NodeSetup { release_version: "4.4".parse().ok(), ..joining(id) });
+    cluster.run_until("the first leads", |cluster| cluster.leader() == Some(1));
+    cluster.join(2);
+    cluster.run_until("two vote", |cluster| cluster.has_voters(&[1, 2]));
+    cluster.join(3);
+    cluster.run_until("three vote", |cluster| cluster.has_voters(&[1, 2, 3]));
+    cluster.advance(Duration::from_secs(1));
+    let remove = RemoveRaftVoterRequest {
+        cluster_id: Some(CLUSTER_ID.into()),
+        voter_id: 1,
+        voter_directory_id: cluster.key(1).directory_to_wire(),
+    };
+    // The next controller becomes active while node 1 is still a voter.
+    cluster.kill(1, None);
+    cluster.run_until("another node leads", |cluster| cluster.leader().is_some());
+    cluster.advance(Duration::from_secs(1));
+    assert_eq!(cluster.call(2, &remove, 0).error_code, 0);
+    assert_eq!(cluster.call(2, &UnregisterControllerRequest { controller_id: 1 }, 0).error_code, 0);
+    let update = FeatureUpdateKey {
+        feature: ottla_metadata::features::SHARE_VERSION.into(),
+        max_version_level: 2,
+        upgrade_type: UPGRADE,
+        ..Default::default()
+    };
+    let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+    let response = cluster.call(2, &request, 2);
+    assert_eq!(response.error_code, 0, "{:?}", response.error_message);
+}
+
 /// Adds two voters and removes the first one.
 fn grow_and_shrink(setup: fn(i32) -> NodeSetup) -> Cluster {
     let mut cluster = Cluster::start(&[1], setup);

@@ -1,0 +1,71 @@
+//! Admin operations on feature levels (KIP-584).
+
+use std::ops::RangeInclusive;
+
+use ottla_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
+
+use super::Admin;
+use crate::error::{ApiError, Error};
+use crate::versions::Negotiation;
+
+/// The `UpgradeType` that allows no downgrade.
+const UPGRADE: i8 = 1;
+
+/// One feature of a cluster, such as `metadata.version`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FeatureDescription {
+    /// The name.
+    pub name: String,
+    /// The cluster's finalized level. 0 means disabled.
+    pub level: i16,
+    /// The levels that the responding broker supports.
+    pub supported: RangeInclusive<i16>,
+}
+
+impl Admin {
+    /// Returns the features that any one broker reports, sorted by name.
+    pub async fn describe_features(&self) -> Result<Vec<FeatureDescription>, Error> {
+        // The response of a connection's handshake may be out of date.
+        let (request, _) = Negotiation::new().next_request();
+        let response = self.client.send_to_any(&request).await?;
+        ApiError::check(response.error_code, None)
+            .map_err(|error| Error::api("describe the features", error))?;
+        let finalized = response.finalized_features;
+        let features = response.supported_features.into_iter().map(|feature| FeatureDescription {
+            level: finalized.iter().find(|it| it.name == feature.name).map_or(0, |it| it.max_version_level),
+            supported: feature.min_version..=feature.max_version,
+            name: feature.name,
+        });
+        let mut features: Vec<_> = features.collect();
+        features.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(features)
+    }
+
+    /// Raises features to the given levels.
+    ///
+    /// Errors: `INVALID_UPDATE_VERSION` if a level is below the current one, or a node does not support it.
+    pub async fn upgrade_features(&self, levels: &[(&str, i16)]) -> Result<(), Error> {
+        let update = |&(name, max_version_level): &(&str, i16)| FeatureUpdateKey {
+            feature: name.to_owned(),
+            max_version_level,
+            upgrade_type: UPGRADE,
+            ..Default::default()
+        };
+        let request = UpdateFeaturesRequest {
+            feature_updates: levels.iter().map(update).collect(),
+            ..Default::default()
+        };
+        let what = "upgrade the features";
+        self.client
+            .retry(what, || async {
+                let response = self.client.send_to_any(&request).await?;
+                // Before version 2, each feature has its own result.
+                let results = response.results.into_iter().map(|it| (it.error_code, it.error_message));
+                std::iter::once((response.error_code, response.error_message))
+                    .chain(results)
+                    .try_for_each(|(code, message)| ApiError::check(code, message))
+                    .map_err(|error| Error::api(what, error))
+            })
+            .await
+    }
+}
