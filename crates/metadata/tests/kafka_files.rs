@@ -15,6 +15,16 @@ use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
+/// The config keys that the fixtures lack, because Kafka 4.4 has added them.
+const NEW_IN_4_4: &[&str] = &[
+    "log.remote.copy.lag.bytes",
+    "log.remote.copy.lag.ms",
+    "max.decompressed.message.bytes",
+    "remote.copy.lag.bytes",
+    "remote.copy.lag.ms",
+    "sasl.oauthbearer.allow.unverified.audience",
+    "sasl.oauthbearer.allow.unverified.issuer",
+];
 const LOG: &[u8] = include_bytes!("fixtures/kafka-4.3.1/metadata.log");
 const BOOTSTRAP: &[u8] = include_bytes!("fixtures/kafka-4.3.1/bootstrap.checkpoint");
 const PROPERTIES: &str = include_str!("fixtures/kafka-4.3.1/server.properties");
@@ -78,12 +88,8 @@ fn image_before(end_offset: Offset) -> MetadataImage {
 fn every_record_encodes_to_same_version_and_bytes_as_kafka() {
     for LogRecord { at, version, value, record } in log_records() {
         let offset = at.last_contained_offset;
-        assert_eq!(
-            record::version_at(&record, MetadataVersion::LATEST_PRODUCTION),
-            version,
-            "{offset}: {record:?}"
-        );
-        let encoded = record::encode(&record, MetadataVersion::LATEST_PRODUCTION);
+        assert_eq!(record::version_at(&record, MetadataVersion::DEFAULT), version, "{offset}: {record:?}");
+        let encoded = record::encode(&record, MetadataVersion::DEFAULT);
         assert_eq!(&encoded[..], &value[..], "{offset}: {record:?}");
     }
 }
@@ -149,7 +155,7 @@ fn headers(bytes: &[u8]) -> Vec<BatchHeader> {
 
 #[test]
 fn bootstrap_file_and_activation_records_match_kafka() {
-    let ours = BootstrapMetadata::new(MetadataVersion::LATEST_PRODUCTION, &BTreeMap::new()).unwrap();
+    let ours = BootstrapMetadata::new(MetadataVersion::DEFAULT, &BTreeMap::new()).unwrap();
     assert_eq!(BootstrapMetadata::decode(BOOTSTRAP).unwrap(), ours);
     assert_eq!(headers(&ours.encode(Timestamp(1))), headers(BOOTSTRAP));
     let config = ControllerConfig {
@@ -186,7 +192,7 @@ fn described(entries: Vec<ConfigEntry>, dynamic: &str) -> Vec<String> {
     let null = || "null".to_string();
     let mut lines: Vec<_> = entries
         .into_iter()
-        .filter(|entry| !describe::is_ottla_key(&entry.name))
+        .filter(|entry| !describe::is_ottla_key(&entry.name) && !NEW_IN_4_4.contains(&&*entry.name))
         .map(|entry| {
             let synonyms: Vec<_> = entry
                 .synonyms
