@@ -9,7 +9,7 @@ from ottla_compat.lib import clients, paths
 HERE = os.path.dirname(os.path.abspath(__file__))
 SOURCES = [
     os.path.join(HERE, name)
-    for name in ("pom.xml", "java/Program.java", "java/WordCount.java", "java/Join.java")
+    for name in ("pom.xml", "java/Program.java", "java/WordCount.java", "java/Join.java", "java/Enrich.java")
 ]
 
 # The broker sets the session timeout and heartbeat interval of streams groups.
@@ -22,8 +22,8 @@ BROKER_CONFIGS = {
 }
 
 
-def class_path():
-    """Builds the applications. Returns their class path, including dependencies."""
+def class_path(version=None):
+    """Builds the applications for Kafka Streams `version` (by default 4.3.1). Returns their class path."""
 
     def build(directory):
         libs = os.path.join(directory, "libs")
@@ -37,32 +37,34 @@ def class_path():
             "dependency:copy-dependencies",
             "-DincludeScope=runtime",
             f"-DoutputDirectory={libs}",
+            *([f"-Dkafka.version={version}"] if version else []),
         )
         clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, *SOURCES[1:])
 
-    directory = clients.once("streams", SOURCES, build)
+    directory = clients.once(f"streams-{version}" if version else "streams", SOURCES, build)
     return f"{directory}:{directory}/libs/*"
+
+
+def jvm(classes):
+    """Returns a JVM command line with the class path `classes`, without the main class."""
+    return [
+        paths.java(),
+        "-Xmx512m",
+        "-XX:TieredStopAtLevel=1",
+        "-XX:+UseSerialGC",
+        f"-Dlog4j2.configurationFile={paths.COMPAT}/kafka/log4j2-tools.properties",
+        "-cp",
+        classes,
+    ]
 
 
 class App:
     """One application in a child process."""
 
-    def __init__(self, program, protocol, address, directory):
+    def __init__(self, program, protocol, address, directory, version=None):
         self.state = os.path.join(directory, "state")
         self.log = os.path.join(directory, "app.log")
-        self.line = [
-            paths.java(),
-            "-Xmx512m",
-            "-XX:TieredStopAtLevel=1",
-            "-XX:+UseSerialGC",
-            f"-Dlog4j2.configurationFile={paths.COMPAT}/kafka/log4j2-tools.properties",
-            "-cp",
-            class_path(),
-            program,
-            address,
-            self.state,
-            protocol,
-        ]
+        self.line = [*jvm(class_path(version)), program, address, self.state, protocol]
         self.starts, self.process = 0, None
 
     def start(self):

@@ -129,6 +129,8 @@ def apis(lines):
     found = re.findall(
         r"^\s*(\w+)\((\d+)\): (\d+)(?: to (\d+))?(?: \[usable: (\d+)\])?", "\n".join(lines), re.M
     )
+    # The tool of Kafka 4.3 has no names for the APIs that Kafka 4.4 added.
+    found = [api for api in found if api[0] != "UNKNOWN"]
     return sorted(f"{name}({key}): from {low}, usable {usable}" for name, key, low, _, usable in found)
 
 
