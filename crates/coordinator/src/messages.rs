@@ -116,12 +116,13 @@ pub(crate) use ottla_protocol::messages::{
         Assignment as StreamsDescribedAssignment, DescribedGroup as StreamsDescribedGroup,
         Endpoint as StreamsDescribedEndpoint, KeyValue as StreamsDescribedKeyValue,
         Member as StreamsDescribedMember, Subtopology as StreamsDescribedSubtopology,
-        TaskIds as StreamsDescribedTasks, TopicInfo as StreamsDescribedTopic,
-        Topology as StreamsDescribedTopology,
+        TaskIds as StreamsDescribedTasks, TaskOffset as StreamsDescribedTaskOffset,
+        TopicInfo as StreamsDescribedTopic, Topology as StreamsDescribedTopology,
+        TopologyDescription as StreamsDescription,
     },
     streams_group_heartbeat_request::{
-        StreamsGroupHeartbeatRequest, TaskIds as StreamsOwnedTasks, TopicInfo as StreamsHeartbeatTopicInfo,
-        Topology as StreamsHeartbeatTopology,
+        StreamsGroupHeartbeatRequest, TaskIds as StreamsOwnedTasks, TaskOffset as StreamsTaskOffset,
+        TopicInfo as StreamsHeartbeatTopicInfo, Topology as StreamsHeartbeatTopology,
     },
     streams_group_heartbeat_response::{
         Endpoint as StreamsEndpoint, EndpointToPartitions as StreamsEndpointPartitions,
@@ -142,6 +143,8 @@ pub(crate) use ottla_protocol::messages::{
     },
     streams_group_target_assignment_metadata_key::StreamsGroupTargetAssignmentMetadataKey,
     streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue,
+    streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest as StreamsDescriptionUpdateRequest,
+    streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse as StreamsDescriptionUpdateResponse,
     streams_group_topology_key::StreamsGroupTopologyKey,
     streams_group_topology_value::{
         CopartitionGroup as StreamsCopartitionGroup, StreamsGroupTopologyValue,

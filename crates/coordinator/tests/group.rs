@@ -42,6 +42,8 @@ mod show_share;
 mod static_members;
 #[path = "group/streams.rs"]
 mod streams;
+#[path = "group/streams_descriptions.rs"]
+mod streams_descriptions;
 #[path = "group/streams_text.rs"]
 mod streams_text;
 #[path = "group/topics.rs"]

@@ -218,7 +218,17 @@ fn described(entries: Vec<ConfigEntry>, dynamic: &str) -> Vec<String> {
     lines
 }
 
-fn check_described(printed: &str, entries: Vec<ConfigEntry>) {
+/// The public keys of streams groups that Kafka 4.4.0 added, and that the fixtures therefore lack.
+const STREAMS_KEYS_OF_4_4: [&str; 5] = [
+    "group.streams.assignors",
+    "group.streams.rack.aware.assignment.tags",
+    "group.streams.topology.description.plugin.class",
+    "streams.assignor.name",
+    "streams.rack.aware.assignment.tags",
+];
+
+fn check_described(printed: &str, mut entries: Vec<ConfigEntry>) {
+    entries.retain(|entry| !STREAMS_KEYS_OF_4_4.contains(&&*entry.name));
     let theirs: Vec<String> = printed.lines().map(ToString::to_string).collect();
     let ours = described(entries, &theirs[0]);
     let missing: Vec<_> = theirs.iter().filter(|line| !ours.contains(line)).collect();

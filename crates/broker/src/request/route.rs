@@ -249,7 +249,7 @@ route_table! {
     DescribeShareGroupOffsets:     Share      -      Coordinators Request  Never   [Describe Group, Describe Topic];
     AlterShareGroupOffsets:        Group      -      Coordinators Request  Never   [Read Group, Read Topic];
     DeleteShareGroupOffsets:       Group      -      Coordinators Request  Never   [Delete Group, Read Topic];
-    StreamsGroupTopologyDescriptionUpdate: -          -      None         Request  Never   [];
+    StreamsGroupTopologyDescriptionUpdate: Group      -      Coordinators Request  Never   [Read Group];
     UnregisterController:          -          -      None         Request  Never   [];
 }
 
@@ -270,7 +270,6 @@ mod tests {
                 ApiKey::RenewDelegationToken,
                 ApiKey::ExpireDelegationToken,
                 ApiKey::DescribeDelegationToken,
-                ApiKey::StreamsGroupTopologyDescriptionUpdate,
                 ApiKey::UnregisterController
             ]
         );

@@ -55,7 +55,7 @@ fn start(configs: &[(&'static str, &'static str)]) -> BrokerHost {
 }
 
 /// Sends a request, runs all jobs, and returns the response whether or not it was immediate.
-fn call<R: Request>(host: &mut BrokerHost, version: i16, request: &R) -> R::Response
+pub(super) fn call<R: Request>(host: &mut BrokerHost, version: i16, request: &R) -> R::Response
 where
     R::Response: std::fmt::Debug,
 {
@@ -124,7 +124,7 @@ fn share_join(group: &str) -> ShareGroupHeartbeatRequest {
     }
 }
 
-fn streams_join(subtopology_count: usize, source_count: usize) -> StreamsGroupHeartbeatRequest {
+pub(super) fn streams_join(subtopology_count: usize, source_count: usize) -> StreamsGroupHeartbeatRequest {
     let subtopologies = (0..subtopology_count).map(|index| Subtopology {
         subtopology_id: index.to_string(),
         source_topics: vec![WIDE.name.to_owned(); source_count],

@@ -24,6 +24,7 @@ mod runtime_changes;
 mod sessions;
 pub(crate) mod setup;
 mod share_groups;
+mod streams_groups;
 mod tiered;
 mod transactions;
 

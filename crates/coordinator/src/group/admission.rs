@@ -28,8 +28,8 @@ impl GroupCoordinator {
             GroupRequest::ConsumerGroupDescribe { groups } => {
                 sum(groups, &self.groups, |group: &ConsumerGroup| group.memory.amount())
             }
-            GroupRequest::StreamsGroupDescribe { groups } => {
-                sum(groups, &self.groups, |group: &StreamsGroup| group.memory.amount())
+            GroupRequest::StreamsGroupDescribe { groups, .. } => {
+                sum(groups, &self.groups, StreamsGroup::memory_size)
             }
             GroupRequest::ShareGroupDescribe { groups } => {
                 sum(groups, &self.groups, |group: &ShareGroup| group.memory.amount())
@@ -62,9 +62,13 @@ impl GroupCoordinator {
             GroupRequest::StreamsGroupHeartbeat(request) => {
                 self.streams_group_heartbeat(token, context, &request);
             }
-            GroupRequest::StreamsGroupDescribe { groups } => {
-                let described = groups.iter().map(|id| self.describe_streams_group(id)).collect();
+            GroupRequest::StreamsGroupDescribe { groups, include_description } => {
+                let described =
+                    groups.iter().map(|id| self.describe_streams_group(id, include_description)).collect();
                 self.respond_after_all(token, context, GroupResponse::StreamsGroupDescribe(described));
+            }
+            GroupRequest::StreamsGroupTopologyDescriptionUpdate(request) => {
+                self.update_topology_description(token, context, *request);
             }
             GroupRequest::ShareGroupHeartbeat(request) => {
                 self.share_group_heartbeat(token, context, &request);
@@ -140,6 +144,11 @@ impl GroupCoordinator {
             && let Err(response) = streams::check_request(heartbeat)
         {
             return Some(GroupResponse::StreamsGroupHeartbeat(response));
+        }
+        if let GroupRequest::StreamsGroupTopologyDescriptionUpdate(update) = request
+            && let Err(error) = streams::check_description_update(update, &self.shared.config.streams_groups)
+        {
+            return Some(streams::update_response(Err(error)));
         }
         if let GroupRequest::ShareGroupHeartbeat(heartbeat) = request
             && let Err(response) = check_share_request(heartbeat)

@@ -1,5 +1,7 @@
 //! Configuration of the group coordinator, and group-level overrides.
 
+use std::str::FromStr;
+
 use ottla_metadata::config::{
     Bounded, BrokerConfig, ConsumerGroupConfig, GroupCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
 };
@@ -58,7 +60,7 @@ impl<'a> ConfigOverrides<'a> {
     }
 
     /// Returns the value of `key`, if the group sets it to a number.
-    pub(super) fn number(&self, key: &str) -> Option<i32> {
+    pub(super) fn number<T: FromStr>(&self, key: &str) -> Option<T> {
         self.0.and_then(|overrides| overrides.get(key)?.trim().parse().ok())
     }
 

@@ -3,6 +3,7 @@
 use ottla_metadata::api_error::ApiError;
 
 use super::interface::{GroupRequest, GroupResponse, StreamsHeartbeat};
+use super::streams;
 use crate::messages::{
     AlterShareGroupOffsetsResponse, ConsumerDescribedGroup, ConsumerGroupHeartbeatResponse,
     DeletableGroupResult, DeleteShareGroupOffsetsResponse, DescribedGroup, ErrorCode, HeartbeatResponse,
@@ -69,9 +70,10 @@ impl GroupRequest {
                 groups.iter().map(|group_id| consumer_describe_error(group_id, error)).collect(),
             ),
             Self::StreamsGroupHeartbeat(_) => streams_heartbeat_error(error),
-            Self::StreamsGroupDescribe { groups } => GroupResponse::StreamsGroupDescribe(
+            Self::StreamsGroupDescribe { groups, .. } => GroupResponse::StreamsGroupDescribe(
                 groups.iter().map(|group_id| streams_describe_error(group_id, error)).collect(),
             ),
+            Self::StreamsGroupTopologyDescriptionUpdate(_) => streams::update_response(Err(error.into())),
             Self::ShareGroupHeartbeat(_) => GroupResponse::ShareGroupHeartbeat(share_heartbeat_error(error)),
             Self::ShareGroupDescribe { groups } => GroupResponse::ShareGroupDescribe(
                 groups.iter().map(|group_id| share_describe_error(group_id, error)).collect(),
@@ -160,6 +162,7 @@ impl GroupResponse {
             Self::StreamsGroupDescribe(groups) => Self::StreamsGroupDescribe(
                 groups.iter().map(|group| streams_describe_error(&group.group_id, error)).collect(),
             ),
+            Self::StreamsGroupTopologyDescriptionUpdate(_) => streams::update_response(Err(error.into())),
             Self::ShareGroupHeartbeat(_) => Self::ShareGroupHeartbeat(share_heartbeat_error(error)),
             Self::ShareGroupDescribe(groups) => Self::ShareGroupDescribe(
                 groups.iter().map(|group| share_describe_error(&group.group_id, error)).collect(),

@@ -22,8 +22,9 @@ use crate::messages::{
     LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse,
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequestGroup, OffsetFetchResponseGroup,
     ShareDescribedGroup, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, StreamsDescribedGroup,
-    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, SyncGroupRequest, SyncGroupResponse,
-    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+    StreamsDescriptionUpdateRequest, StreamsDescriptionUpdateResponse, StreamsGroupHeartbeatRequest,
+    StreamsGroupHeartbeatResponse, SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest,
+    TxnOffsetCommitResponse,
 };
 
 /// The client identity and API version of a request.
@@ -65,7 +66,11 @@ pub enum GroupRequest {
     StreamsGroupDescribe {
         /// Ids of the groups; each must belong to this partition.
         groups: Vec<String>,
+        /// Return the topology description of each group, or the reason why there is none.
+        include_description: bool,
     },
+    /// Stores the description of a streams group's topology.
+    StreamsGroupTopologyDescriptionUpdate(Box<StreamsDescriptionUpdateRequest>),
     /// Joins, renews or leaves the membership in a share group.
     ShareGroupHeartbeat(Box<ShareGroupHeartbeatRequest>),
     /// Describes share groups.
@@ -162,6 +167,8 @@ pub enum GroupResponse {
     StreamsGroupHeartbeat(Box<StreamsHeartbeat>),
     /// The described streams groups, in request order. `authorized_operations` is left at its default.
     StreamsGroupDescribe(Vec<StreamsDescribedGroup>),
+    /// The StreamsGroupTopologyDescriptionUpdate response.
+    StreamsGroupTopologyDescriptionUpdate(StreamsDescriptionUpdateResponse),
     /// The ShareGroupHeartbeat response.
     ShareGroupHeartbeat(ShareGroupHeartbeatResponse),
     /// The described share groups, in request order. `authorized_operations` is left at its default.

@@ -27,7 +27,9 @@ use super::modern::{self, MemberTimers, TargetAssignment};
 use crate::messages::{StreamsGroupMetadataValue, StreamsGroupTopologyValue};
 use crate::timers::Timer;
 use config::EffectiveConfig;
+use description::DescriptionState;
 use member::Member;
+use task_offsets::MemberTaskOffsets;
 use tasks::{ByKind, Tasks};
 use topology::ConfiguredTopology;
 
@@ -35,25 +37,29 @@ mod assignor;
 mod change;
 mod config;
 mod describe;
+mod description;
 mod endpoints;
 mod heartbeat;
 mod leave;
 mod member;
 mod offsets;
 mod partition_counts;
+mod processor_graph;
 mod reconcile;
 mod record;
 mod replay;
 mod request;
 mod target;
+mod task_offsets;
 mod tasks;
 mod timers;
 mod topology;
 
 pub(super) use change::Change;
 pub(super) use describe::GROUP_TYPE as STREAMS_GROUP_TYPE;
+pub(super) use description::update_response;
 pub(super) use record::{decode, is_streams_record};
-pub(super) use request::check_request;
+pub(super) use request::{check_description_update, check_request};
 
 /// Estimated bytes of a group without its id and records, with the first nodes of its maps.
 const GROUP_SIZE: usize = 4_000;
@@ -125,12 +131,21 @@ pub(super) struct StreamsGroup {
     /// Increases when the assignment of a member with an endpoint changes. A member that reports a different
     /// epoch receives all endpoint information.
     endpoint_epoch: i32,
+    description: DescriptionState,
+    /// The reported task offsets, by member id.
+    task_offsets: BTreeMap<Arc<str>, MemberTaskOffsets>,
 }
 
 impl StreamsGroup {
     /// Returns `true` if the group has no members.
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
+    }
+
+    /// Returns the estimated bytes of the group's state, which bound the size of its description.
+    pub(super) fn memory_size(&self) -> usize {
+        let task_offsets: usize = self.task_offsets.values().map(MemberTaskOffsets::memory_size).sum();
+        self.memory.amount() + self.description.memory_size() + task_offsets
     }
 
     fn epoch(&self) -> i32 {

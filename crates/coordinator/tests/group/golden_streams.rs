@@ -89,6 +89,8 @@ fn words(text: &str) -> String {
 }
 
 fn normalize_heartbeat(mut response: StreamsGroupHeartbeatResponse) -> StreamsGroupHeartbeatResponse {
+    // Kafka 4.3.1 accepts no task offsets, and leaves their interval at 0.
+    response.task_offset_interval_ms = 0;
     for status in response.status.iter_mut().flatten() {
         status.status_detail = words(&status.status_detail);
     }
@@ -163,7 +165,7 @@ impl Twin {
             }
             89 => {
                 let groups = read::<StreamsGroupDescribeRequest>(body, version).group_ids;
-                GroupRequest::StreamsGroupDescribe { groups }
+                GroupRequest::StreamsGroupDescribe { groups, include_description: false }
             }
             api => panic!("API {api}"),
         };

@@ -336,7 +336,13 @@ impl World {
                 let heartbeat = streams_text::heartbeat(&words.group(), &words.plain, &words.keyed);
                 (1, GroupRequest::StreamsGroupHeartbeat(Box::new(heartbeat)))
             }
-            "streams" => (1, GroupRequest::StreamsGroupDescribe { groups: owned(&words.plain, 'v') }),
+            "streams" => (
+                1,
+                GroupRequest::StreamsGroupDescribe {
+                    groups: owned(&words.plain, 'v'),
+                    include_description: false,
+                },
+            ),
             "share-beat" => (1, GroupRequest::ShareGroupHeartbeat(Box::new(share_beat(words)))),
             "share-show" => (1, GroupRequest::ShareGroupDescribe { groups: owned(&words.plain, 'v') }),
             "share-partitions" => (0, GroupRequest::SharePartitions { group: words.group() }),

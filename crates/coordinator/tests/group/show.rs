@@ -100,6 +100,9 @@ pub fn show_response(names: &mut Names, topics: &Topics, response: &GroupRespons
             .collect::<Vec<_>>()
             .join(" | "),
         GroupResponse::StreamsGroupHeartbeat(heartbeat) => streams_text::show_heartbeat(heartbeat),
+        GroupResponse::StreamsGroupTopologyDescriptionUpdate(response) => {
+            ErrorCode(response.error_code).name().to_owned()
+        }
         GroupResponse::StreamsGroupDescribe(groups) => {
             groups.iter().map(streams_text::show_group).collect::<Vec<_>>().join(" | ")
         }

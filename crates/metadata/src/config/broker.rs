@@ -420,6 +420,12 @@ pub struct StreamsGroupConfig {
     pub standby_replicas: i32,
     /// `group.streams.max.standby.replicas`.
     pub standby_replicas_max: i32,
+    /// `group.streams.task.offset.interval.ms`, at least `group.streams.min.task.offset.interval.ms`.
+    pub task_offset_interval_ms: Bounded,
+    /// `group.streams.acceptable.recovery.lag`, in offsets.
+    pub acceptable_recovery_lag: i64,
+    /// Whether `group.streams.topology.description.plugin.class` names Kafka's in-memory plug-in.
+    pub stores_topology_descriptions: bool,
     /// `group.streams.max.size`, in members.
     pub size_max: usize,
 }

@@ -170,7 +170,7 @@ pub fn group(overrides: &ConfigMap, layers: &ConfigLayers) -> Vec<ConfigEntry> {
         };
         entry(def.name, Some(def), own.or_else(inherited), synonyms)
     };
-    group_defs().map(entry).collect()
+    group_defs().filter(|def| !def.internal || overrides.get(def.name).is_some()).map(entry).collect()
 }
 
 /// Returns the configs of a client metrics subscription, sorted by name.

@@ -143,6 +143,7 @@ mod tests {
             "listener.name.plaintext.max.connection.creation.rate=10",
             "ssl.client.auth=required",
             "group.share.persister.class.name=a.Persister",
+            "group.streams.assignors=sticky,a.Assignor",
             "remote.log.storage.system.enable=TRUE",
         ] {
             let (key, _) = setting.split_once('=').unwrap();

@@ -18,6 +18,7 @@ use super::definition::Validator::{
 use super::definition::{ConfigDef, ConfigType, DefaultValue, Status, UpdateMode, Validator};
 
 const AUTHORIZATION: &str = "ACLs are stored but not enforced yet, so every client has full access";
+const CLIENT_TAGS: &str = "the task assignor does not use client tags yet";
 const LIMITS: &str = "this limit is not enforced yet";
 const PREALLOCATE: &str = "segment files grow as they are written";
 const QUOTAS: &str = "quotas are not enforced yet";
@@ -27,6 +28,7 @@ const TIERED: &str = "tiered storage is not served yet";
 const TLS: &str = "TLS is not served yet";
 const TOKENS: &str = "delegation tokens are not supported yet";
 const UNSTABLE: &str = "unstable versions are not supported yet";
+const WARMUP: &str = "warm-up tasks are not assigned yet";
 
 const JVM: &str = "it tunes a part of the Java broker that Ottla does not have";
 const LOAD_BUFFER: &str = "coordinator logs are loaded incrementally, regardless of their size";
@@ -65,7 +67,7 @@ const fn internal(
 
 /// Kafka's broker keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
+pub(super) static BROKER_CONFIGS: [ConfigDef; 369] = [
     key("add.partitions.to.txn.retry.backoff.max.ms", Int, Text("100"), AtLeast(0.0), ReadOnly, "total time for which the broker retries implicitly adding a partition to a transaction", Implemented),
     key("add.partitions.to.txn.retry.backoff.ms", Int, Text("20"), AtLeast(1.0), ReadOnly, "backoff before the broker retries adding a partition to a transaction after CONCURRENT_TRANSACTIONS", Implemented),
     key("advertised.listeners", List, Null, ListOf(NotEmpty, &[]), ReadOnly, "addresses advertised to clients; a controller may also list its controller listeners", Implemented),
@@ -165,7 +167,10 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     internal("group.share.persister.class.name", String, Text("org.apache.kafka.server.share.persister.DefaultStatePersister"), Any, ReadOnly, "share state persister", Rejected(PLUGIN)),
     key("group.share.record.lock.duration.ms", Int, Text("30000"), Between(1000.0, 3600000.0), ReadOnly, "acquisition lock duration", Implemented),
     key("group.share.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "share member session timeout", Implemented),
+    internal("group.streams.acceptable.recovery.lag", Long, Text("10000"), AtLeast(0.0), ReadOnly, "lag in offsets up to which a member considers a task caught up", Implemented),
     key("group.streams.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), ClusterWide, "minimum time between streams assignments", Implemented),
+    internal("group.streams.assignor.offload.enable", Boolean, Text("true"), Any, ClusterWide, "compute assignments on a background thread", NotApplicable(SHARDS)),
+    key("group.streams.assignors", List, Text("sticky"), ListOf(NotEmpty, &[]), ReadOnly, "task assignors of streams groups", Rejected(PLUGIN)),
     key("group.streams.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "streams heartbeat interval", Implemented),
     key("group.streams.initial.rebalance.delay.ms", Int, Text("3000"), AtLeast(0.0), ReadOnly, "delay before the first assignment", Implemented),
     key("group.streams.max.assignment.interval.ms", Int, Text("15000"), AtLeast(0.0), ReadOnly, "upper bound for group config", Implemented),
@@ -173,11 +178,17 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("group.streams.max.session.timeout.ms", Int, Text("60000"), AtLeast(1.0), ReadOnly, "upper bound for group config", Implemented),
     key("group.streams.max.size", Int, Text("2147483647"), AtLeast(1.0), ReadOnly, "maximum number of members in a group", Implemented),
     key("group.streams.max.standby.replicas", Int, Text("2"), AtLeast(0.0), ReadOnly, "upper bound for the number of standby replicas", Implemented),
+    internal("group.streams.max.warmup.replicas", Int, Text("20"), AtLeast(0.0), ReadOnly, "upper bound for group config", NotYet(WARMUP)),
     key("group.streams.min.assignment.interval.ms", Int, Text("0"), AtLeast(0.0), ReadOnly, "lower bound for group config", Implemented),
     key("group.streams.min.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "lower bound for group config", Implemented),
     key("group.streams.min.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "lower bound for group config", Implemented),
+    internal("group.streams.min.task.offset.interval.ms", Int, Text("15000"), AtLeast(1.0), ReadOnly, "lower bound for group config", Implemented),
     key("group.streams.num.standby.replicas", Int, Text("0"), AtLeast(0.0), ReadOnly, "number of standby replicas per task", Implemented),
+    internal("group.streams.num.warmup.replicas", Int, Text("2"), AtLeast(0.0), ReadOnly, "maximum number of warm-up tasks", NotYet(WARMUP)),
+    key("group.streams.rack.aware.assignment.tags", List, Text(""), ListOf(AllowEmpty, &[]), ReadOnly, "client tags across which standby tasks are spread", NotYet(CLIENT_TAGS)),
     key("group.streams.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "streams member session timeout", Implemented),
+    internal("group.streams.task.offset.interval.ms", Int, Text("60000"), AtLeast(1.0), ReadOnly, "interval at which members report task offsets", Implemented),
+    key("group.streams.topology.description.plugin.class", Class, Null, Any, ReadOnly, "store for topology descriptions: unset, or org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin", Implemented),
     key("initial.broker.registration.timeout.ms", Int, Text("60000"), Any, ReadOnly, "time within which the broker must register, or startup fails", Implemented),
     key("inter.broker.listener.name", String, Null, Any, ReadOnly, "inter-broker listener; mutually exclusive with security.inter.broker.protocol", Implemented),
     internal("internal.metadata.delete.delay.millis", Long, Text("60000"), Any, ReadOnly, "delay before deleting old metadata files", NotApplicable(JVM)),
@@ -469,7 +480,7 @@ pub(super) static TOPIC_CONFIGS: [ConfigDef; 34] = [
 
 /// Kafka's group keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static GROUP_CONFIGS: [ConfigDef; 17] = [
+pub(super) static GROUP_CONFIGS: [ConfigDef; 23] = [
     key("consumer.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),
     key("consumer.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), OnResource, "heartbeat interval", Implemented),
     key("consumer.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), OnResource, "session timeout", Implemented),
@@ -482,11 +493,17 @@ pub(super) static GROUP_CONFIGS: [ConfigDef; 17] = [
     key("share.record.lock.duration.ms", Int, Text("30000"), AtLeast(1000.0), OnResource, "acquisition lock duration", Implemented),
     key("share.renew.acknowledge.enable", Boolean, Text("true"), Any, OnResource, "allow Renew acks", Implemented),
     key("share.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), OnResource, "session timeout", Implemented),
+    internal("streams.acceptable.recovery.lag", Long, Text("10000"), AtLeast(0.0), OnResource, "lag in offsets up to which a member considers a task caught up", Implemented),
     key("streams.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),
+    key("streams.assignor.name", String, Null, Any, OnResource, "task assignor; only sticky is accepted", NotApplicable("sticky is the only task assignor")),
+    internal("streams.assignor.offload.enable", Boolean, Text("true"), Any, OnResource, "compute assignments on a background thread", NotApplicable(SHARDS)),
     key("streams.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), OnResource, "heartbeat interval", Implemented),
     key("streams.initial.rebalance.delay.ms", Int, Text("3000"), AtLeast(0.0), OnResource, "delay before the first assignment", Implemented),
     key("streams.num.standby.replicas", Int, Text("0"), AtLeast(0.0), OnResource, "number of standby replicas per task", Implemented),
+    internal("streams.num.warmup.replicas", Int, Text("2"), AtLeast(0.0), OnResource, "maximum number of warm-up tasks", NotYet(WARMUP)),
+    key("streams.rack.aware.assignment.tags", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "client tags across which standby tasks are spread", NotYet(CLIENT_TAGS)),
     key("streams.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), OnResource, "session timeout", Implemented),
+    internal("streams.task.offset.interval.ms", Int, Text("60000"), AtLeast(1.0), OnResource, "interval at which members report task offsets", Implemented),
 ];
 
 /// Kafka's client metrics subscription keys, sorted by name.
@@ -596,7 +613,7 @@ pub(super) static BROKER_SYNONYMS: [&[&str]; 4] = [
 /// Group keys, each with the broker key that provides its default.
 ///
 /// Source: Kafka `GroupConfig.brokerSynonym`.
-pub(super) static GROUP_SYNONYMS: [(&str, &str); 14] = [
+pub(super) static GROUP_SYNONYMS: [(&str, &str); 20] = [
     ("consumer.assignment.interval.ms", "group.consumer.assignment.interval.ms"),
     ("consumer.heartbeat.interval.ms", "group.consumer.heartbeat.interval.ms"),
     ("consumer.session.timeout.ms", "group.consumer.session.timeout.ms"),
@@ -606,9 +623,15 @@ pub(super) static GROUP_SYNONYMS: [(&str, &str); 14] = [
     ("share.partition.max.record.locks", "group.share.partition.max.record.locks"),
     ("share.record.lock.duration.ms", "group.share.record.lock.duration.ms"),
     ("share.session.timeout.ms", "group.share.session.timeout.ms"),
+    ("streams.acceptable.recovery.lag", "group.streams.acceptable.recovery.lag"),
     ("streams.assignment.interval.ms", "group.streams.assignment.interval.ms"),
+    ("streams.assignor.name", "group.streams.assignors"),
+    ("streams.assignor.offload.enable", "group.streams.assignor.offload.enable"),
     ("streams.heartbeat.interval.ms", "group.streams.heartbeat.interval.ms"),
     ("streams.initial.rebalance.delay.ms", "group.streams.initial.rebalance.delay.ms"),
     ("streams.num.standby.replicas", "group.streams.num.standby.replicas"),
+    ("streams.num.warmup.replicas", "group.streams.num.warmup.replicas"),
+    ("streams.rack.aware.assignment.tags", "group.streams.rack.aware.assignment.tags"),
     ("streams.session.timeout.ms", "group.streams.session.timeout.ms"),
+    ("streams.task.offset.interval.ms", "group.streams.task.offset.interval.ms"),
 ];

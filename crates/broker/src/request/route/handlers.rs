@@ -51,6 +51,7 @@ pub(crate) enum GroupApi {
     ConsumerGroupDescribe,
     StreamsGroupHeartbeat,
     StreamsGroupDescribe,
+    StreamsGroupTopologyDescriptionUpdate,
     ShareGroupHeartbeat,
     ShareGroupDescribe,
     AlterShareGroupOffsets,

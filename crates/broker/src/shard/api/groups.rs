@@ -55,7 +55,7 @@ pub(crate) enum MergeState {
     /// ConsumerGroupDescribe: one part per partition; the order of the ids in the request.
     ConsumerDescribe { order: Vec<String>, include_operations: bool },
     /// StreamsGroupDescribe: one part per partition; the order of the ids in the request.
-    StreamsDescribe { order: Vec<String>, include_operations: bool, include_description: bool },
+    StreamsDescribe { order: Vec<String>, include_operations: bool },
     /// ListGroups: one part per partition.
     List,
     /// DeleteGroups: one part per partition; the order of the ids in the request.
@@ -101,6 +101,9 @@ pub(crate) fn handle(
         }
         GroupApi::StreamsGroupHeartbeat => streams::heartbeat(apis, origin, decode(body, version)?, now),
         GroupApi::StreamsGroupDescribe => streams::handle_describe(apis, origin, decode(body, version)?, now),
+        GroupApi::StreamsGroupTopologyDescriptionUpdate => {
+            streams::update_description(apis, origin, decode(body, version)?, now);
+        }
         GroupApi::ShareGroupHeartbeat => share::heartbeat(apis, origin, decode(body, version)?, now),
         GroupApi::ShareGroupDescribe => share::handle_describe(apis, origin, decode(body, version)?, now),
         GroupApi::AlterShareGroupOffsets => share::alter_offsets(apis, origin, decode(body, version)?, now),
@@ -185,9 +188,8 @@ pub(crate) fn finish(
         MergeState::ConsumerDescribe { order, include_operations } => {
             consumer::respond(apis.cx, origin, describe::groups(&order, include_operations, parts));
         }
-        MergeState::StreamsDescribe { order, include_operations, include_description } => {
-            let groups = describe::groups(&order, include_operations, parts);
-            streams::respond(apis.cx, origin, groups, include_description);
+        MergeState::StreamsDescribe { order, include_operations } => {
+            streams::respond(apis.cx, origin, describe::groups(&order, include_operations, parts));
         }
         MergeState::ShareDescribe { order, include_operations } => {
             share::respond(apis.cx, origin, describe::groups(&order, include_operations, parts));
@@ -217,6 +219,9 @@ fn finish_single(cx: &mut ShardContext, origin: &RequestOrigin, parts: Vec<Group
             GroupResponse::ConsumerGroupHeartbeat(response) => cx.respond_with(origin, &response),
             GroupResponse::StreamsGroupHeartbeat(heartbeat) => {
                 streams::finish_heartbeat(cx, origin, *heartbeat);
+            }
+            GroupResponse::StreamsGroupTopologyDescriptionUpdate(response) => {
+                cx.respond_with(origin, &response)
             }
             GroupResponse::ShareGroupHeartbeat(response) => cx.respond_with(origin, &response),
             GroupResponse::AlterShareGroupOffsets(response) => cx.respond_with(origin, &response),

@@ -16,13 +16,17 @@ pub(super) struct EffectiveConfig {
     pub(super) initial_rebalance_delay_ms: i32,
     /// Number of standby tasks for each stateful task.
     pub(super) standby_replicas: i32,
+    /// Interval at which members report their task offsets.
+    pub(super) task_offset_interval_ms: i32,
+    /// Maximum lag, in offsets, at which a member considers the state of a task caught up.
+    pub(super) acceptable_recovery_lag: i64,
 }
 
 impl EffectiveConfig {
     /// Returns the effective configuration of the group `group_id`.
     pub(super) fn of(group_id: &str, config: &StreamsGroupConfig, image: &MetadataImage) -> Self {
         let overrides = ConfigOverrides::of(group_id, image);
-        let standby_replicas = overrides.number("streams.num.standby.replicas");
+        let standby_replicas: Option<i32> = overrides.number("streams.num.standby.replicas");
         Self {
             times: GroupTimes {
                 session_timeout_ms: overrides.time("streams.session.timeout.ms", config.session_timeout_ms),
@@ -36,6 +40,11 @@ impl EffectiveConfig {
                 .unwrap_or(config.initial_rebalance_delay_ms),
             standby_replicas: standby_replicas
                 .map_or(config.standby_replicas, |count| count.min(config.standby_replicas_max)),
+            task_offset_interval_ms: overrides
+                .time("streams.task.offset.interval.ms", config.task_offset_interval_ms),
+            acceptable_recovery_lag: overrides
+                .number("streams.acceptable.recovery.lag")
+                .unwrap_or(config.acceptable_recovery_lag),
         }
     }
 

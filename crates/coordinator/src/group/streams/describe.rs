@@ -18,11 +18,26 @@ pub(in super::super) const GROUP_TYPE: &str = "streams";
 /// Name of the only assignor of streams groups.
 const ASSIGNOR: &str = "sticky";
 
+/// The topology description statuses, if the request includes descriptions. Source: KIP-1331.
+const DESCRIPTION_NOT_STORED: i8 = 1;
+const DESCRIPTION_AVAILABLE: i8 = 3;
+
 impl GroupCoordinator {
     /// Describes one group. Source: Kafka `GroupMetadataManager.streamsGroupDescribe`.
-    pub(in super::super) fn describe_streams_group(&self, group_id: &str) -> StreamsDescribedGroup {
+    pub(in super::super) fn describe_streams_group(
+        &self,
+        group_id: &str,
+        include_description: bool,
+    ) -> StreamsDescribedGroup {
         if let Some(group) = self.groups.get::<StreamsGroup>(group_id) {
-            return group.describe();
+            let mut described = group.describe();
+            if include_description {
+                let description = group.description.get();
+                described.topology_description_status =
+                    description.map_or(DESCRIPTION_NOT_STORED, |_| DESCRIPTION_AVAILABLE);
+                described.topology_description = description.cloned();
+            }
+            return described;
         }
         let message = self.groups.not_found(group_id, GROUP_TYPE).text().to_owned();
         StreamsDescribedGroup {
@@ -97,6 +112,7 @@ impl StreamsGroup {
     fn describe_member(&self, id: &Arc<str>, member: &Member) -> StreamsDescribedMember {
         let (metadata, current) = (member.metadata(), member.current());
         let endpoint = metadata.user_endpoint.as_ref();
+        let reported = self.task_offsets.get(id);
         StreamsDescribedMember {
             member_id: id.to_string(),
             member_epoch: current.member_epoch,
@@ -115,6 +131,8 @@ impl StreamsGroup {
                 .iter()
                 .map(|tag| StreamsDescribedKeyValue { key: tag.key.clone(), value: tag.value.clone() })
                 .collect(),
+            task_offsets: reported.map(|reported| reported.offsets.to_vec()).unwrap_or_default(),
+            task_end_offsets: reported.map(|reported| reported.end_offsets.to_vec()).unwrap_or_default(),
             assignment: held_assignment(&current.assigned),
             target_assignment: target_assignment(&self.target.get(id)),
             ..StreamsDescribedMember::default()

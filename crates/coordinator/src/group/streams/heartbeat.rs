@@ -28,6 +28,8 @@ use crate::messages::{
 
 /// The validated topology epoch while topics are missing or do not match the topology.
 const NOT_VALIDATED: i32 = -1;
+/// First version whose response can request the topology description. Source: KIP-1331.
+const DESCRIPTION_REQUEST_FROM: i16 = 1;
 
 impl GroupCoordinator {
     /// Handles a StreamsGroupHeartbeat. The response is sent when the state that it reflects is committed.
@@ -144,8 +146,20 @@ impl Heartbeat<'_> {
         if let Some(problem) = &configured.problem {
             status.push(problem.clone());
         }
-        let response = self.respond(decision.group, &member_id, before.current(), status);
+        decision.group.update_task_offsets(&member_id, request, &self.shared.memory);
+        let mut response = self.respond(decision.group, &member_id, before.current(), status);
+        // A member with a stale topology would describe another version of the application.
+        response.topology_description_required = topology_epoch == topology.epoch
+            && self.maybe_request_description(decision.group, topology.epoch);
         Ok(StreamsHeartbeat { response, missing_topics: configured.missing_topics.clone() })
+    }
+
+    /// Returns `true` if the member must send the description of the topology.
+    fn maybe_request_description(&self, group: &mut StreamsGroup, topology_epoch: i32) -> bool {
+        self.context.api_version >= DESCRIPTION_REQUEST_FROM
+            && self.shared.config.streams_groups.stores_topology_descriptions
+            && group.metadata.failed_description_topology_epoch != topology_epoch
+            && group.description.maybe_request(self.shared.now.mono)
     }
 
     /// Returns the request's member as it was before the heartbeat. A new member has no records yet.
@@ -270,6 +284,8 @@ impl Heartbeat<'_> {
             member_id: member_id.to_string(),
             member_epoch: *member_epoch,
             heartbeat_interval_ms: group.config.times.heartbeat_interval_ms,
+            task_offset_interval_ms: group.config.task_offset_interval_ms,
+            acceptable_recovery_lag: group.config.acceptable_recovery_lag,
             status: Some(status),
             active_tasks: sends_assignment.then(|| tasks(&assigned.active)),
             standby_tasks: sends_assignment.then(|| tasks(&assigned.standby)),

@@ -14,6 +14,7 @@ use super::super::modern::{
 };
 use super::change::{Change, MemberMetadata};
 use super::config::EffectiveConfig;
+use super::description::DescriptionState;
 use super::member::CurrentAssignment;
 use super::{GROUP_SIZE, StreamsGroup, topology};
 use crate::memory::MemoryBudget;
@@ -51,6 +52,8 @@ impl ModernGroup for StreamsGroup {
             checked_topics: None,
             shutdown_requested_by: None,
             endpoint_epoch: 0,
+            description: DescriptionState::default(),
+            task_offsets: BTreeMap::new(),
         }
     }
 
@@ -106,6 +109,9 @@ impl StreamsGroup {
         id: &Arc<str>,
         metadata: Option<Arc<MemberMetadata>>,
     ) -> Option<Arc<MemberMetadata>> {
+        if metadata.is_none() {
+            self.task_offsets.remove(id);
+        }
         let before =
             update_member(&mut self.members, id, |member| std::mem::replace(&mut member.metadata, metadata));
         self.clear_shutdown_if_empty();

@@ -1,11 +1,14 @@
-//! Validation of StreamsGroupHeartbeat requests.
+//! Validation of StreamsGroupHeartbeat and StreamsGroupTopologyDescriptionUpdate requests.
 
 use ottla_metadata::api_error::ApiError;
+use ottla_metadata::config::StreamsGroupConfig;
 
 use super::super::interface::StreamsHeartbeat;
 use super::super::modern::{JOIN_EPOCH, LEAVE_STATIC_EPOCH};
+use super::task_offsets;
 use crate::messages::{
-    ErrorCode, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsOwnedTasks,
+    ErrorCode, StreamsDescriptionUpdateRequest, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+    StreamsOwnedTasks,
 };
 
 /// Validates a request, independently of any group.
@@ -16,6 +19,21 @@ pub(in super::super) fn check_request(
     request: &StreamsGroupHeartbeatRequest,
 ) -> Result<(), Box<StreamsHeartbeat>> {
     check_features(request).and_then(|()| check(request)).map_err(|error| Box::new(error_response(&error)))
+}
+
+/// Validates a description update, independently of any group.
+///
+/// Source: Kafka `GroupCoordinatorService.throwIfStreamsGroupTopologyDescriptionUpdateInvalid`.
+pub(in super::super) fn check_description_update(
+    request: &StreamsDescriptionUpdateRequest,
+    config: &StreamsGroupConfig,
+) -> Result<(), ApiError> {
+    if !config.stores_topology_descriptions {
+        let message = "The broker has no streams group topology description plugin configured.";
+        return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message));
+    }
+    reject_if(is_blank(&request.member_id), "MemberId can't be empty.")?;
+    reject_if(is_blank(&request.group_id), "GroupId can't be empty.")
 }
 
 /// Builds an error response with the message of `error`.
@@ -34,9 +52,6 @@ fn reject_if(condition: bool, message: &str) -> Result<(), ApiError> {
 
 fn check_features(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     reject_if(request.instance_id.is_some(), "Static membership is not yet supported.")?;
-    reject_if(request.task_offsets.is_some(), "TaskOffsets are not supported yet.")?;
-    reject_if(request.task_end_offsets.is_some(), "TaskEndOffsets are not supported yet.")?;
-    reject_if(has_any(request.warmup_tasks.as_deref()), "WarmupTasks are not supported yet.")?;
     let mut subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
     reject_if(
         subtopologies.any(|subtopology| !subtopology.source_topic_regex.is_empty()),
@@ -44,12 +59,15 @@ fn check_features(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError
     )
 }
 
+fn is_blank(text: &str) -> bool {
+    text.trim().is_empty()
+}
+
 fn has_any(tasks: Option<&[StreamsOwnedTasks]>) -> bool {
     tasks.is_some_and(|tasks| !tasks.is_empty())
 }
 
 fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
-    let is_blank = |text: &str| text.trim().is_empty();
     reject_if(is_blank(&request.member_id), "MemberId can't be empty.")?;
     reject_if(is_blank(&request.group_id), "GroupId can't be empty.")?;
     reject_if(request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty.")?;
@@ -60,6 +78,7 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
             reject_if(no_timeout, "RebalanceTimeoutMs must be provided in first request.")?;
             reject_if(has_any(active.as_deref()), "ActiveTasks must be empty when (re-)joining.")?;
             reject_if(has_any(standby.as_deref()), "StandbyTasks must be empty when (re-)joining.")?;
+            reject_if(has_any(warmup.as_deref()), "WarmupTasks must be empty when (re-)joining.")?;
             reject_if(request.topology.is_none(), "Topology must be non-null when (re-)joining.")?;
             check_changelogs(request)?;
         }
@@ -74,6 +93,7 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     let is_present = [active.is_some(), standby.is_some(), warmup.is_some()];
     let is_partial = is_present.contains(&true) && is_present.contains(&false);
     reject_if(is_partial, "If one task-type is non-null, all must be non-null.")?;
+    task_offsets::check(request)?;
     let is_late = request.member_epoch != JOIN_EPOCH && request.topology.is_some();
     reject_if(is_late, "Topology can only be provided when (re-)joining.")
 }

@@ -420,6 +420,7 @@ impl Keys<'_> {
 
     fn streams_groups(&self) -> StreamsGroupConfig {
         let protocols = self.list("group.coordinator.rebalance.protocols").unwrap_or_default();
+        let plugin = self.text("group.streams.topology.description.plugin.class");
         StreamsGroupConfig {
             enable: protocols.iter().any(|protocol| protocol == "streams"),
             session_timeout_ms: self.bounded(
@@ -440,6 +441,13 @@ impl Keys<'_> {
             initial_rebalance_delay_ms: self.int("group.streams.initial.rebalance.delay.ms"),
             standby_replicas: self.int("group.streams.num.standby.replicas"),
             standby_replicas_max: self.int("group.streams.max.standby.replicas"),
+            task_offset_interval_ms: Bounded {
+                default: self.int("group.streams.task.offset.interval.ms"),
+                min: self.int("group.streams.min.task.offset.interval.ms"),
+                max: i32::MAX,
+            },
+            acceptable_recovery_lag: self.long("group.streams.acceptable.recovery.lag"),
+            stores_topology_descriptions: plugin.is_some_and(|class| !class.is_empty()),
             size_max: self.group_size_max("group.streams.max.size"),
         }
     }

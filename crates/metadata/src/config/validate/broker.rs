@@ -11,6 +11,9 @@ use crate::config::{ConfigLayers, ConfigValue, broker_def, topic_defs};
 /// The only replica selector that Kafka ships.
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
+/// The only topology description plug-in that Kafka ships.
+const IN_MEMORY_DESCRIPTIONS: &str = "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin";
+
 /// Thread counts that one dynamic update may at most halve or double.
 const THREAD_COUNTS: [&str; 10] = [
     "background.threads",
@@ -69,6 +72,12 @@ pub fn broker_errors(layers: &ConfigLayers) -> Vec<String> {
                 .into(),
         );
     }
+    let plugin_key = "group.streams.topology.description.plugin.class";
+    if !["", IN_MEMORY_DESCRIPTIONS].contains(&keys.text(plugin_key).as_str()) {
+        errors.push(format!(
+            "{plugin_key} must be {IN_MEMORY_DESCRIPTIONS} or unset: Java classes cannot be loaded"
+        ));
+    }
     if !["", RACK_AWARE_SELECTOR].contains(&keys.text("replica.selector.class").as_str()) {
         errors.push(format!(
             "replica.selector.class must be {RACK_AWARE_SELECTOR} or unset: Java classes cannot be loaded"
@@ -87,6 +96,7 @@ pub fn broker_warnings(layers: &ConfigLayers) -> Vec<String> {
         ("replica.fetch.wait.max.ms", "replica.socket.timeout.ms"),
         ("replica.fetch.wait.max.ms", "replica.lag.time.max.ms"),
         ("group.share.max.size", "group.share.max.share.sessions"),
+        ("group.streams.min.task.offset.interval.ms", "group.streams.task.offset.interval.ms"),
     ];
     for (group_key, min_key, max_key) in GROUP_BOUNDS {
         if let Some((_, key)) = GROUP_SYNONYMS.iter().find(|(name, _)| *name == group_key) {
@@ -204,6 +214,7 @@ mod tests {
             ("offsets.topic.compression.codec=9", "offsets.topic.compression.codec"),
             ("group.coordinator.rebalance.protocols=consumer", "group.coordinator.rebalance.protocols"),
             ("group.consumer.assignors=uniform,a.Assignor", "group.consumer.assignors"),
+            ("group.streams.topology.description.plugin.class=a.Plugin", "group.streams.topology"),
             ("replica.selector.class=a.MyRackAwareReplicaSelector", "replica.selector.class"),
         ] {
             let errors = broker_errors(&layers(setting));

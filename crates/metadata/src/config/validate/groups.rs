@@ -42,11 +42,27 @@ pub fn group_configs(name: &str, configs: &Configs, layers: &ConfigLayers) -> Re
             )));
         }
     }
-    Ok(())
+    check_streams_configs(configs, layers)
+}
+
+/// Validates the configs of a streams group that have no upper bound in the broker's config.
+fn check_streams_configs(configs: &Configs, layers: &ConfigLayers) -> Result<(), ApiError> {
+    let (key, min_key) = ("streams.task.offset.interval.ms", "group.streams.min.task.offset.interval.ms");
+    let min = broker_def(min_key).and_then(|def| layers.value(def)).as_ref().and_then(as_int);
+    if configs.contains_key(key) && min.is_some_and(|min| group_int(key, configs, layers) < min) {
+        return Err(ApiError::invalid_config(format!("{key} must be greater than or equal to {min_key}")));
+    }
+    match configs.get("streams.assignor.name").map(|name| name.trim()) {
+        None | Some("sticky") => Ok(()),
+        Some(name) => Err(ApiError::invalid_config(format!(
+            "streams.assignor.name '{name}' is not a registered task assignor. Registered assignors are: \
+             [sticky]."
+        ))),
+    }
 }
 
 /// Group keys, each with the broker keys for its minimum and maximum.
-pub(super) const GROUP_BOUNDS: [(&str, Option<&str>, &str); 13] = [
+pub(super) const GROUP_BOUNDS: [(&str, Option<&str>, &str); 14] = [
     (
         "consumer.heartbeat.interval.ms",
         Some("group.consumer.min.heartbeat.interval.ms"),
@@ -103,6 +119,7 @@ pub(super) const GROUP_BOUNDS: [(&str, Option<&str>, &str); 13] = [
         "group.streams.max.session.timeout.ms",
     ),
     ("streams.num.standby.replicas", None, "group.streams.max.standby.replicas"),
+    ("streams.num.warmup.replicas", None, "group.streams.max.warmup.replicas"),
     (
         "streams.assignment.interval.ms",
         Some("group.streams.min.assignment.interval.ms"),
@@ -141,6 +158,13 @@ mod tests {
             check(&[("consumer.session.timeout.ms", "61000")]).1,
             "consumer.session.timeout.ms must be less than or equal to group.consumer.max.session.timeout.ms"
         );
+        for (key, valid, invalid) in [
+            ("streams.task.offset.interval.ms", "15000", "14999"),
+            ("streams.num.warmup.replicas", "20", "21"),
+            ("streams.assignor.name", "sticky", "a.Assignor"),
+        ] {
+            assert_eq!((check(&[(key, valid)]).0, check(&[(key, invalid)]).0), (0, 40), "{key}");
+        }
         assert_eq!(check(&[("x", "1")]).1, "Unknown group config name: x");
         assert_eq!(code_and_text(group_configs("", &configs_of(&[]), &ConfigLayers::default())).0, 42);
     }

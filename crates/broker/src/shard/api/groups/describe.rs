@@ -59,7 +59,7 @@ pub(super) fn send(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     order: &[String],
-    sub_request: fn(Vec<String>) -> GroupRequest,
+    sub_request: impl Fn(Vec<String>) -> GroupRequest,
     kind: MergeState,
     now: Now,
 ) {

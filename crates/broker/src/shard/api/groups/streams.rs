@@ -1,5 +1,6 @@
-//! StreamsGroupHeartbeat and StreamsGroupDescribe. Source: Kafka `KafkaApis.handleStreamsGroupHeartbeat`,
-//! `handleStreamsGroupDescribe`, `DefaultAutoTopicCreationManager.createStreamsInternalTopics`.
+//! StreamsGroupHeartbeat, StreamsGroupDescribe and StreamsGroupTopologyDescriptionUpdate.
+//!
+//! Source: Kafka `KafkaApis`, `DefaultAutoTopicCreationManager.createStreamsInternalTopics`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,6 +15,10 @@ use ottla_protocol::messages::streams_group_describe_response::{
 };
 use ottla_protocol::messages::streams_group_heartbeat_request::{StreamsGroupHeartbeatRequest, Topology};
 use ottla_protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
+use ottla_protocol::messages::{
+    streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest,
+    streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse,
+};
 use ottla_protocol::time::Now;
 
 use super::{MergeState, describe, distinct, send_to_group};
@@ -25,9 +30,6 @@ use crate::shard::context::ShardContext;
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 /// Maximum number of topic creation failures in a status message.
 const FAILURES_SHOWN: usize = 3;
-/// The topology description status in StreamsGroupDescribe. Descriptions are stored by a broker plugin, and
-/// Ottla has none. Source: KIP-1331.
-const DESCRIPTION_NOT_STORED: i8 = 1;
 
 /// Returns `true` if the broker's config and the cluster's feature level enable streams groups.
 fn is_enabled(cx: &ShardContext) -> bool {
@@ -112,6 +114,25 @@ pub(super) fn finish_heartbeat(cx: &mut ShardContext, origin: &RequestOrigin, he
     cx.respond_with(origin, &response);
 }
 
+pub(super) fn update_description(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    request: StreamsGroupTopologyDescriptionUpdateRequest,
+    now: Now,
+) {
+    if !is_enabled(apis.cx) {
+        let error = ErrorCode::UNSUPPORTED_VERSION;
+        let response = StreamsGroupTopologyDescriptionUpdateResponse {
+            error_message: Some(error.message().to_owned()),
+            ..StreamsGroupTopologyDescriptionUpdateResponse::from_error(error)
+        };
+        return apis.cx.respond_with(&origin, &response);
+    }
+    let group = request.group_id.clone();
+    let request = GroupRequest::StreamsGroupTopologyDescriptionUpdate(Box::new(request));
+    send_to_group(apis, origin, &group, request, now);
+}
+
 pub(super) fn handle_describe(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
@@ -120,27 +141,19 @@ pub(super) fn handle_describe(
 ) {
     let order = distinct(request.group_ids);
     if !is_enabled(apis.cx) {
-        return respond(apis.cx, &origin, describe::unsupported(order), false);
+        return respond(apis.cx, &origin, describe::unsupported(order));
     }
-    let sub_request = |groups| GroupRequest::StreamsGroupDescribe { groups };
+    let include_description = request.include_topology_description;
+    let sub_request = |groups| GroupRequest::StreamsGroupDescribe { groups, include_description };
     let kind = MergeState::StreamsDescribe {
         order: order.clone(),
         include_operations: request.include_authorized_operations,
-        include_description: request.include_topology_description,
     };
     describe::send(apis, origin, &order, sub_request, kind, now);
 }
 
-/// Sends the description of these groups, without topology descriptions.
-pub(super) fn respond(
-    cx: &mut ShardContext,
-    origin: &RequestOrigin,
-    mut groups: Vec<DescribedGroup>,
-    include_description: bool,
-) {
-    for group in groups.iter_mut().filter(|group| include_description && group.error_code == 0) {
-        group.topology_description_status = DESCRIPTION_NOT_STORED;
-    }
+/// Sends the description of these groups.
+pub(super) fn respond(cx: &mut ShardContext, origin: &RequestOrigin, groups: Vec<DescribedGroup>) {
     let response = StreamsGroupDescribeResponse { groups, ..StreamsGroupDescribeResponse::default() };
     cx.respond_with(origin, &response);
 }
