@@ -126,8 +126,9 @@ impl Producer {
     }
 
     /// Sends all buffered records and waits until every record sent so far is delivered or has failed.
+    /// This is cancel safe.
     pub async fn flush(&self) {
-        let up_to = self.shared.accumulator.begin_flush();
+        let (up_to, _flush_guard) = self.shared.accumulator.begin_flush();
         self.shared.wake.notify_one();
         loop {
             let progress = self.shared.progress.notified();
@@ -139,7 +140,6 @@ impl Producer {
             }
             progress.await;
         }
-        self.shared.accumulator.end_flush();
     }
 
     /// Fails every record that is not in flight with [`ProduceError::Aborted`].

@@ -123,16 +123,10 @@ impl Accumulator {
         Ok((delivery, appended))
     }
 
-    /// Disables lingering until [`Self::end_flush`]. Returns the batch id to pass to [`Self::is_finished`].
-    pub(super) fn begin_flush(&self) -> BatchId {
-        let mut state = self.lock();
-        state.flush_count += 1;
-        state.new_batch_id()
-    }
-
-    pub(super) fn end_flush(&self) {
-        let mut state = self.lock();
-        state.flush_count = state.flush_count.saturating_sub(1);
+    /// Disables lingering until the guard is dropped. Returns the batch id to pass to [`Self::is_finished`].
+    pub(super) fn begin_flush(&self) -> (BatchId, FlushGuard<'_>) {
+        let guard = self.flush_guard();
+        (self.lock().new_batch_id(), guard)
     }
 
     /// Returns `true` if every batch created before `up_to` was allocated has finished.
@@ -177,12 +171,12 @@ impl Accumulator {
     }
 }
 
-/// A guard that disables lingering while a caller waits for buffer memory.
+/// A guard that disables lingering while a caller flushes or waits for buffer memory.
 pub(super) struct FlushGuard<'a>(&'a Accumulator);
 
 impl Drop for FlushGuard<'_> {
     fn drop(&mut self) {
-        self.0.end_flush();
+        self.0.lock().flush_count -= 1;
     }
 }
 

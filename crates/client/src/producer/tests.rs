@@ -356,3 +356,21 @@ async fn briefly_missing_topic_is_requested_again() {
     assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     assert_eq!(values(&logs, 0), ["a"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn batches_linger_again_after_canceled_flush() {
+    let logs = Logs::default();
+    let client = client_of(move |received| produce(received, &logs, |_| None)).await;
+    let linger = Duration::from_secs(5);
+    let producer = Producer::builder(&client).linger(linger).start();
+    let first = producer.send(Record::new("t").value("a")).await.unwrap();
+    tokio::select! {
+        biased;
+        () = producer.flush() => panic!("the flush finished before its record was sent"),
+        () = std::future::ready(()) => {}
+    }
+    first.await.unwrap();
+    let started = tokio::time::Instant::now();
+    producer.send(Record::new("t").value("b")).await.unwrap().await.unwrap();
+    assert!(started.elapsed() >= linger);
+}

@@ -368,7 +368,10 @@ impl Transaction<'_> {
     ///
     /// Errors: as for [`Producer::send`]. The transaction can then only be aborted, and a commit aborts it.
     pub async fn send(&mut self, record: Record) -> Result<Delivery, ProduceError> {
-        let record = if self.producer.state().is_version_2() { record } else { self.add(record).await? };
+        let record = match self.producer.state().is_version_2() {
+            true => record,
+            false => self.add(record).await.inspect_err(|error| self.producer.state().fail(error))?,
+        };
         self.producer.needs_end_txn = true;
         let sent = self.producer.producer.send(record).await;
         sent.inspect_err(|error| self.producer.state().fail(error))
@@ -381,6 +384,7 @@ impl Transaction<'_> {
         let count = topic.partition_count();
         let partition = match (record.partition, &record.key) {
             (Some(partition), _) => partition,
+            (None, _) if count == 0 => return Err(ProduceError::NoLeader(topic.name.to_string())),
             (None, Some(key)) => partition_for_key(key, count),
             (None, None) => *self.sticky_partitions.entry(topic.name.to_string()).or_insert_with(|| {
                 let random = Random::from_entropy().below(usize::try_from(count).unwrap_or(0));
@@ -421,16 +425,10 @@ impl Transaction<'_> {
                 self.added.insert(key);
                 Ok(record)
             }
-            Err(error) => {
-                let error = match error {
-                    TransactionError::Fenced(error) | TransactionError::Cluster(error) => {
-                        ProduceError::Cluster(error)
-                    }
-                    TransactionError::Aborted(error) => error,
-                };
-                self.producer.state().fail(&error);
-                Err(error)
+            Err(TransactionError::Fenced(error) | TransactionError::Cluster(error)) => {
+                Err(ProduceError::Cluster(error))
             }
+            Err(TransactionError::Aborted(error)) => Err(error),
         }
     }
 

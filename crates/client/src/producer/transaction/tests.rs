@@ -14,6 +14,7 @@ use ottla_protocol::messages::end_txn_response::EndTxnResponse;
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 use ottla_protocol::messages::init_producer_id_response::InitProducerIdResponse;
+use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::messages::produce_response::{
     PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
@@ -25,7 +26,7 @@ use ottla_protocol::record::BatchView;
 
 use super::*;
 use crate::connection::ConnectionOptions;
-use crate::test_broker::{ReceivedRequest, Reply, TestBroker};
+use crate::test_broker::{ReceivedRequest, Reply, TestBroker, metadata};
 
 /// The mock broker's state: a log with one line per received request, and the `(API, code)` errors to inject
 /// next.
@@ -53,6 +54,13 @@ impl Script {
         let error_code = if received.key == ApiKey::ApiVersions { 0 } else { self.take_error(received.key) };
         Some(match received.key {
             ApiKey::ApiVersions => Reply::with(&versions(self.level), received),
+            ApiKey::Metadata => {
+                let mut response = metadata();
+                response
+                    .topics
+                    .push(MetadataResponseTopic { name: Some("empty".to_owned()), ..Default::default() });
+                Reply::with(&response, received)
+            }
             ApiKey::FindCoordinator => {
                 let request: FindCoordinatorRequest = received.decode();
                 let coordinators = request.coordinator_keys.into_iter();
@@ -353,4 +361,19 @@ async fn retriable_errors_are_retried() {
     let produce = "produce tx t-0 epoch 0 sequence 0 adds";
     let commit = "commit epoch 0 v5";
     assert_eq!(fixture.received(), [produce, produce, produce, commit, commit, commit]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn record_for_missing_topic_or_topic_without_partitions_aborts_transaction() {
+    for (level, topic) in [(1, "missing"), (2, "missing"), (1, "empty"), (2, "empty")] {
+        let mut fixture = Fixture::start(level).await;
+        let mut transaction = fixture.producer.begin().await.unwrap();
+        transaction.send(record(0)).await.unwrap().await.unwrap();
+        let error = transaction.send(Record::new(topic).key("k")).await.unwrap_err();
+        let Err(TransactionError::Aborted(cause)) = transaction.commit().await else {
+            panic!("version {level} committed without the record for `{topic}`");
+        };
+        assert_eq!(cause.to_string(), error.to_string());
+        assert!(fixture.received().iter().any(|line| line.starts_with("abort")));
+    }
 }
