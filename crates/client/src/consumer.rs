@@ -1,7 +1,7 @@
 //! The consumer, which reads records from its assigned partitions.
 
 mod assignor;
-mod chunk;
+pub(crate) mod chunk;
 mod fetch;
 mod membership;
 #[cfg(test)]
@@ -49,7 +49,7 @@ pub enum StartOffset {
     AtTimestamp(Timestamp),
 }
 
-/// An error returned by a [`Consumer`].
+/// An error returned by a [`Consumer`] or a [`ShareConsumer`](crate::ShareConsumer).
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConsumeError {
     /// The position is out of range, and the reset policy is [`OffsetReset::Fail`].
@@ -61,6 +61,7 @@ pub enum ConsumeError {
         offset: Offset,
     },
     /// A batch is corrupt or malformed. The position stays before it; use [`Consumer::seek`] to skip it.
+    /// A share consumer releases the records instead.
     #[error("invalid batch in {partition} at offset {offset}: {fault}")]
     Batch {
         /// Partition.
@@ -90,6 +91,14 @@ pub enum ConsumeError {
     /// The consumer has not subscribed to a group.
     #[error("the consumer is not subscribed to a group")]
     NotSubscribed,
+    /// Acknowledgements of a share consumer failed, or their result is unknown.
+    #[error("failed to acknowledge records, which may be delivered again: {error}")]
+    NotAcknowledged {
+        /// The partitions of the records.
+        partitions: Vec<TopicPartition>,
+        /// The cause of the first failure.
+        error: Box<Error>,
+    },
     /// A request to the cluster failed.
     #[error(transparent)]
     Cluster(#[from] Error),

@@ -10,6 +10,7 @@
 //! | produce records without loss, duplicates or reordering | [`Producer`] |
 //! | produce records and commit consumed offsets atomically (exactly once) | [`TransactionalProducer`] |
 //! | read records, alone or in a group | [`Consumer`] |
+//! | share the records of a queue among workers, and acknowledge each | [`ShareConsumer`] |
 //! | manage topics, configs, offsets and groups | [`Admin`] |
 //! | send any request to one broker | [`Connection`] and the messages of `ottla_protocol` |
 //!
@@ -54,6 +55,7 @@ mod producer;
 mod random;
 mod record;
 mod resolver;
+mod share_consumer;
 mod task;
 #[cfg(test)]
 mod test_broker;
@@ -79,6 +81,7 @@ pub use dial::connect_tcp;
 pub use error::{ApiError, CloseReason, ConnectError, ConnectFailure, Error, RequestError};
 pub use ottla_protocol::record::{Compression, TimestampType};
 pub use ottla_protocol::time::Timestamp;
+pub use ottla_protocol::types::Offset;
 pub use partition::TopicPartition;
 pub use partitioner::{murmur2, partition_for_key};
 pub use producer::{
@@ -87,5 +90,8 @@ pub use producer::{
 };
 pub use record::{ConsumerRecord, Header, Record};
 pub use resolver::Resolver;
+pub use share_consumer::{
+    AcknowledgeType, ShareConsumer, ShareConsumerBuilder, ShareConsumerOptions, ShareRecord,
+};
 pub use transport::{BoxReader, BoxWriter, OpenFuture, Transport};
 pub use versions::ApiVersions;

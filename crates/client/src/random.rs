@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 
 use ottla_protocol::random;
+use ottla_protocol::types::Uuid;
 
 /// The shared seeded generator, extended with seeding from the operating system and with support for empty
 /// ranges.
@@ -19,6 +20,11 @@ impl Random {
     #[cfg(test)]
     pub(crate) fn seeded(seed: u64) -> Self {
         Self(random::Random::new(seed))
+    }
+
+    /// Returns a random UUID.
+    pub(crate) fn uuid(&mut self) -> Uuid {
+        self.0.uuid()
     }
 
     /// Returns a number in `0..bound`, or 0 if `bound` is 0. The bias is below 2^-32 for any bound used here.

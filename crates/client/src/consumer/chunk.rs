@@ -36,19 +36,19 @@ pub enum BatchFault {
 
 /// Parameters for decoding batches.
 #[derive(Clone, Debug)]
-pub(super) struct ReadOptions {
-    pub(super) topic: Arc<str>,
-    pub(super) partition: i32,
+pub(crate) struct ReadOptions {
+    pub(crate) topic: Arc<str>,
+    pub(crate) partition: i32,
     /// Records before this offset are skipped, because a batch may start before the fetch offset.
-    pub(super) from: Offset,
-    pub(super) checks_crcs: bool,
-    pub(super) batch_bytes_max: usize,
-    pub(super) is_read_committed: bool,
+    pub(crate) from: Offset,
+    pub(crate) checks_crcs: bool,
+    pub(crate) batch_bytes_max: usize,
+    pub(crate) is_read_committed: bool,
 }
 
 /// The complete batches of one partition in one fetch response.
 #[derive(Debug)]
-pub(super) struct Chunk {
+pub(crate) struct Chunk {
     bytes: Bytes,
     /// Aborted transactions that overlap these batches and start after the read position, by descending first
     /// offset.
@@ -61,7 +61,7 @@ impl Chunk {
     /// Returns the complete batches in `bytes` and the offset after the last one, or `None` if there is no
     /// complete batch. A trailing partial batch, which brokers send when they reach the fetch size limit, is
     /// dropped.
-    pub(super) fn new(
+    pub(crate) fn new(
         bytes: &Bytes,
         aborted: Vec<AbortedTransaction>,
     ) -> Result<Option<(Self, Offset)>, BatchError> {
@@ -86,13 +86,13 @@ impl Chunk {
     }
 
     /// Returns the number of unread bytes.
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.bytes.len()
     }
 
     /// Decodes the next batch and returns its visible records and the offset after it, or `None` at the end.
     /// An invalid batch is not consumed.
-    pub(super) fn next_batch(
+    pub(crate) fn next_batch(
         &mut self,
         read_options: &ReadOptions,
     ) -> Option<Result<(Vec<ConsumerRecord>, Offset), BatchFault>> {
