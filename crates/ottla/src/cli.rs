@@ -8,7 +8,7 @@ mod values;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
-use ottla_client::{Acks, Compression, IsolationLevel};
+use ottla_client::{AcknowledgeType, Acks, Compression, IsolationLevel};
 
 pub use self::cluster::{ClusterArgs, ClusterCommand, MoveOptions};
 pub use self::group::{GroupArgs, GroupCommand, ResetOptions, ResetScope, ResetTarget, TopicPartitions};
@@ -50,7 +50,7 @@ pub enum Command {
     Produce(ProduceOptions),
     /// Print the records of topics.
     Consume(ConsumeOptions),
-    /// List, describe and delete groups of any type, show their lag, and reset their offsets.
+    /// List, describe, alter and delete groups of any type, show their lag, and reset their offsets.
     Group(GroupArgs),
     /// List and describe transactions, and find and abort hanging ones.
     Txn(TxnArgs),
@@ -327,6 +327,11 @@ pub struct ProduceOptions {
 Without --follow, prints the existing records and exits. With --follow, waits for new records, and starts at
 the end unless --from is given.
 
+With --share-group, the topics are a queue: each record goes to one member of the group, and is acknowledged
+after it was written to standard output. A pipe buffers what its reader has not read, so take a few records
+with --count, not with `head`. A new share group starts at the end unless --from beginning is given.
+`ottla group alter` sets its delivery limit, lock duration and isolation level.
+
 Fields of --format: {topic} {partition} {offset} {timestamp} {time} {key} {value} {headers} {key_size}
 {value_size}; escapes: \\n \\r \\t \\0 \\\\ \\{
 
@@ -336,6 +341,9 @@ Examples:
   ottla consume orders --from -10                       the last 10 records of each partition
   ottla consume orders --from @2026-11-24T08:00:00Z --count 100 --json
   ottla consume orders --group billing --json
+  ottla consume jobs --share-group workers --from beginning
+  ottla consume jobs --share-group workers --count 1 --release --json     shows the delivery_count
+  ottla consume jobs --share-group workers --count 1 --reject
   ottla consume orders --partition 0,2 --format '{offset}\\t{key}={value}\\n'")]
 pub struct ConsumeOptions {
     /// Topics to read
@@ -370,6 +378,15 @@ pub struct ConsumeOptions {
     /// Ctrl-C or --count
     #[arg(long, short, value_name = "GROUP", conflicts_with_all = ["partition", "from", "follow"])]
     pub group: Option<String>,
+    /// Consume as a member of this share group, and accept each printed record. Runs until Ctrl-C or --count
+    #[arg(long, value_name = "GROUP", conflicts_with = "group")]
+    pub share_group: Option<String>,
+    /// Release each printed record, so that the share group delivers it again, up to its delivery limit
+    #[arg(long, requires = "share_group", conflicts_with_all = ["group", "reject"])]
+    pub release: bool,
+    /// Reject each printed record as unprocessable, so that the share group does not deliver it again
+    #[arg(long, requires = "share_group", conflicts_with = "group")]
+    pub reject: bool,
     /// Connection options.
     #[command(flatten)]
     pub cluster: ClusterOptions,
@@ -379,6 +396,16 @@ pub struct ConsumeOptions {
 }
 
 impl ConsumeOptions {
+    /// Returns the acknowledgement that `--release` or `--reject` selects for printed records.
+    #[must_use]
+    pub fn acknowledge_type(&self) -> AcknowledgeType {
+        match (self.release, self.reject) {
+            (true, _) => AcknowledgeType::Release,
+            (_, true) => AcknowledgeType::Reject,
+            _ => AcknowledgeType::Accept,
+        }
+    }
+
     /// Returns the isolation level that `--read-committed` selects.
     #[must_use]
     pub fn isolation_level(&self) -> IsolationLevel {

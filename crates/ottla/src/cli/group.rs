@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand, ValueHint};
 
-use super::{ClusterOptions, OutputOptions};
+use super::{ClusterOptions, KeyValue, OutputOptions};
 
 /// Arguments of `ottla group`.
 #[derive(Debug, Args)]
@@ -38,7 +38,7 @@ Examples:
         #[arg(long = "type", value_name = "TYPE")]
         group_type: Vec<String>,
     },
-    /// Show the members, assignments and lag of groups.
+    /// Show the members, assignments, lag and config overrides of groups.
     ///
     /// LAG is the number of offsets up to the end of the partition. BEHIND is the time lag: the age of the
     /// next record that the group will read.
@@ -54,6 +54,23 @@ Examples:
         /// Skip the time lag, which requires reading records
         #[arg(long)]
         no_time: bool,
+    },
+    /// Change the configs of a group, which need not exist yet.
+    #[command(after_help = "\
+Examples:
+  ottla group alter workers --set share.delivery.count.limit=3 --set share.record.lock.duration.ms=60000
+  ottla group alter workers --set errors.deadletterqueue.topic.name=dlq.jobs
+  ottla group alter workers --delete share.delivery.count.limit")]
+    Alter {
+        /// ID of the group
+        #[arg(value_name = "GROUP")]
+        group: String,
+        /// Set a config; repeatable
+        #[arg(long, short, value_name = "KEY=VALUE")]
+        set: Vec<KeyValue>,
+        /// Reset a config to its default; repeatable
+        #[arg(long, short, value_name = "KEY")]
+        delete: Vec<String>,
     },
     /// Reset the offsets of a group. Without --execute, this is a dry run.
     ///

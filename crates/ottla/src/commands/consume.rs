@@ -1,6 +1,7 @@
 //! `ottla consume`: prints the records of topics.
 
 mod format;
+mod share;
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -25,8 +26,14 @@ const POLL_WAIT: Duration = Duration::from_millis(50);
 /// Runs `ottla consume`.
 pub async fn run(options: ConsumeOptions) -> anyhow::Result<ExitCode> {
     let format = Format::of(&options)?;
+    if options.share_group.is_some() {
+        share::check_options(&options)?;
+    }
     let client = super::connect(&options.cluster, super::BRIEF_WAIT).await?;
-    let result = consume(&client, &options, &format).await;
+    let result = match &options.share_group {
+        Some(group) => share::consume(&client, group, &options, &format).await,
+        None => consume(&client, &options, &format).await,
+    };
     client.close().await;
     or_broken_pipe(result)
 }

@@ -1,4 +1,4 @@
-//! `ottla group`: lists, describes, resets and deletes groups.
+//! `ottla group`: lists, describes, alters, resets and deletes groups.
 
 mod describe;
 mod lag;
@@ -8,12 +8,12 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use ottla_client::{Admin, EachResult, Error, GroupListing, TopicPartition};
+use ottla_client::{Admin, ConfigChange, ConfigResource, EachResult, Error, GroupListing, TopicPartition};
 use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
 use super::output::{or_broken_pipe, print_json, print_table, table};
-use crate::cli::{GroupArgs, GroupCommand, TopicPartitions};
+use crate::cli::{GroupArgs, GroupCommand, KeyValue, TopicPartitions};
 
 /// Runs `ottla group`.
 pub async fn run(args: GroupArgs) -> anyhow::Result<ExitCode> {
@@ -34,6 +34,7 @@ impl Groups {
         match command {
             GroupCommand::List { state, group_type } => self.list(&state, &group_type).await,
             GroupCommand::Describe { groups, no_time } => self.describe(groups, !no_time).await,
+            GroupCommand::Alter { group, set, delete } => self.alter(&group, set, delete).await,
             GroupCommand::Reset(options) => self.reset(&options).await,
             GroupCommand::Delete { groups } => self.delete(&groups).await,
             GroupCommand::DeleteOffsets { group, topic } => self.delete_offsets(&group, &topic).await,
@@ -55,6 +56,21 @@ impl Groups {
             table.add_row([id, group_type, protocol_type, state]);
         }
         print_table(&table)?;
+        Ok(ExitCode::SUCCESS)
+    }
+
+    async fn alter(&self, group: &str, set: Vec<KeyValue>, delete: Vec<String>) -> anyhow::Result<ExitCode> {
+        let mut changes: Vec<ConfigChange> =
+            set.into_iter().map(|config| ConfigChange::set(config.key, config.value)).collect();
+        changes.extend(delete.into_iter().map(ConfigChange::delete));
+        anyhow::ensure!(!changes.is_empty(), "nothing to change: use --set KEY=VALUE or --delete KEY");
+        let altered = self.admin.alter_configs(&ConfigResource::Group(group.to_owned()), &changes).await;
+        altered.map_err(|error| super::explain_timeout(error.into()))?;
+        if self.is_json {
+            print_json(&json!({ "group": group, "configs_changed": changes.len() }))?;
+        } else {
+            writeln!(std::io::stdout(), "altered group {group}")?;
+        }
         Ok(ExitCode::SUCCESS)
     }
 

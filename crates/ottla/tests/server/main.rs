@@ -11,3 +11,4 @@ mod formation;
 mod request_limits;
 mod restart;
 mod shards;
+mod share_groups;

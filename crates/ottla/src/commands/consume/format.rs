@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use anyhow::{Context, bail};
-use ottla_client::ConsumerRecord;
+use ottla_client::{ConsumerRecord, ShareRecord};
 
 use crate::cli::{ConsumeOptions, Field};
 use crate::commands::json_record::to_json;
@@ -73,6 +73,17 @@ impl Format {
             None => fields_then_value(&options.print),
         };
         Ok(Self::Template { parts, null: options.null.clone() })
+    }
+
+    /// Prints one record of a share group. JSON includes its delivery count.
+    pub fn write_acquired(&self, acquired: &ShareRecord, out: &mut impl Write) -> io::Result<()> {
+        if *self != Self::Json {
+            return self.write(&acquired.record, out);
+        }
+        let mut json = to_json(&acquired.record);
+        json["delivery_count"] = acquired.delivery_count.into();
+        serde_json::to_writer(&mut *out, &json)?;
+        out.write_all(b"\n")
     }
 
     /// Prints one record.

@@ -1,16 +1,51 @@
-//! `ottla group describe`: prints the members, offsets and lag of groups.
+//! `ottla group describe`: prints the members, offsets, lag and config overrides of groups.
 
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ottla_client::{Error, GroupDescription, GroupMember, TopicPartition};
+use ottla_client::{ConfigResource, ConfigSource, Error, GroupDescription, GroupMember, TopicPartition};
+use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
 use super::lag::{self, Lag};
 use super::{Groups, error_json};
 use crate::commands::output::{align_right, print_json, print_table, table};
+
+/// The result of describing one group ID.
+struct Described {
+    /// The group and its lag, or `None` if only configs exist for the ID.
+    group: Option<(GroupDescription, BTreeMap<TopicPartition, Lag>)>,
+    /// The config overrides, by name.
+    configs: BTreeMap<String, Option<String>>,
+}
+
+impl Described {
+    fn to_json(&self, id: &str) -> Value {
+        let mut json = match &self.group {
+            Some((group, lags)) => describe_json(group, lags),
+            None => json!({ "group": id, "state": null }),
+        };
+        json["configs"] = json!(self.configs);
+        json
+    }
+
+    fn print(&self, id: &str) -> std::io::Result<()> {
+        match &self.group {
+            Some((group, lags)) => describe_text(group, lags)?,
+            None => writeln!(std::io::stdout(), "{id} (does not exist; its configs apply once it does)")?,
+        }
+        if self.configs.is_empty() {
+            return Ok(());
+        }
+        let mut table = table(&["CONFIG", "VALUE"]);
+        for (name, value) in &self.configs {
+            table.add_row([name.as_str(), value.as_deref().unwrap_or("-")]);
+        }
+        print_table(&table)
+    }
+}
 
 impl Groups {
     pub(super) async fn describe(
@@ -27,12 +62,12 @@ impl Groups {
         let mut list = Vec::new();
         for (index, id) in groups.iter().enumerate() {
             match self.describe_one(id, with_time_lag).await {
-                Ok((group, lags)) if self.is_json => list.push(describe_json(&group, &lags)),
-                Ok((group, lags)) => {
+                Ok(described) if self.is_json => list.push(described.to_json(id)),
+                Ok(described) => {
                     if index > 0 {
                         writeln!(std::io::stdout())?;
                     }
-                    describe_text(&group, &lags)?;
+                    described.print(id)?;
                 }
                 Err(error) => {
                     exit = ExitCode::FAILURE;
@@ -47,14 +82,26 @@ impl Groups {
         Ok(exit)
     }
 
-    async fn describe_one(
-        &self,
-        id: &str,
-        with_time_lag: bool,
-    ) -> Result<(GroupDescription, BTreeMap<TopicPartition, Lag>), Error> {
-        let group = self.admin.describe_group(id).await?;
+    async fn describe_one(&self, id: &str, with_time_lag: bool) -> Result<Described, Error> {
+        let configs = self.config_overrides(id).await?;
+        let group = match self.admin.describe_group(id).await {
+            Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) && !configs.is_empty() => {
+                return Ok(Described { group: None, configs });
+            }
+            result => result?,
+        };
         let lags = lag::find(&self.admin, &group, with_time_lag).await?;
-        Ok((group, lags))
+        Ok(Described { group: Some((group, lags)), configs })
+    }
+
+    async fn config_overrides(&self, id: &str) -> Result<BTreeMap<String, Option<String>>, Error> {
+        let configs = match self.admin.describe_configs(&ConfigResource::Group(id.to_owned())).await {
+            // Brokers before Kafka 4.0 have no group configs.
+            Err(error) if error.code() == Some(ErrorCode::INVALID_REQUEST) => Vec::new(),
+            result => result?,
+        };
+        let overrides = configs.into_iter().filter(|config| config.source == ConfigSource::Group);
+        Ok(overrides.map(|config| (config.name, config.value)).collect())
     }
 }
 
