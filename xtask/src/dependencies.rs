@@ -22,6 +22,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("ottla-server", &["ottla-protocol", "ottla-storage", "ottla-broker", "ottla-client"]),
     ("ottla", &["ottla-protocol", "ottla-storage", "ottla-broker", "ottla-client", "ottla-server"]),
     ("ottla-sim", &["ottla-protocol", "ottla-storage", "ottla-broker"]),
+    ("event-sourcing", &["ottla-client"]),
 ];
 
 /// Development tools, which may depend on any crate.

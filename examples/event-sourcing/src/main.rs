@@ -1,0 +1,188 @@
+//! The demo driver: it sends transfers to the bank, rebuilds the accounts in two ways, and compares both with
+//! a ledger that does not use Kafka.
+
+mod account;
+mod bank;
+mod state;
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::ensure;
+use clap::Parser;
+use ottla_client::{Client, IsolationLevel};
+
+use crate::bank::{Bank, Outcome, Transfer};
+use crate::state::{State, Topics, read_to_end};
+
+const ACCOUNTS: [&str; 6] = ["alice", "bob", "carol", "dave", "erin", "frank"];
+const OPENING_BALANCE: u64 = 10_000;
+const TRANSFER_COUNT: usize = 350;
+/// Number of transfers between snapshots.
+const SNAPSHOT_INTERVAL: usize = 100;
+/// Number of transfers after which the bank restarts. It lies between two snapshots.
+const RESTART_AFTER: usize = 150;
+
+/// Bank accounts as events: transfers in transactions, snapshots in a compacted topic, and replay.
+#[derive(Parser)]
+struct Options {
+    /// Comma-separated list of bootstrap brokers
+    #[arg(long, default_value = "localhost:9092", value_name = "HOST:PORT")]
+    bootstrap_server: String,
+}
+
+/// A transfer, and whether the customer confirms it.
+type Order = (Transfer, bool);
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    match run(&Options::parse()).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run(options: &Options) -> anyhow::Result<()> {
+    let builder = Client::builder(&options.bootstrap_server).unknown_topic_wait(Duration::from_secs(30));
+    let client = builder.connect().await?;
+    let suffix = format!("{:08x}", RandomState::new().hash_one(()) as u32);
+    let topics = Topics {
+        events: format!("account-events-{suffix}"),
+        snapshots: format!("account-snapshots-{suffix}"),
+    };
+    Bank::create_topics(&client, &topics).await?;
+    println!("Created {} and {}", topics.events, topics.snapshots);
+
+    let orders = generate_orders();
+    let outcomes = run_bank(&client, &topics, &orders).await?;
+    verify(&client, &topics, &Ledger::of(&orders), &outcomes).await?;
+    client.close().await;
+    Ok(())
+}
+
+/// Returns the same pseudorandom orders in every run.
+fn generate_orders() -> Vec<Order> {
+    let mut seed = 1u64;
+    let mut below = |bound: usize| {
+        seed = seed * 48_271 % 2_147_483_647;
+        seed as usize % bound
+    };
+    let order = |_| {
+        let from = below(ACCOUNTS.len());
+        let to = (from + 1 + below(ACCOUNTS.len() - 1)) % ACCOUNTS.len();
+        let amount = 1 + below(6_000) as u64;
+        (Transfer { from: ACCOUNTS[from], to: ACCOUNTS[to], amount }, below(10) != 0)
+    };
+    (0..TRANSFER_COUNT).map(order).collect()
+}
+
+async fn run_bank(client: &Client, topics: &Topics, orders: &[Order]) -> anyhow::Result<Vec<Outcome>> {
+    let mut bank = Bank::open(client, topics).await?;
+    for name in ACCOUNTS {
+        bank.open_account(name, OPENING_BALANCE).await?;
+    }
+    println!("Opened {} accounts with {OPENING_BALANCE} cents each", ACCOUNTS.len());
+    let mut outcomes = Vec::new();
+    for &(transfer, is_confirmed) in orders {
+        outcomes.push(bank.transfer(transfer, || is_confirmed).await?);
+        if outcomes.len().is_multiple_of(SNAPSHOT_INTERVAL) {
+            bank.snapshot().await?;
+            println!("{}; wrote a snapshot", summarize(&outcomes));
+        }
+        if outcomes.len() == RESTART_AFTER {
+            bank.close().await;
+            bank = Bank::open(client, topics).await?;
+            println!("{}; restarted the bank", summarize(&outcomes));
+        }
+    }
+    bank.close().await;
+    println!("{}", summarize(&outcomes));
+    Ok(outcomes)
+}
+
+fn count(outcomes: &[Outcome], wanted: Outcome) -> usize {
+    outcomes.iter().filter(|&&outcome| outcome == wanted).count()
+}
+
+fn summarize(outcomes: &[Outcome]) -> String {
+    let [committed, aborted, rejected] =
+        [Outcome::Committed, Outcome::Aborted, Outcome::InsufficientFunds].map(|it| count(outcomes, it));
+    let total = outcomes.len();
+    format!("{total} transfers: {committed} committed, {aborted} aborted, {rejected} with insufficient funds")
+}
+
+/// The expected result, computed from the orders alone.
+struct Ledger {
+    balances: BTreeMap<&'static str, u64>,
+    outcomes: Vec<Outcome>,
+}
+
+impl Ledger {
+    fn of(orders: &[Order]) -> Self {
+        let mut balances = BTreeMap::from(ACCOUNTS.map(|name| (name, OPENING_BALANCE)));
+        let book = |&(Transfer { from, to, amount }, is_confirmed): &Order| {
+            if balances[from] < amount {
+                return Outcome::InsufficientFunds;
+            }
+            if !is_confirmed {
+                return Outcome::Aborted;
+            }
+            *balances.entry(from).or_default() -= amount;
+            *balances.entry(to).or_default() += amount;
+            Outcome::Committed
+        };
+        let outcomes = orders.iter().map(book).collect();
+        Self { balances, outcomes }
+    }
+}
+
+async fn verify(
+    client: &Client,
+    topics: &Topics,
+    ledger: &Ledger,
+    outcomes: &[Outcome],
+) -> anyhow::Result<()> {
+    let stored =
+        read_to_end(client, &topics.events, &BTreeMap::new(), IsolationLevel::ReadUncommitted, |_| Ok(()))
+            .await?;
+    let mut replayed = State::default();
+    let committed = replayed.catch_up(client, topics).await?;
+    println!("Full replay: applied {committed} of {stored} stored events; the others are aborted");
+    let mut restored = State::from_snapshot(client, topics).await?;
+    let loaded = restored.accounts.len();
+    let tail = restored.catch_up(client, topics).await?;
+    println!("Snapshot and tail: loaded {loaded} accounts, applied {tail} events\n");
+
+    println!("{:<8}{:>8}{:>13}{:>19}", "account", "ledger", "full replay", "snapshot and tail");
+    for (name, expected) in &ledger.balances {
+        let [replayed, restored] = [&replayed, &restored]
+            .map(|state| state.accounts.get(*name).map_or("-".to_owned(), |it| it.balance.to_string()));
+        println!("{name:<8}{expected:>8}{replayed:>13}{restored:>19}");
+    }
+    for state in [&replayed, &restored] {
+        let balances = state.accounts.iter().map(|(name, account)| (name.as_str(), account.balance));
+        ensure!(
+            balances.collect::<BTreeMap<_, _>>() == ledger.balances,
+            "the balances differ from the ledger"
+        );
+    }
+    for (index, (actual, expected)) in outcomes.iter().zip(&ledger.outcomes).enumerate() {
+        ensure!(actual == expected, "transfer {index} is {actual:?}, but {expected:?} in the ledger");
+    }
+    let after_snapshot = &ledger.outcomes[TRANSFER_COUNT / SNAPSHOT_INTERVAL * SNAPSHOT_INTERVAL..];
+    let expected_committed = ACCOUNTS.len() + 2 * count(&ledger.outcomes, Outcome::Committed);
+    for (name, actual, expected) in [
+        ("committed", committed, expected_committed),
+        ("stored", stored, expected_committed + 2 * count(&ledger.outcomes, Outcome::Aborted)),
+        ("tail", tail, 2 * count(after_snapshot, Outcome::Committed)),
+    ] {
+        ensure!(actual == expected, "found {actual} {name} events, but the ledger implies {expected}");
+    }
+    println!("\nVerified: both rebuilt states and all {TRANSFER_COUNT} outcomes equal an independent ledger");
+    Ok(())
+}

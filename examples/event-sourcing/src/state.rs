@@ -1,0 +1,126 @@
+//! The read side: the state of all accounts, rebuilt from the topics.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use ottla_client::{
+    Client, Consumer, ConsumerRecord, IsolationLevel, Offset, OffsetReset, OffsetSpec, Record, StartOffset,
+    TopicPartition,
+};
+
+use crate::account::{Account, Event};
+
+/// Maximum time that a read waits without receiving a record.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The names of the two topics.
+#[derive(Clone, Debug)]
+pub struct Topics {
+    /// The events, keyed by account.
+    pub events: String,
+    /// The compacted snapshots, keyed by `account/NAME` or `position/PARTITION`.
+    pub snapshots: String,
+}
+
+/// All accounts, as of a position in the events topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct State {
+    /// The accounts by name.
+    pub accounts: BTreeMap<String, Account>,
+    /// The offset after the last applied event, by partition.
+    positions: BTreeMap<i32, Offset>,
+}
+
+impl State {
+    /// Loads the latest snapshot. The state is empty if there is none.
+    pub async fn from_snapshot(client: &Client, topics: &Topics) -> anyhow::Result<Self> {
+        let mut state = Self::default();
+        // Until compaction removes them, older values of a key precede the latest, which overwrites them.
+        let load = |record: &ConsumerRecord| {
+            let (key, value) = key_and_value(record)?;
+            match key.split_once('/') {
+                Some(("account", name)) => _ = state.accounts.insert(name.to_owned(), value.parse()?),
+                Some(("position", index)) => {
+                    _ = state.positions.insert(index.parse()?, Offset(value.parse()?))
+                }
+                _ => bail!("invalid snapshot key `{key}`"),
+            }
+            Ok(())
+        };
+        read_to_end(client, &topics.snapshots, &BTreeMap::new(), IsolationLevel::ReadCommitted, load).await?;
+        Ok(state)
+    }
+
+    /// Returns the records of a snapshot. They are consistent only together, so write them in a transaction.
+    pub fn to_snapshot(&self, topics: &Topics) -> Vec<Record> {
+        let record =
+            |key: String, value: String| Record::new(topics.snapshots.as_str()).key(key).value(value);
+        let accounts =
+            self.accounts.iter().map(|(name, it)| record(format!("account/{name}"), it.to_string()));
+        let positions =
+            self.positions.iter().map(|(index, it)| record(format!("position/{index}"), it.to_string()));
+        accounts.chain(positions).collect()
+    }
+
+    /// Applies the committed events after this state's position, and returns their number. For an empty state
+    /// this is a full replay.
+    pub async fn catch_up(&mut self, client: &Client, topics: &Topics) -> anyhow::Result<usize> {
+        let from = self.positions.clone();
+        let apply = |record: &ConsumerRecord| {
+            let (name, event) = key_and_value(record)?;
+            self.apply(name, event.parse()?, record.partition, record.offset)
+        };
+        read_to_end(client, &topics.events, &from, IsolationLevel::ReadCommitted, apply).await
+    }
+
+    /// Applies the event of the account `name` that is stored at `offset` of `partition`.
+    pub fn apply(&mut self, name: &str, event: Event, partition: i32, offset: Offset) -> anyhow::Result<()> {
+        self.accounts.entry(name.to_owned()).or_default().apply(event)?;
+        self.positions.insert(partition, offset.next());
+        Ok(())
+    }
+}
+
+/// Passes the records of `topic` to `handle`, from the offsets in `from` (or else the beginning) to the
+/// current end. Returns their number.
+pub async fn read_to_end(
+    client: &Client,
+    topic: &str,
+    from: &BTreeMap<i32, Offset>,
+    isolation_level: IsolationLevel,
+    mut handle: impl FnMut(&ConsumerRecord) -> anyhow::Result<()>,
+) -> anyhow::Result<usize> {
+    let mut consumer =
+        Consumer::builder(client).isolation_level(isolation_level).offset_reset(OffsetReset::Fail).build();
+    let mut ends = Vec::new();
+    for index in 0..client.topic(topic).await?.partition_count() {
+        let partition = TopicPartition::new(topic, index);
+        // The end is the high watermark. The last stable offset can still be below a transaction that has
+        // just committed, because its markers are written after the commit returns.
+        let end = client
+            .admin()
+            .list_offset(&partition, OffsetSpec::Latest, IsolationLevel::ReadUncommitted)
+            .await?;
+        consumer.assign(
+            partition.clone(),
+            from.get(&index).copied().map_or(StartOffset::Earliest, StartOffset::At),
+        );
+        ends.push((partition, end.offset));
+    }
+    let (mut count, mut last_progress) = (0, Instant::now());
+    while ends.iter().any(|(partition, end)| consumer.position(partition) < *end) {
+        ensure!(last_progress.elapsed() < READ_TIMEOUT, "timed out reading {topic} after {count} records");
+        for record in consumer.poll(Duration::from_millis(50)).await? {
+            handle(&record).with_context(|| format!("{topic}-{} at {}", record.partition, record.offset))?;
+            (count, last_progress) = (count + 1, Instant::now());
+        }
+    }
+    consumer.close().await;
+    Ok(count)
+}
+
+fn key_and_value(record: &ConsumerRecord) -> anyhow::Result<(&str, &str)> {
+    let (key, value) = record.key.as_ref().zip(record.value.as_ref()).context("null key or value")?;
+    Ok((str::from_utf8(key)?, str::from_utf8(value)?))
+}
