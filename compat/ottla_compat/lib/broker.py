@@ -302,13 +302,14 @@ def free_port():
 class Session:
     """The broker that the options select: an external one, or one in a temporary directory."""
 
-    def __init__(self, arguments, name, configs=None):
+    def __init__(self, arguments, name, configs=None, **broker_options):
         self.keep, self.broker, self.directory = arguments.keep, None, None
         if arguments.broker:
             self.address = arguments.broker
             return
         self.directory = os.path.join(paths.CACHE, "run", f"{name}-{arguments.kind}-{os.getpid()}")
-        self.broker = Broker(arguments.kind, self.directory, arguments.port or free_port(), configs)
+        port = arguments.port or free_port()
+        self.broker = Broker(arguments.kind, self.directory, port, configs, **broker_options)
         self.address = self.broker.address
 
     def __enter__(self):

@@ -53,6 +53,8 @@ pub enum PeerChannel {
     Coordination,
     /// Requests to share coordinators, and for the end offsets of share partitions.
     ShareState,
+    /// Produce requests to the leaders of dead-letter topics, which respond only after replication.
+    DeadLetters,
     /// WriteTxnMarkers to partition leaders, which respond only after the markers are replicated.
     Markers,
     /// Leadership checks of coordinators, which must not queue behind other requests.

@@ -19,12 +19,13 @@ use std::sync::Arc;
 
 use ottla_metadata::config::StaticConfigError;
 use ottla_metadata::delta::MetadataChanges;
-use ottla_metadata::image::{ConfigResourceType, MetadataImage};
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
 use ottla_protocol::messages::alter_partition_request::AlterPartitionRequest;
 use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
 use ottla_protocol::messages::list_offsets_request::ListOffsetsRequest;
+use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
 use ottla_protocol::random::{Random, SecretRandom};
 use ottla_protocol::time::{Monotonic, Now};
@@ -176,6 +177,7 @@ impl Shard {
         shard.replicas.start(&mut shard.cx, now);
         shard.dispatch_events(now);
         shard.cx.rpc.push(ShardEffect::ToNode(NodeMessage::ShardReady { shard: setup.id }));
+        shard.share.on_metadata(&shard.cx, &MetadataChanges::default(), now);
         shard.coordinators.start(&mut shard.cx, &mut shard.replicas, now);
         Ok(shard)
     }
@@ -441,6 +443,10 @@ impl Shard {
             OutboundRequestKind::ShareStart(key) => {
                 share.on_start_offset(cx, replicas, &key, offsets().as_ref())
             }
+            OutboundRequestKind::DeadLetters(number) => {
+                let response = decode_response::<ProduceRequest>(response);
+                share.on_dead_letters_produced(cx, number, response.as_ref(), now);
+            }
             OutboundRequestKind::ShareEnds(waiter) => {
                 api::share::offsets::on_end_offsets(&mut self.apis(), waiter, offsets().as_ref());
             }
@@ -468,6 +474,9 @@ impl Shard {
                 coordinators.on_regexes_resolved(cx, partition, resolved, now)
             }
             JobDone::ShareWarmed { waiter, is_read } => share.resume(cx, replicas, waiter, is_read, now),
+            JobDone::DeadLettersCopied { number, result } => {
+                share.on_dead_letters_copied(cx, number, result, now)
+            }
             JobDone::Warmed { waiter, result } => delayed::on_warmed(&mut self.apis(), waiter, result, now),
             JobDone::Searched { waiter, index, result } => {
                 api::list_offsets::on_search_done(&mut self.apis(), waiter, index, result)
@@ -487,9 +496,7 @@ impl Shard {
         self.api.on_metadata();
         self.replicas.apply_metadata(&mut self.cx, changes, now);
         self.dispatch_events(now);
-        if changes.configs.iter().any(|resource| resource.kind == ConfigResourceType::Group) {
-            self.share.apply_group_configs(&self.cx);
-        }
+        self.share.on_metadata(&self.cx, changes, now);
         self.coordinators.on_metadata(&mut self.cx, &mut self.replicas, changes, now);
         self.run_coordinators(now);
     }

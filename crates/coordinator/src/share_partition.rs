@@ -9,12 +9,15 @@
 //!       ▲                                                                 │  │
 //!       └── release, lock expired, member left; ARCHIVED at the limit ────┘  └── reject, gap ──► ARCHIVED
 //! ```
+//! If the group has a dead-letter queue, a rejected record, or one at the limit, is ARCHIVING until its dead
+//! letter is written, and only then ARCHIVED.
+//!
 //! The state machine runs on the partition leader. An acknowledgement takes effect only after the share
 //! coordinator has persisted it: the machine returns a [`Write`], and receives its result through
 //! [`written`](SharePartition::written). As in Kafka, records stay in the batches in which they were first
 //! acquired, because these determine which records a member gets, and how many at once. Within a batch,
 //! adjacent records with the same state are stored as one run.
-//! Source: KIP-932, KIP-1206, KIP-1222; Kafka `SharePartition`, `InFlightBatch`, `InFlightState`.
+//! Source: KIP-932, KIP-1191, KIP-1206, KIP-1222; Kafka `SharePartition`, `InFlightBatch`, `InFlightState`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,11 +30,13 @@ use crate::share_state::{PartitionState, StateBatch, StateWrite};
 mod acknowledge;
 mod acquire;
 mod batch;
+mod dead_letter;
 mod offsets;
 
 pub use acknowledge::{AcknowledgeError, Acknowledgement, WriteOutcome};
 pub use acquire::{Acquire, Acquired, FetchedBatch};
 use batch::{InFlightBatch, RecordState, Run};
+pub use dead_letter::{DeadLetterCause, DeadLetterRange};
 
 /// The limits from the group's config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +49,8 @@ pub struct Limits {
     pub in_flight_max: i64,
     /// `share.renew.acknowledge.enable`
     pub is_renew_enabled: bool,
+    /// `errors.deadletterqueue.topic.name` is set, and `share.version` is at least 2.
+    pub has_dead_letter_queue: bool,
 }
 
 /// Identifier of a [`Write`], valid until its result is reported.
@@ -137,7 +144,7 @@ impl SharePartition {
         let (mut next, mut gap) = (start_offset, None);
         for batch in &state.batches {
             let StateBatch { first_offset: first, last_offset: last, .. } = *batch;
-            let delivery_state = RecordState::stored(batch.delivery_state);
+            let delivery_state = RecordState::stored(batch, &limits);
             let state = delivery_state.filter(|_| first >= next && last >= first && last <= OFFSET_MAX);
             let state = state.ok_or(InvalidState { first, last })?;
             if first > next {

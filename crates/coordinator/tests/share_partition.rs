@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::{
-    Acknowledgement, Acquire, FetchedBatch, Limits, SharePartition, Write, WriteOutcome,
+    Acknowledgement, Acquire, DeadLetterCause, FetchedBatch, Limits, SharePartition, Write, WriteOutcome,
 };
 use ottla_coordinator::share_state::{PartitionState, StateBatch};
 use ottla_protocol::error::ErrorCode;
@@ -11,12 +11,14 @@ use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use Acknowledgement::{Accept, Gap, Reject, Release, Renew};
+use DeadLetterCause::{Exhausted, Rejected};
 
 const LIMITS: Limits = Limits {
     delivery_count_max: 5,
     lock_duration: Duration::from_secs(30),
     in_flight_max: 2_000,
     is_renew_enabled: true,
+    has_dead_letter_queue: false,
 };
 
 /// Acquired ranges: first offset, last offset and delivery count.
@@ -327,4 +329,77 @@ fn start_offset_advances_over_completed_records_after_gap() {
     // No later event would advance it: the in-flight limit is reached, and no member holds a record.
     assert_eq!(world.start(), 8);
     assert_eq!(world.fetch("a", 4, &log), [(8, 11, 1)]);
+}
+
+const WITH_QUEUE: Limits = Limits { has_dead_letter_queue: true, delivery_count_max: 2, ..LIMITS };
+
+impl World {
+    /// Returns the pending dead letters: first offset, last offset, delivery count and cause.
+    fn dead_letters(&self) -> Vec<(i64, i64, i16, DeadLetterCause)> {
+        self.partition.dead_letters().map(|it| (it.first.0, it.last.0, it.delivery_count, it.cause)).collect()
+    }
+
+    /// Reports all pending dead letters as committed. Returns the state batches that are written.
+    fn archive_dead_letters(&mut self) -> Vec<(i64, i64, i8, i16)> {
+        let ranges: Vec<_> = self.partition.dead_letters().collect();
+        let write = self.partition.archive_dead_letters(&ranges).unwrap();
+        self.partition.written(write.token, WriteOutcome::Written, self.now);
+        batches_of(&write)
+    }
+}
+
+#[test]
+fn rejected_records_hold_start_offset_until_dead_letters_are_written() {
+    let mut world = World::new(WITH_QUEUE);
+    assert_eq!(world.fetch("a", 10, &[(0, 9)]), [(0, 9, 1)]);
+    let write = world.begin_acknowledge("a", 0, 1, Reject).unwrap().unwrap();
+    assert_eq!(batches_of(&write), [(0, 1, 3, 1)]);
+    assert_eq!(world.dead_letters(), [], "the rejection can still be rolled back");
+    world.partition.written(write.token, WriteOutcome::Written, world.now);
+    assert_eq!(world.acknowledge("a", 2, 2, Gap), Ok(()));
+    assert_eq!(world.acknowledge("a", 3, 9, Accept), Ok(()));
+    assert_eq!((world.dead_letters(), world.start()), (vec![(0, 1, 1, Rejected)], 0));
+    assert_eq!(world.fetch("b", 10, &[(0, 9)]), []);
+    assert_eq!(world.archive_dead_letters(), [(0, 1, 4, 1)]);
+    assert_eq!((world.dead_letters(), world.start()), (vec![], 10));
+}
+
+#[test]
+fn every_way_to_exhaust_deliveries_yields_dead_letter() {
+    let ways: [fn(&mut World); 4] = [
+        |world| world.acknowledge("a", 0, 0, Release).unwrap(),
+        |world| world.release("a"),
+        |world| drop(world.advance(LIMITS.lock_duration)),
+        // The lock expires while the write of an acceptance is in flight, and that write fails.
+        |world| {
+            let write = world.begin_acknowledge("a", 0, 0, Accept).unwrap().unwrap();
+            world.partition.written(write.token, WriteOutcome::Failed, world.now + LIMITS.lock_duration);
+        },
+    ];
+    for end_delivery in ways {
+        let mut world = World::loaded(WITH_QUEUE, &[(0, 0, 0, 1)]);
+        assert_eq!(world.fetch("a", 1, &[(0, 0)]), [(0, 0, 2)]);
+        end_delivery(&mut world);
+        assert_eq!((world.dead_letters(), world.start()), (vec![(0, 0, 2, Exhausted)], 0));
+    }
+}
+
+#[test]
+fn failed_rejection_yields_no_dead_letter() {
+    let mut world = World::new(WITH_QUEUE);
+    world.fetch("a", 1, &[(0, 0)]);
+    let write = world.begin_acknowledge("a", 0, 0, Reject).unwrap().unwrap();
+    world.partition.written(write.token, WriteOutcome::Failed, world.now);
+    assert_eq!(world.dead_letters(), []);
+    assert_eq!(world.acknowledge("a", 0, 0, Accept), Ok(()));
+}
+
+#[test]
+fn loaded_dead_letters_survive_deletion_of_their_records() {
+    let mut world = World::loaded(WITH_QUEUE, &[(0, 1, 0, 1), (2, 2, 3, 1), (3, 4, 3, 2)]);
+    world.partition.log_start_moved(Offset(20));
+    assert_eq!((world.dead_letters(), world.start()), (vec![(2, 2, 1, Rejected), (3, 4, 2, Exhausted)], 2));
+    world.archive_dead_letters();
+    world.partition.log_start_moved(Offset(20));
+    assert_eq!(world.fetch("a", 10, &[(20, 20)]), [(20, 20, 1)]);
 }

@@ -23,10 +23,10 @@ pub mod validate;
 mod value;
 
 pub use broker::{
-    Bounded, BrokerConfig, ConsumerGroupConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
-    MetadataLogConfig, MigrationPolicy, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter,
-    ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
-    TransactionConfig,
+    Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, GroupCoordinatorConfig, InterNodeConfig,
+    LogManagerConfig, MetadataLogConfig, MigrationPolicy, NetworkConfig, NodeConfig, ProcessRoles,
+    QuorumConfig, QuorumVoter, ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig,
+    StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};
@@ -36,6 +36,9 @@ pub use placeholder::{Placeholder, placeholders};
 pub use static_config::{StaticConfig, StaticConfigError};
 pub use topic::{AckDurability, TopicConfig};
 pub use value::{ConfigValue, InvalidConfig, double_text};
+
+/// The group config that names a share group's dead-letter topic. Source: KIP-1191.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// Runs the startup checks that go beyond the validation of individual values.
 ///

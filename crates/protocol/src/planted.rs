@@ -38,6 +38,8 @@ pub enum Bug {
     ShortSessions,
     /// Offset commits from earlier group generations are accepted.
     AcceptStaleCommits,
+    /// A share partition that is loaded archives its pending records without writing their dead letters.
+    ForgetDeadLetters,
     /// A leader commits one record more than its followers have.
     HighWatermarkTooFar,
     /// A leader treats every follower's log as a prefix of its own, so divergent records are never truncated.
@@ -60,7 +62,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs that a single node can exhibit.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::AcknowledgeUnsynced,
         Self::IgnoreFailedSync,
         Self::ForgetDirectorySync,
@@ -76,6 +78,7 @@ impl Bug {
         Self::AssignBeforeRevoked,
         Self::ShortSessions,
         Self::AcceptStaleCommits,
+        Self::ForgetDeadLetters,
     ];
 
     /// The bugs that need a cluster of several nodes.

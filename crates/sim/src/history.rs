@@ -18,7 +18,7 @@ mod share_group;
 mod witness;
 
 pub use ownership::Lease;
-pub use share_group::{Delivery, Exchange, ShareGroupOverrides};
+pub use share_group::{DeadLetter, DeadLetterQueue, Delivery, Exchange, ShareGroupOverrides};
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]

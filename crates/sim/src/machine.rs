@@ -374,7 +374,10 @@ fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, cluster_config: Cl
         log_dirs: vec!["/data".into()],
         metadata_log_dir: "/data".into(),
         metadata_version: format::MetadataVersion::DEFAULT,
-        features: BTreeMap::from([(ELR_FEATURE.to_owned(), i16::from(cluster_config.has_elr))]),
+        features: BTreeMap::from([
+            (ELR_FEATURE.to_owned(), i16::from(cluster_config.has_elr)),
+            ("share.version".to_owned(), 2),
+        ]),
         quorum,
         scram_credentials: Vec::new(),
         ignore_formatted: false,

@@ -21,6 +21,7 @@ mod churn;
 mod classic_member;
 mod consumer;
 mod consumer_member;
+mod dead_letters;
 mod fetch;
 mod operator;
 mod pipeline;
@@ -58,6 +59,9 @@ pub fn begin(context: &ClientContext) {
     sim.spawn("setup", async move {
         if kinds.contains(&Clients::Share) {
             share_member::configure(&own, group_config).await;
+            if group_config.dead_letter_queue.is_some_and(|queue| !queue.is_auto_created) {
+                own.sim.spawn("dead-letter-admin", dead_letters::create_late(own.clone()));
+            }
         }
         create_topics(&own).await;
         for kind in kinds {
@@ -92,16 +96,21 @@ async fn create_topics(context: &ClientContext) {
     let mut client = Client::new(context, "admin");
     let roll = context.sim.range(4_000, 40_000).to_string();
     for (name, partitions) in TOPICS {
-        let request = create(name, partitions, &[("segment.ms", &roll)]);
-        loop {
-            let node = client.any_node();
-            let response = client.call_with_timeout(node, &request, 30 * SECOND).await;
-            let code = response.ok().and_then(|response| Some(response.topics.first()?.error_code));
-            if matches!(code.map(ErrorCode), Some(ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS)) {
-                break;
-            }
-            client.backoff().await;
+        create_topic(&mut client, name, partitions, &[("segment.ms", &roll)]).await;
+    }
+}
+
+/// Creates a topic, and retries until it exists.
+async fn create_topic(client: &mut Client, name: &str, partitions: i32, configs: &[(&str, &str)]) {
+    let request = create(name, partitions, configs);
+    loop {
+        let node = client.any_node();
+        let response = client.call_with_timeout(node, &request, 30 * SECOND).await;
+        let code = response.ok().and_then(|response| Some(response.topics.first()?.error_code));
+        if matches!(code.map(ErrorCode), Some(ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS)) {
+            break;
         }
+        client.backoff().await;
     }
 }
 

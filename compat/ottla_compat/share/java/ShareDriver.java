@@ -14,17 +14,20 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Properties;
 import java.util.TreeMap;
+import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ListShareGroupOffsetsSpec;
 import org.apache.kafka.clients.consumer.AcknowledgeType;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicIdPartition;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
@@ -40,6 +43,8 @@ import org.apache.kafka.common.serialization.StringSerializer;
  *   commit {name}                           commits, and returns each partition's exception
  *   close {name}
  *   produce {topic, partition, count, end}  one batch; in a transaction if `end` is commit or abort
+ *                                           (with `keyed`, each record has a key and a header)
+ *   read {topic, count, ms}                 returns a topic's records as text, after waiting for `count`
  *   config {group, settings}
  *   offsets {group}                         returns the result of Admin.listShareGroupOffsets
  *   work {group, topic, consumers, ms}      accepts all records for `ms`, and returns the events in order
@@ -75,6 +80,7 @@ public final class ShareDriver {
             case "commit" -> CONSUMERS.get(name).commit(outcome.putArray("results"));
             case "close" -> CONSUMERS.remove(name).client.close(Duration.ofSeconds(10));
             case "produce" -> produce(job);
+            case "read" -> read(job, outcome.putArray("records"));
             case "config" -> configure(job);
             case "offsets" -> offsets(job.get("group").asText(), outcome.putObject("partitions"));
             case "work" -> work(job, outcome.putArray("events"));
@@ -117,7 +123,12 @@ public final class ShareDriver {
             int count = job.get("count").asInt();
             var sent = new ArrayList<java.util.concurrent.Future<?>>();
             for (int i = 0; i < count; i++) {
-                sent.add(producer.send(new ProducerRecord<>(topic, job.path("partition").asInt(0), null, "record " + i)));
+                String key = job.path("keyed").asBoolean() ? "key " + i : null;
+                var record = new ProducerRecord<>(topic, job.path("partition").asInt(0), key, "record " + i);
+                if (key != null) {
+                    record.headers().add("trace", new byte[] {'1'});
+                }
+                sent.add(producer.send(record));
             }
             producer.flush();
             for (var one : sent) {
@@ -127,6 +138,31 @@ public final class ShareDriver {
                 producer.commitTransaction();
             } else if (end.equals("abort")) {
                 producer.abortTransaction();
+            }
+        }
+    }
+
+    private static void read(JsonNode job, ArrayNode records) {
+        Map<String, Object> settings = Map.of("bootstrap.servers", broker, "allow.auto.create.topics", false,
+            "auto.offset.reset", "earliest", "metadata.max.age.ms", 200);
+        long end = System.nanoTime() + job.get("ms").asLong() * 1_000_000;
+        try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
+            while (System.nanoTime() < end && records.size() < job.get("count").asInt()) {
+                if (consumer.assignment().isEmpty()) {
+                    var partitions = consumer.partitionsFor(job.get("topic").asText());
+                    if (partitions.isEmpty()) {
+                        LockSupport.parkNanos(100_000_000);
+                        continue;
+                    }
+                    consumer.assign(partitions.stream().map(it -> new TopicPartition(it.topic(), it.partition())).toList());
+                }
+                for (ConsumerRecord<String, String> record : consumer.poll(Duration.ofMillis(100))) {
+                    var text = new StringBuilder(record.partition() + " " + record.timestampType());
+                    text.append(" ").append(record.key()).append("=").append(record.value());
+                    record.headers().forEach(header -> text.append(" | ").append(header.key()).append("=")
+                        .append(new String(header.value(), StandardCharsets.UTF_8)));
+                    records.add(text.toString());
+                }
             }
         }
     }

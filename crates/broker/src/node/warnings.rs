@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use ottla_metadata::config::support::why_ignored;
-use ottla_metadata::config::{ConfigLayers, ConfigSource};
+use ottla_metadata::config::{ConfigLayers, ConfigSource, DEAD_LETTER_TOPIC};
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::features::MetadataVersion;
+use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::{ConfigResource, ConfigResourceType, FeaturesImage, MetadataImage};
 use ottla_protocol::types::BrokerId;
 
@@ -35,7 +36,8 @@ pub(super) fn warn_of_ignored(
         let old = before.configs.get_or_empty(resource);
         for (key, value) in after.configs.get(resource).into_iter().flatten() {
             if old.get(key) != Some(value)
-                && let Some(reason) = why_ignored(resource.kind, key, value)
+                && let Some(reason) =
+                    why_ignored(resource.kind, key, value).or_else(|| missing_feature(after, key))
                 && warned.insert(key)
             {
                 tracing::warn!(%resource, %key, reason, "dynamic config has no effect");
@@ -64,6 +66,13 @@ pub(super) fn warn_of_other_release(requested: MetadataVersion, features: &Featu
         differences,
         "--release-version has no effect: the cluster already exists, with other feature levels. {remedy}"
     );
+}
+
+/// Returns the reason why `key` has no effect at the cluster's feature levels, if so.
+fn missing_feature(image: &MetadataImage, key: &str) -> Option<&'static str> {
+    (key == DEAD_LETTER_TOPIC && image.features.level(SHARE_VERSION) < 2).then_some(
+        "dead-letter queues need share.version 2: run kafka-features.sh upgrade --feature share.version=2",
+    )
 }
 
 /// Warns if `min.insync.replicas` in the configuration file is hidden by a dynamic value. The first

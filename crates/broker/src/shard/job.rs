@@ -12,12 +12,14 @@ use ottla_storage::log::{ColdRead, FlushTicket, Flushed, TimestampLookup, Timest
 use crate::message::JobQueue;
 use crate::request::RequestId;
 use crate::shard::purgatory::DelayedOperationId;
+use dead_letters::{CopyRecords, DeadLetterBatch};
 use describe_configs::DescribeConfigsJob;
 use list_transactions::TransactionListing;
 use load::LoadRead;
 use replica_copy::{Copied, CopyError, CopyTask};
 use validation::{Validated, ValidationJob};
 
+pub(crate) mod dead_letters;
 pub(crate) mod describe_configs;
 pub(crate) mod list_transactions;
 pub(crate) mod load;
@@ -56,6 +58,13 @@ pub enum Job {
         waiter: DelayedOperationId,
         /// The records.
         read: ColdRead,
+    },
+    /// Read records of a share partition, and build their dead letters.
+    CopyDeadLetters {
+        /// The number of the write to the dead-letter topic.
+        number: u64,
+        /// The records.
+        copy: Box<CopyRecords>,
     },
     /// Search a log for a timestamp.
     Search {
@@ -161,6 +170,13 @@ pub enum JobDone {
         /// `false` if the disk failed.
         is_read: bool,
     },
+    /// Dead letters with copies of their records were built.
+    DeadLettersCopied {
+        /// The number of the write to the dead-letter topic.
+        number: u64,
+        /// The batch, or `None` if only the index was read and the lookup must be repeated.
+        result: Result<Option<DeadLetterBatch>, StorageError>,
+    },
     /// A search ended.
     Searched {
         /// The delayed ListOffsets.
@@ -239,10 +255,9 @@ impl Job {
         match self {
             Self::Flush { ticket, .. } => JobQueue::Sync(ticket.dir()),
             Self::SyncDir { path, .. } => JobQueue::Sync(path),
-            Self::Warm { read, .. }
-            | Self::WarmShare { read, .. }
-            | Self::Load { read: LoadRead::Index(read), .. } => JobQueue::Read(read.path()),
-            Self::Load { read: LoadRead::Records { file, .. }, .. } => JobQueue::Read(file.path()),
+            Self::Warm { read, .. } | Self::WarmShare { read, .. } => JobQueue::Read(read.path()),
+            Self::Load { read, .. } => JobQueue::Read(read.path()),
+            Self::CopyDeadLetters { copy, .. } => JobQueue::Read(copy.read.path()),
             Self::Clean { cleaning, .. } => JobQueue::Read(cleaning.dir()),
             Self::Copy { task, .. } => JobQueue::Read(task.path()),
             // A search may visit every segment of a log.
@@ -266,6 +281,9 @@ impl Job {
             }
             Self::Warm { waiter, read } => JobDone::Warmed { waiter, result: read.run() },
             Self::WarmShare { waiter, read } => JobDone::ShareWarmed { waiter, is_read: read.run().is_ok() },
+            Self::CopyDeadLetters { number, copy } => {
+                JobDone::DeadLettersCopied { number, result: copy.run() }
+            }
             Self::Search { waiter, index, lookup } => {
                 JobDone::Searched { waiter, index, result: lookup.run() }
             }

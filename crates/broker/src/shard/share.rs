@@ -14,26 +14,35 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ottla_coordinator::group::{ShareJob, ShareJobToken};
 use ottla_coordinator::share_state::{ShareStateRequest, ShareStateResponse};
+use ottla_metadata::delta::MetadataChanges;
+use ottla_metadata::image::ConfigResourceType;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_offsets_response::ListOffsetsResponse;
+use ottla_protocol::messages::produce_response::ProduceResponse;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, TopicId};
+use ottla_storage::io::StorageError;
 
 use crate::peer::PeerResponseBody;
 use crate::request::RequestId;
 use crate::shard::context::ShardContext;
+use crate::shard::job::dead_letters::DeadLetterBatch;
 use crate::shard::purgatory::{DelayedOperationId, Purgatory};
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::fan_out::SubResponse;
 use crate::shard::rpc::share::{Acknowledge, CallPart, Member, SharePartitionId, ShareReadRequest};
+use dead_letters::DeadLetterWriter;
 use partitions::SharePartitions;
 use persister::{Call, Calls, Purpose};
+use recovery::Recovery;
 
 mod config;
+mod dead_letters;
 mod inter_broker;
 mod partitions;
 mod persister;
 mod read;
+mod recovery;
 
 /// An operation of the [`SharePartitionManager`] that waits.
 enum Delayed {
@@ -41,6 +50,8 @@ enum Delayed {
     Read(RequestId, Box<ShareReadRequest>),
     /// A call to share coordinators, for its next attempt.
     Call(Box<Call>),
+    /// A write of dead letters, for its next attempt, with the number of failed ones.
+    DeadLetters(SharePartitionId, u32),
 }
 
 /// The result of a call to share coordinators that another component has started.
@@ -57,6 +68,8 @@ pub(crate) enum ShareEvent {
 pub(crate) struct SharePartitionManager {
     share_partitions: SharePartitions,
     calls: Calls,
+    dead_letters: DeadLetterWriter,
+    recovery: Recovery,
     delayed: Purgatory<Delayed>,
     events: VecDeque<ShareEvent>,
 }
@@ -68,7 +81,45 @@ impl SharePartitionManager {
 
     /// Returns the time of the next call to [`Self::tick`].
     pub fn next_deadline(&self) -> Monotonic {
-        self.share_partitions.deadline.min(self.delayed.next_deadline().unwrap_or(Monotonic::NEVER))
+        if self.dead_letters.is_ready() {
+            return Monotonic(0);
+        }
+        let delayed = self.delayed.next_deadline().unwrap_or(Monotonic::NEVER);
+        self.share_partitions.deadline.min(delayed).min(self.recovery.scan_at)
+    }
+
+    /// Handles a new metadata image.
+    pub(crate) fn on_metadata(&mut self, cx: &ShardContext, changes: &MetadataChanges, now: Now) {
+        if changes.features
+            || changes.configs.iter().any(|resource| resource.kind == ConfigResourceType::Group)
+        {
+            self.apply_group_configs(cx);
+        }
+        if cx.has_dead_letter_queues() {
+            self.recovery.schedule_scan(now);
+        }
+    }
+
+    /// Handles the result of a job that copies records into dead letters.
+    pub(crate) fn on_dead_letters_copied(
+        &mut self,
+        cx: &mut ShardContext,
+        number: u64,
+        result: Result<Option<DeadLetterBatch>, StorageError>,
+        now: Now,
+    ) {
+        dead_letters::on_batch(self, cx, number, result, now);
+    }
+
+    /// Handles the response of a dead-letter topic's leader; `None` if the request failed.
+    pub(crate) fn on_dead_letters_produced(
+        &mut self,
+        cx: &mut ShardContext,
+        number: u64,
+        response: Option<&ProduceResponse>,
+        now: Now,
+    ) {
+        dead_letters::on_response(self, cx, number, response, now);
     }
 
     /// Reads and acquires records for a member. The result is sent to `reply_to`.
@@ -168,16 +219,19 @@ impl SharePartitionManager {
                 read::warmed(self, cx, replicas, reply_to, *request, is_read, now)
             }
             Some(Delayed::Call(call)) => persister::send(self, cx, call),
+            Some(Delayed::DeadLetters(key, failures)) => self.dead_letters.enqueue(key, failures),
             None => {}
         }
     }
 
-    /// Resumes the delayed operations that are due, and expires acquisition locks.
+    /// Resumes the delayed operations that are due, expires acquisition locks, and writes dead letters.
     pub(crate) fn tick(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
         while let Some(waiter) = self.delayed.first_due(now.mono) {
             self.resume(cx, replicas, waiter, false, now);
         }
         self.expire_locks(cx, now);
+        recovery::scan(self, cx, replicas, now);
+        dead_letters::start_writes(self, cx, replicas, now);
     }
 
     /// Resumes every delayed operation, because the shard stops.

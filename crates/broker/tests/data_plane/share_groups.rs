@@ -31,6 +31,8 @@ use ottla_storage::io::simulated::CrashMode;
 
 use crate::setup;
 
+mod dead_letters;
+
 const GROUP: &str = "workers";
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;

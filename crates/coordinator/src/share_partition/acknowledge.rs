@@ -5,7 +5,7 @@ use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 
 use super::batch::{InFlightBatch, RecordState, Run, Transition};
-use super::{Limits, SharePartition, Write, WriteToken};
+use super::{DeadLetterCause, Limits, SharePartition, Write, WriteToken};
 use crate::share_state::StateBatch;
 
 /// The acknowledgement type for a range of records. Source: Kafka `AcknowledgeType`.
@@ -139,7 +139,10 @@ impl SharePartition {
                 }
                 let state = match range.acknowledgement {
                     Acknowledgement::Accept => RecordState::Acknowledged,
-                    Acknowledgement::Release => run.released(self.limits.delivery_count_max),
+                    Acknowledgement::Release => run.released(&self.limits),
+                    Acknowledgement::Reject => {
+                        RecordState::undeliverable(DeadLetterCause::Rejected, &self.limits)
+                    }
                     _ => RecordState::Archived,
                 };
                 run.begin(state, write);
@@ -187,7 +190,7 @@ impl SharePartition {
         write: Option<WriteToken>,
         is_wanted: impl Fn(&Run) -> bool,
     ) -> Vec<StateBatch> {
-        let (start_offset, delivery_count_max) = (self.start_offset, self.limits.delivery_count_max);
+        let start_offset = self.start_offset;
         let mut changed = Vec::new();
         for batch in self.batches.values_mut() {
             let is_wanted = |run: &Run| run.state == RecordState::Acquired && is_wanted(run);
@@ -201,7 +204,7 @@ impl SharePartition {
             }
             for run in batch.runs_mut().iter_mut().filter(|run| is_wanted(run)) {
                 let is_lost = run.last < start_offset;
-                let state = if is_lost { RecordState::Archived } else { run.released(delivery_count_max) };
+                let state = if is_lost { RecordState::Archived } else { run.released(&self.limits) };
                 match write {
                     Some(write) => run.begin(state, write),
                     None => run.set_state(state),
@@ -247,7 +250,7 @@ impl SharePartition {
                 let was_terminal = run.state.is_terminal();
                 if state == RecordState::Acquired && run.locked_until <= now {
                     // The lock expired while the write was in flight.
-                    run.set_state(run.released(self.limits.delivery_count_max));
+                    run.set_state(run.released(&self.limits));
                 } else {
                     (run.state, run.holder) = (state, holder);
                     self.deadline = self.deadline.min(run.locked_until);

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 
-use super::{WriteToken, count};
+use super::{DeadLetterCause, Limits, WriteToken, count};
 use crate::share_state::StateBatch;
 
 /// The delivery state of a record.
@@ -17,12 +18,19 @@ pub(super) enum RecordState {
     Acquired,
     /// A member has accepted the record.
     Acknowledged,
+    /// The record will not be delivered again, and its dead letter is not written yet.
+    Archiving(DeadLetterCause),
     /// The record will not be delivered again.
     Archived,
 }
 
 impl RecordState {
-    /// Returns `true` if the record will not be delivered again.
+    /// Returns the state of a record that cannot be processed.
+    pub(super) fn undeliverable(cause: DeadLetterCause, limits: &Limits) -> Self {
+        if limits.has_dead_letter_queue { Self::Archiving(cause) } else { Self::Archived }
+    }
+
+    /// Returns `true` if the state is final, so that the start offset may advance past the record.
     pub(super) fn is_terminal(self) -> bool {
         matches!(self, Self::Acknowledged | Self::Archived)
     }
@@ -33,16 +41,22 @@ impl RecordState {
             Self::Available => 0,
             Self::Acquired => 1,
             Self::Acknowledged => 2,
+            Self::Archiving(_) => 3,
             Self::Archived => 4,
         }
     }
 
-    /// Returns the state for a persisted value. Locks are not persisted, so an acquired record becomes
-    /// available.
-    pub(super) fn stored(id: i8) -> Option<Self> {
-        match id {
+    /// Returns the state of a persisted batch. Locks are not persisted, so an acquired record becomes
+    /// available. Neither is the cause of a dead letter, which is inferred as in Kafka.
+    pub(super) fn stored(batch: &StateBatch, limits: &Limits) -> Option<Self> {
+        match batch.delivery_state {
             0 | 1 => Some(Self::Available),
             2 => Some(Self::Acknowledged),
+            3 if has_bug(Bug::ForgetDeadLetters) => Some(Self::Archived),
+            3 if batch.delivery_count >= limits.delivery_count_max => {
+                Some(Self::Archiving(DeadLetterCause::Exhausted))
+            }
+            3 => Some(Self::Archiving(DeadLetterCause::Rejected)),
             4 => Some(Self::Archived),
             _ => None,
         }
@@ -106,9 +120,12 @@ impl Run {
         }
     }
 
-    /// Returns the state after a release: archived at the delivery limit, and available otherwise.
-    pub(super) fn released(&self, delivery_count_max: i16) -> RecordState {
-        if self.delivery_count >= delivery_count_max { RecordState::Archived } else { RecordState::Available }
+    /// Returns the state after a release: available, unless the delivery limit is reached.
+    pub(super) fn released(&self, limits: &Limits) -> RecordState {
+        if self.delivery_count < limits.delivery_count_max {
+            return RecordState::Available;
+        }
+        RecordState::undeliverable(DeadLetterCause::Exhausted, limits)
     }
 
     /// Returns the state batch to persist.

@@ -42,6 +42,8 @@ pub struct BrokerConfig {
     pub streams_groups: StreamsGroupConfig,
     /// Share groups (KIP-932).
     pub share_groups: ShareGroupConfig,
+    /// Dead-letter topics of share groups.
+    pub dead_letters: DeadLetterConfig,
     /// The share coordinator.
     pub share_coordinator: ShareCoordinatorConfig,
     /// Transactions and producer ids.
@@ -458,6 +460,15 @@ pub struct ShareGroupConfig {
     pub sessions_max: i32,
     /// `group.share.initialize.retry.interval.ms`.
     pub initialize_retry_interval_ms: i64,
+}
+
+/// The broker's rules for the dead-letter topics of share groups. Source: KIP-1191.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetterConfig {
+    /// `errors.deadletterqueue.auto.create.topics.enable`.
+    pub creates_topics: bool,
+    /// `errors.deadletterqueue.topic.name.prefix`.
+    pub topic_prefix: String,
 }
 
 /// The share coordinator, which stores the delivery state of share groups in `__share_group_state`. Times are

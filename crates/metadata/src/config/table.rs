@@ -67,7 +67,7 @@ const fn internal(
 
 /// Kafka's broker keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static BROKER_CONFIGS: [ConfigDef; 368] = [
+pub(super) static BROKER_CONFIGS: [ConfigDef; 379] = [
     key("add.partitions.to.txn.retry.backoff.max.ms", Int, Text("100"), AtLeast(0.0), ReadOnly, "total time for which the broker retries implicitly adding a partition to a transaction", Implemented),
     key("add.partitions.to.txn.retry.backoff.ms", Int, Text("20"), AtLeast(1.0), ReadOnly, "backoff before the broker retries adding a partition to a transaction after CONCURRENT_TRANSACTIONS", Implemented),
     key("advertised.listeners", List, Null, ListOf(NotEmpty, &[]), ReadOnly, "addresses advertised to clients; a controller may also list its controller listeners", Implemented),
@@ -119,6 +119,8 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 368] = [
     key("delete.records.purgatory.purge.interval.requests", Int, Text("1"), Any, ReadOnly, "number of requests between purges of the purgatory", NotApplicable(PURGATORY)),
     key("delete.topic.enable", Boolean, Text("true"), Any, ReadOnly, "allow topic deletion; if false, DeleteTopics returns TOPIC_DELETION_DISABLED", Implemented),
     key("early.start.listeners", List, Null, ListOf(AllowEmpty, &[]), ReadOnly, "listeners opened before the authorizer is ready (default: controller listeners)", NotYet(AUTHORIZATION)),
+    key("errors.deadletterqueue.auto.create.topics.enable", Boolean, Text("false"), Any, ClusterWide, "create a share group's dead-letter topic if it does not exist", Implemented),
+    key("errors.deadletterqueue.topic.name.prefix", String, Text("dlq."), Any, ClusterWide, "required prefix of dead-letter topics; empty = any name", Implemented),
     key("fetch.max.bytes", Int, Text("57671680"), AtLeast(1024.0), ReadOnly, "maximum size of a Fetch response", Implemented),
     key("fetch.purgatory.purge.interval.requests", Int, Text("1000"), Any, ReadOnly, "number of requests between purges of the purgatory", NotApplicable(PURGATORY)),
     key("follower.fetch.last.tiered.offset.enable", Boolean, Text("false"), Any, ClusterWide, "new follower starts at the last tiered offset", NotYet(TIERED)),
@@ -449,13 +451,14 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 368] = [
 
 /// Kafka's topic keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static TOPIC_CONFIGS: [ConfigDef; 37] = [
+pub(super) static TOPIC_CONFIGS: [ConfigDef; 38] = [
     key("cleanup.policy", List, Text("delete"), ListOf(AllowEmpty, &["compact", "delete"]), OnResource, "delete, compact, both, or empty list (keep all)", Implemented),
     key("compression.gzip.level", Int, Text("-1"), BetweenOr(1.0, 9.0, -1.0), OnResource, "gzip level when recompressing; -1 default", Implemented),
     key("compression.lz4.level", Int, Text("9"), Between(1.0, 17.0), OnResource, "lz4 level", Implemented),
     key("compression.type", String, Text("producer"), OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), OnResource, "default codec of stored batches; producer = keep", Implemented),
     key("compression.zstd.level", Int, Text("3"), Between(-131072.0, 22.0), OnResource, "zstd level", Implemented),
     key("delete.retention.ms", Long, Text("86400000"), AtLeast(0.0), OnResource, "retention time of tombstones and transaction markers in a compacted log", Implemented),
+    key("errors.deadletterqueue.group.enable", Boolean, Text("false"), Any, OnResource, "allow share groups to use this topic as their dead-letter topic", Implemented),
     key("file.delete.delay.ms", Long, Text("60000"), AtLeast(0.0), OnResource, "delay between renaming a file to .deleted and deleting it", Implemented),
     key("flush.messages", Long, Text("9223372036854775807"), AtLeast(1.0), OnResource, "fsync after this many messages", Implemented),
     key("flush.ms", Long, Text("9223372036854775807"), AtLeast(0.0), OnResource, "maximum time for which a record stays unflushed", Implemented),
@@ -491,11 +494,13 @@ pub(super) static TOPIC_CONFIGS: [ConfigDef; 37] = [
 
 /// Kafka's group keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static GROUP_CONFIGS: [ConfigDef; 19] = [
+pub(super) static GROUP_CONFIGS: [ConfigDef; 27] = [
     key("consumer.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),
     internal("consumer.assignor.offload.enable", Boolean, Text("true"), Any, OnResource, "compute the assignments of consumer groups on a background thread", NotApplicable(SHARDS)),
     key("consumer.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), OnResource, "heartbeat interval", Implemented),
     key("consumer.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), OnResource, "session timeout", Implemented),
+    key("errors.deadletterqueue.copy.record.enable", Boolean, Text("false"), Any, OnResource, "copy the key and value of a record into its dead letter", Implemented),
+    key("errors.deadletterqueue.topic.name", String, Text(""), Any, OnResource, "dead-letter topic of a share group; needs share.version 2", Implemented),
     key("share.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),
     internal("share.assignor.offload.enable", Boolean, Text("true"), Any, OnResource, "compute the assignments of share groups on a background thread", NotApplicable(SHARDS)),
     key("share.auto.offset.reset", String, Text("latest"), OffsetReset, OnResource, "initial offset of a new share-partition: latest, earliest, by_duration:ISO8601", Implemented),
@@ -629,7 +634,7 @@ pub(super) static BROKER_SYNONYMS: [&[&str]; 4] = [
 /// Group keys, each with the broker key that provides its default.
 ///
 /// Source: Kafka `GroupConfig.brokerSynonym`.
-pub(super) static GROUP_SYNONYMS: [(&str, &str); 16] = [
+pub(super) static GROUP_SYNONYMS: [(&str, &str); 22] = [
     ("consumer.assignment.interval.ms", "group.consumer.assignment.interval.ms"),
     ("consumer.assignor.offload.enable", "group.consumer.assignor.offload.enable"),
     ("consumer.heartbeat.interval.ms", "group.consumer.heartbeat.interval.ms"),

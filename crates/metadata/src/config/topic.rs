@@ -53,6 +53,7 @@ pub struct TopicConfig {
     pub compression_type: Option<Compression>,
     pub compression_zstd_level: i32,
     pub delete_retention_ms: i64,
+    pub errors_deadletterqueue_group_enable: bool,
     pub file_delete_delay_ms: i64,
     pub flush_messages: i64,
     pub flush_ms: i64,
@@ -131,6 +132,9 @@ impl TopicConfig {
             ("compression.type", ConfigValue::Text(text)) => self.compression_type = compression_type(text),
             ("compression.zstd.level", ConfigValue::Int(level)) => self.compression_zstd_level = *level,
             ("delete.retention.ms", ConfigValue::Long(ms)) => self.delete_retention_ms = *ms,
+            ("errors.deadletterqueue.group.enable", ConfigValue::Boolean(on)) => {
+                self.errors_deadletterqueue_group_enable = *on
+            }
             ("file.delete.delay.ms", ConfigValue::Long(ms)) => self.file_delete_delay_ms = *ms,
             ("flush.messages", ConfigValue::Long(count)) => self.flush_messages = *count,
             ("flush.ms", ConfigValue::Long(ms)) => self.flush_ms = *ms,
@@ -186,6 +190,7 @@ impl TopicConfig {
             compression_type: None,
             compression_zstd_level: 0,
             delete_retention_ms: 0,
+            errors_deadletterqueue_group_enable: false,
             file_delete_delay_ms: 0,
             flush_messages: 0,
             flush_ms: 0,

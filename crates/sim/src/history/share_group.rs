@@ -1,4 +1,5 @@
 //! Share group checks: every record is delivered, and none is delivered again after it was accepted.
+//! With a dead-letter queue (KIP-1191), every record is accepted or becomes a dead letter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +12,28 @@ pub struct ShareGroupOverrides {
     pub is_committed: bool,
     /// `share.delivery.count.limit`
     pub delivery_count_max: i16,
+    /// The group's dead-letter queue, if it has one.
+    pub dead_letter_queue: Option<DeadLetterQueue>,
+}
+
+/// The setup of the share group's dead-letter queue.
+#[derive(Clone, Copy, Debug)]
+pub struct DeadLetterQueue {
+    /// `errors.deadletterqueue.copy.record.enable`
+    pub copies_records: bool,
+    /// The brokers create the topic. Otherwise it is missing until a client creates it, late in the run.
+    pub is_auto_created: bool,
+}
+
+/// A record of the dead-letter topic.
+#[derive(Clone, Debug)]
+pub struct DeadLetter {
+    /// The partition of the original record.
+    pub source: TopicPartition,
+    /// The offset of the original record.
+    pub offset: i64,
+    /// The copied value, if any.
+    pub value: Option<Value>,
 }
 
 /// The destination and timing of one request and its response.
@@ -49,9 +72,13 @@ pub(super) struct Sharing {
 struct PartitionHistory {
     /// Deliveries by offset, each with the time at which its fetch was sent.
     deliveries: BTreeMap<i64, Vec<(Delivery, u64)>>,
-    /// Offsets for which a member has sent a final acknowledgement, whether or not it arrived.
-    finished: BTreeSet<i64>,
-    /// The finished offsets whose acknowledgement the broker confirmed.
+    /// Offsets that a member has accepted or reported as a gap, whether or not the request arrived.
+    accepted: BTreeSet<i64>,
+    /// Offsets that a member has rejected, whether or not the request arrived.
+    rejected: BTreeSet<i64>,
+    /// Offsets that were found in the dead-letter topic.
+    dead_letters: BTreeSet<i64>,
+    /// The accepted and rejected offsets whose acknowledgement the broker confirmed.
     confirmed: BTreeMap<i64, Exchange>,
     /// Times at which fetches failed without a response. Each may have been an unobserved delivery.
     lost_fetches: Vec<u64>,
@@ -108,8 +135,52 @@ impl History {
     }
 
     /// Records that a member is about to accept or reject a record.
-    pub fn finish_delivery(&mut self, topic_partition: &TopicPartition, offset: i64) {
-        self.shared(topic_partition).finished.insert(offset);
+    pub fn finish_delivery(&mut self, topic_partition: &TopicPartition, offset: i64, is_rejected: bool) {
+        let shared = self.shared(topic_partition);
+        if is_rejected { &mut shared.rejected } else { &mut shared.accepted }.insert(offset);
+    }
+
+    /// Returns the share group's dead-letter queue, if it has one.
+    #[must_use]
+    pub fn dead_letter_queue(&self) -> Option<DeadLetterQueue> {
+        self.sharing.group_config.dead_letter_queue
+    }
+
+    /// Records and checks a dead letter. The logs must be audited.
+    pub fn find_dead_letter(&mut self, DeadLetter { source, offset, value }: &DeadLetter) {
+        self.count("dead letters", 1);
+        let ShareGroupOverrides { delivery_count_max, dead_letter_queue, .. } = self.sharing.group_config;
+        let log = self.logs.get(source).map_or(&[][..], |log| &log[0]);
+        let logged = log.binary_search_by_key(offset, |record| record.0).ok().map(|index| log[index].1);
+        let expected = logged.filter(|_| dead_letter_queue.is_some_and(|queue| queue.copies_records));
+        let shared = self.shared(source);
+        shared.dead_letters.insert(*offset);
+        let is_justified =
+            shared.rejected.contains(offset) || shared.may_be_exhausted(*offset, delivery_count_max);
+        // A crash can replace a record that was delivered before its sync, and a lost fetch may hide that.
+        let is_durable =
+            shared.deliveries.get(offset).is_some_and(|seen| seen.iter().all(|(it, _)| it.is_durable));
+        let is_comparable = is_durable && shared.rejected.contains(offset);
+        if !is_justified {
+            self.fail("dead letters are rejected or exhausted records", format!("{source:?} {offset}"));
+        }
+        if is_comparable && *value != expected {
+            self.fail(
+                "dead letters match their records",
+                format!("{source:?} {offset} is {logged:?}, not {value:?}"),
+            );
+        }
+    }
+
+    /// Describes a record whose rejection was confirmed but that has no dead letter yet, if there is one.
+    #[must_use]
+    pub fn missing_dead_letter(&self) -> Option<String> {
+        self.sharing.partitions.iter().find_map(|(topic_partition, shared)| {
+            // The rejection of a record that another member has accepted is confirmed, but has no effect.
+            let mut rejected = shared.confirmed.keys().filter(|offset| !shared.accepted.contains(offset));
+            let offset = rejected.find(|offset| !shared.dead_letters.contains(offset))?;
+            Some(format!("{topic_partition:?} {offset}"))
+        })
     }
 
     /// Records that the broker confirmed that acknowledgement.
@@ -121,11 +192,11 @@ impl History {
     /// Describes an audited record that still has to be delivered or redelivered, if there is one.
     #[must_use]
     pub fn undelivered_record(&self) -> Option<String> {
-        let ShareGroupOverrides { is_committed, delivery_count_max } = self.sharing.group_config;
+        let group_config = self.sharing.group_config;
         self.sharing.partitions.iter().find_map(|(topic_partition, shared)| {
-            let mut records = self.logs.get(topic_partition)?[usize::from(is_committed)].iter();
+            let mut records = self.logs.get(topic_partition)?[usize::from(group_config.is_committed)].iter();
             let (offset, value, _) =
-                records.find(|(offset, ..)| shared.is_undelivered(*offset, delivery_count_max))?;
+                records.find(|(offset, ..)| shared.is_undelivered(*offset, group_config))?;
             Some(format!("{value} at {topic_partition:?} {offset}"))
         })
     }
@@ -175,18 +246,30 @@ impl PartitionHistory {
             && epoch(fetch.node, fetch.sent_at) >= epoch(confirmed.node, confirmed.received_at)
     }
 
-    /// Returns `true` if no member has finished an offset and it cannot have reached the delivery limit.
-    fn is_undelivered(&self, offset: i64, delivery_count_max: i16) -> bool {
-        let may_be_exhausted = |count: i16, since: u64| {
+    /// Returns `true` if the delivery of an offset cannot be complete.
+    fn is_undelivered(&self, offset: i64, group_config: ShareGroupOverrides) -> bool {
+        let may_be_archived = match group_config.dead_letter_queue {
+            Some(_) => self.dead_letters.contains(&offset),
+            None => {
+                self.rejected.contains(&offset)
+                    || self.may_be_exhausted(offset, group_config.delivery_count_max)
+            }
+        };
+        !self.accepted.contains(&offset) && !may_be_archived
+    }
+
+    /// Returns `true` if an offset may have reached the delivery limit, counting unobserved deliveries.
+    fn may_be_exhausted(&self, offset: i64, delivery_count_max: i16) -> bool {
+        let may_reach_limit = |count: i16, since: u64| {
             let unseen = self.lost_fetches.iter().filter(|at| **at >= since).count();
             count as usize + unseen >= delivery_count_max as usize
         };
-        !self.finished.contains(&offset)
-            && !match self.deliveries.get(&offset) {
-                Some(seen) => {
-                    seen.iter().any(|(delivery, sent_at)| may_be_exhausted(delivery.count, *sent_at))
-                }
-                None => may_be_exhausted(0, 0),
-            }
+        may_reach_limit(0, 0)
+            || self
+                .deliveries
+                .get(&offset)
+                .into_iter()
+                .flatten()
+                .any(|(it, sent_at)| may_reach_limit(it.count, *sent_at))
     }
 }

@@ -7,11 +7,11 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
-use ottla_protocol::record::{batches, records};
+use ottla_protocol::record::{RecordView, batches, records};
 use ottla_protocol::types::Uuid;
 
 use crate::client::Client;
-use crate::history::{TopicPartition, Value};
+use crate::history::{DeadLetter, TopicPartition, Value};
 use crate::kernel::SECOND;
 
 /// The isolation level of a fetch.
@@ -41,6 +41,8 @@ pub struct Read {
 pub struct Fetched {
     /// The records, in order.
     pub records: Vec<Read>,
+    /// The records of a dead-letter topic, which are not in `records`.
+    pub dead_letters: Vec<DeadLetter>,
     /// The next offset to fetch.
     pub next_offset: i64,
     /// The high watermark or last stable offset, depending on the isolation level.
@@ -126,23 +128,22 @@ pub async fn fetch_from(
         Isolation::Committed => partition.last_stable_offset,
         Isolation::Uncommitted => partition.high_watermark,
     };
-    let (records, next_offset) = read(&partition, offset, isolation);
-    Ok(Some(Fetched { records, next_offset, end }))
+    Ok(Some(Fetched { end, ..read(&partition, offset, isolation) }))
 }
 
 /// Returns the values in `batches`, by offset.
 pub fn values(batches: Bytes) -> BTreeMap<i64, Value> {
     let partition = PartitionData { records: Some(batches), ..Default::default() };
-    let (records, _) = read(&partition, 0, Isolation::Uncommitted);
+    let Fetched { records, .. } = read(&partition, 0, Isolation::Uncommitted);
     records.into_iter().map(|read| (read.offset, read.value)).collect()
 }
 
-fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> (Vec<Read>, i64) {
+fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> Fetched {
     let aborted = partition.aborted_transactions.iter().flatten();
     let mut aborted: Vec<(i64, i64)> =
         aborted.map(|transaction| (transaction.first_offset, transaction.producer_id)).collect();
     aborted.sort_unstable();
-    let (mut skipped, mut found, mut next) = (Vec::new(), Vec::new(), from);
+    let (mut skipped, mut found) = (Vec::new(), Fetched { next_offset: from, ..Fetched::default() });
     for batch in batches(partition.records.as_deref().unwrap_or_default()) {
         // The last batch may be truncated.
         let Ok(batch) = batch else { break };
@@ -170,11 +171,25 @@ fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> (Vec<Read
                 continue;
             }
             let value = record.value.and_then(Value::parse);
+            if let Some(letter) = dead_letter(&record, value) {
+                found.dead_letters.push(letter);
+                continue;
+            }
             let value = value.unwrap_or_else(|| panic!("the record at {offset} was never sent"));
             let key = record.key.and_then(Value::parse);
-            found.push(Read { offset, leader_epoch: header.leader_epoch.0, value, key });
+            found.records.push(Read { offset, leader_epoch: header.leader_epoch.0, value, key });
         }
-        next = next.max(header.next_offset().0);
+        found.next_offset = found.next_offset.max(header.next_offset().0);
     }
-    (found, next)
+    found
+}
+
+/// Parses the headers of a dead letter. Returns `None` for any other record.
+fn dead_letter(record: &RecordView<'_>, value: Option<Value>) -> Option<DeadLetter> {
+    let header = |name: &str| {
+        let found = record.headers.into_iter().find(|header| header.key == name.as_bytes())?;
+        std::str::from_utf8(found.value?).ok()
+    };
+    let source = (header("__dlq.errors.topic")?.to_owned(), header("__dlq.errors.partition")?.parse().ok()?);
+    Some(DeadLetter { source, offset: header("__dlq.errors.offset")?.parse().ok()?, value })
 }

@@ -9,22 +9,31 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 };
 use ottla_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 
+use super::dead_letters::{self, DeadLetterReader};
 use super::share_session::{GROUP, Partitions, Session};
 use super::{EVENTS, TOPICS, TRANSFERS, member_id};
 use crate::client::{Client, CoordinatorType};
-use crate::history::{ClientContext, ShareGroupOverrides};
+use crate::history::{ClientContext, DeadLetterQueue, ShareGroupOverrides};
 use crate::kernel::{Kernel, MS, SECOND};
 
 const SUBSCRIBED: [&str; 2] = [EVENTS, TRANSFERS];
 /// `ConfigResource.Type.GROUP`
 const GROUP_CONFIG: i8 = 32;
+/// `ConfigResource.Type.BROKER`
+const BROKER_CONFIG: i8 = 4;
 /// Maximum time that the last member waits for a record. It exceeds the session timeout, the lock duration
 /// and the retries of share state writes.
 const DELIVERY_TIMEOUT: u64 = 70 * SECOND;
 
 /// Draws the share group's configs for a seed.
 pub fn choose_config(sim: &Kernel) -> ShareGroupOverrides {
-    ShareGroupOverrides { is_committed: sim.chance(700), delivery_count_max: [3, 10, 25, 25][sim.index(4)] }
+    ShareGroupOverrides {
+        is_committed: sim.chance(700),
+        delivery_count_max: [3, 10, 25, 25][sim.index(4)],
+        dead_letter_queue: sim
+            .chance(600)
+            .then(|| DeadLetterQueue { copies_records: sim.chance(600), is_auto_created: sim.chance(500) }),
+    }
 }
 
 /// Sets the group's config. This precedes topic creation, so every broker that knows the topics knows the
@@ -36,6 +45,9 @@ pub async fn configure(context: &ClientContext, group_config: ShareGroupOverride
         topics.flat_map(|(name, count)| (0..count).map(move |index| (name.to_owned(), index)));
     context.history().share(group_config, topic_partitions);
     let limit = group_config.delivery_count_max.to_string();
+    let queue = group_config.dead_letter_queue;
+    let copies_records = queue.is_some_and(|queue| queue.copies_records).to_string();
+    let is_auto_created = queue.is_some_and(|queue| queue.is_auto_created).to_string();
     let configs = [
         ("share.auto.offset.reset", "earliest"),
         (
@@ -45,23 +57,31 @@ pub async fn configure(context: &ClientContext, group_config: ShareGroupOverride
         ("share.delivery.count.limit", &limit),
         ("share.record.lock.duration.ms", ["3000", "12000"][context.sim.index(2)]),
         ("share.partition.max.record.locks", ["100", "2000"][context.sim.index(2)]),
+        ("errors.deadletterqueue.topic.name", queue.map_or("", |_| dead_letters::TOPIC)),
+        ("errors.deadletterqueue.copy.record.enable", &copies_records),
     ];
-    let configs = configs.map(|(name, value)| AlterableConfig {
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-        ..Default::default()
-    });
-    let resource = AlterConfigsResource {
-        resource_type: GROUP_CONFIG,
-        resource_name: GROUP.to_owned(),
-        configs: configs.into(),
+    let resource = |resource_type, name: &str, configs: &[(&str, &str)]| {
+        let configs = configs.iter().map(|(name, value)| AlterableConfig {
+            name: (*name).to_owned(),
+            value: Some((*value).to_owned()),
+            ..Default::default()
+        });
+        AlterConfigsResource { resource_type, resource_name: name.to_owned(), configs: configs.collect() }
     };
-    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    let resources = vec![
+        resource(GROUP_CONFIG, GROUP, &configs),
+        resource(
+            BROKER_CONFIG,
+            "",
+            &[("errors.deadletterqueue.auto.create.topics.enable", &is_auto_created)],
+        ),
+    ];
+    let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
     loop {
         let node = client.any_node();
         let response = client.call(node, &request).await;
         if response
-            .is_ok_and(|response| response.responses.first().is_some_and(|resource| resource.error_code == 0))
+            .is_ok_and(|response| response.responses.iter().filter(|it| it.error_code == 0).count() == 2)
         {
             return client.disconnect_all();
         }
@@ -98,11 +118,14 @@ pub async fn run(context: ClientContext, index: usize) {
 
 /// Consumes the audited records that the other members have left undelivered.
 pub async fn drain(context: &ClientContext) {
+    let mut reader = DeadLetterReader::new(context);
+    reader.await_rejected(DELIVERY_TIMEOUT).await;
     let Some(mut awaited) = context.history().undelivered_record() else { return };
     let mut member = Member::join(context, "share-last".to_owned()).await;
     let mut since = context.sim.now();
     loop {
         member.poll().await;
+        reader.read().await;
         let Some(undelivered) = context.history().undelivered_record() else {
             return member.client.disconnect_all();
         };

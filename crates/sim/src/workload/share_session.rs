@@ -232,8 +232,10 @@ impl Session {
     fn take_acknowledgements(&mut self) -> Acknowledgements {
         let acks = std::mem::take(&mut self.held);
         for id in acks.keys() {
-            finished(&acks, *id)
-                .for_each(|offset| self.context.history().finish_delivery(&self.partitions[id], offset));
+            for offset in finished(&acks, *id) {
+                let is_rejected = acks[id][&offset] == AcknowledgeType::Reject;
+                self.context.history().finish_delivery(&self.partitions[id], offset, is_rejected);
+            }
         }
         acks
     }

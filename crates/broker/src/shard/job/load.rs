@@ -1,11 +1,12 @@
-//! Reads for a coordinator that is loading its log.
+//! Reads of a log into memory, for a coordinator that is loading and for dead letters.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use ottla_storage::io::{DiskFile, StorageError};
 use ottla_storage::log::ColdRead;
 
-/// A read for a coordinator that is being loaded.
+/// A read of a log into memory.
 #[derive(Debug)]
 pub enum LoadRead {
     /// A read of the index that locates the records.
@@ -22,6 +23,14 @@ pub enum LoadRead {
 }
 
 impl LoadRead {
+    /// Returns the file that is read.
+    pub fn path(&self) -> &Path {
+        match self {
+            Self::Index(cold) => cold.path(),
+            Self::Records { file, .. } => file.path(),
+        }
+    }
+
     /// Returns the records, or `None` if only the index was read and the lookup must be repeated. Blocks on
     /// disk I/O.
     pub fn run(self) -> Result<Option<Vec<u8>>, StorageError> {

@@ -43,6 +43,8 @@ pub(crate) enum OutboundRequestKind {
     ShareStates(CallPart),
     /// ListOffsets: the start offset of a share partition, by timestamp.
     ShareStart(SharePartitionId),
+    /// Produce: a write to a dead-letter topic, with its number.
+    DeadLetters(u64),
     /// ListOffsets: log end offsets for the lag in DescribeShareGroupOffsets.
     ShareEnds(DelayedOperationId),
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::Limits;
-use ottla_metadata::config::Bounded;
+use ottla_metadata::config::{Bounded, DEAD_LETTER_TOPIC};
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::ConfigResource;
 
@@ -47,7 +47,25 @@ impl ShardContext {
             lock_duration: Duration::from_millis(u64::try_from(lock_ms).unwrap_or(0)),
             in_flight_max: bounded("share.partition.max.record.locks", config.partition_record_locks).into(),
             is_renew_enabled: renew.is_none_or(|value| !value.eq_ignore_ascii_case("false")),
+            has_dead_letter_queue: self.dead_letter_topic(group).is_some(),
         }
+    }
+
+    /// Returns `true` if the cluster's `share.version` has dead-letter queues (KIP-1191).
+    pub(crate) fn has_dead_letter_queues(&self) -> bool {
+        self.image.features.level(SHARE_VERSION) >= 2
+    }
+
+    /// Returns the name of the group's dead-letter topic, if it has one and the cluster supports that.
+    pub(crate) fn dead_letter_topic(&self, group: &str) -> Option<String> {
+        let topic = self.has_dead_letter_queues().then(|| self.share_group_config(group, DEAD_LETTER_TOPIC));
+        topic.flatten().filter(|topic| !topic.is_empty())
+    }
+
+    /// Returns the group's `errors.deadletterqueue.copy.record.enable`.
+    pub(crate) fn copies_dead_letters(&self, group: &str) -> bool {
+        let value = self.share_group_config(group, "errors.deadletterqueue.copy.record.enable");
+        value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// Returns `true` if the group's isolation level is `read_committed`.

@@ -1,5 +1,5 @@
 //! The lifecycle of this shard's share partitions, from a member's first fetch to the end of the last
-//! member's session.
+//! member's session. A share partition also stays loaded while it has dead letters to write.
 //!
 //! ```text
 //!   first fetch ──► loading ──► starting: start offset is written ──► active ──► idle: removed
@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_coordinator::share_partition::{SharePartition, Write, WriteOutcome, WriteToken};
+use ottla_coordinator::share_partition::{DeadLetterRange, SharePartition, Write, WriteOutcome, WriteToken};
 use ottla_coordinator::share_state::{PartitionState, ShareStateResponse};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_offsets_request::{
@@ -54,6 +54,8 @@ pub(super) struct Entry {
     seen: Offset,
     /// The state writes in flight, each with the acknowledgement that waits for it.
     writes: BTreeMap<WriteToken, Option<RequestId>>,
+    /// `true` while the dead-letter writer has this share partition queued, in flight or in backoff.
+    has_dead_letters: bool,
 }
 
 /// Keyed by partition and group.
@@ -77,6 +79,14 @@ impl SharePartitions {
     fn entry(&mut self, key: &SharePartitionId) -> Option<&mut Entry> {
         let entry = self.entries.get_mut(&(key.id, Arc::clone(&key.group)))?;
         (entry.generation == key.generation).then_some(entry)
+    }
+
+    /// Returns the state machine of a share partition, if it is active.
+    pub(super) fn active(&mut self, key: &SharePartitionId) -> Option<&mut SharePartition> {
+        match &mut self.entry(key)?.state {
+            EntryState::Active(active) => Some(active),
+            _ => None,
+        }
     }
 
     /// Returns the ids of a partition's share partitions.
@@ -126,25 +136,113 @@ pub(super) fn open(
     member: &Member,
 ) {
     let Member { group, id: member } = member;
-    let Some(partition) = replicas.partition(id).filter(|partition| partition.is_leader) else { return };
-    let leader_epoch = partition.leader_epoch;
-    let partitions = &mut share.share_partitions;
-    if let Some(entry) = partitions.entries.get_mut(&(id, Arc::clone(group))) {
-        entry.members.insert(Arc::clone(member));
-        return;
+    let entry = share.share_partitions.entries.get(&(id, Arc::clone(group)));
+    // The offsets of a group without members can be reset, so a state that was kept only for its dead letters
+    // may be stale. Reloading during a write would duplicate dead letters, and that write detects a reset.
+    let is_usable = entry.is_some_and(|entry| {
+        let key = || SharePartitionId { id, group: Arc::clone(group), generation: entry.generation };
+        let is_kept = entry.has_dead_letters && entry.members.is_empty() && entry.writes.is_empty();
+        !is_kept || share.dead_letters.is_writing(&key())
+    });
+    if !is_usable {
+        load(share, cx, replicas, id, group);
     }
+    let is_leader = replicas.partition(id).is_some_and(|partition| partition.is_leader);
+    if is_leader && let Some(entry) = share.share_partitions.entries.get_mut(&(id, Arc::clone(group))) {
+        entry.members.insert(Arc::clone(member));
+    }
+}
+
+/// Loads a share partition that is not in use, so that its dead letters are written.
+pub(super) fn recover(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    replicas: &ReplicaManager,
+    id: PartitionId,
+    group: &Arc<str>,
+) {
+    let entry = share.share_partitions.entries.get(&(id, Arc::clone(group)));
+    if entry.is_none_or(|entry| matches!(entry.state, EntryState::Failed(_))) {
+        load(share, cx, replicas, id, group);
+    }
+}
+
+/// Starts loading a share partition if this broker leads it. This replaces an existing entry.
+fn load(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    replicas: &ReplicaManager,
+    id: PartitionId,
+    group: &Arc<str>,
+) {
+    let Some(partition) = replicas.partition(id).filter(|partition| partition.is_leader) else { return };
+    let partitions = &mut share.share_partitions;
     partitions.generation_count += 1;
     let generation = partitions.generation_count;
     let entry = Entry {
         generation,
         state: EntryState::Loading,
-        members: BTreeSet::from([Arc::clone(member)]),
+        members: BTreeSet::new(),
         watchers: BTreeMap::new(),
         seen: Offset::UNKNOWN,
         writes: BTreeMap::new(),
+        has_dead_letters: false,
     };
     partitions.entries.insert((id, Arc::clone(group)), entry);
-    persister::load(share, cx, &SharePartitionId { id, group: Arc::clone(group), generation }, leader_epoch);
+    let key = SharePartitionId { id, group: Arc::clone(group), generation };
+    persister::load(share, cx, &key, partition.leader_epoch);
+}
+
+/// Resumes the dead letters of a share partition after its load has ended, or else removes it if it is idle.
+pub(super) fn finish_load(
+    share: &mut SharePartitionManager,
+    cx: &ShardContext,
+    key: &SharePartitionId,
+    now: Now,
+) {
+    queue_dead_letters(share, key);
+    recover_if_failed(share, cx, key, now);
+    forget_idle(share, key);
+}
+
+/// Schedules another load of a failed share partition whose state may contain unwritten dead letters.
+fn recover_if_failed(share: &mut SharePartitionManager, cx: &ShardContext, key: &SharePartitionId, now: Now) {
+    let has_failed =
+        share.share_partitions.entry(key).is_some_and(|it| matches!(it.state, EntryState::Failed(_)));
+    if has_failed {
+        share.recovery.retry(cx, &key.group, key.id, now);
+    }
+}
+
+/// Passes a share partition to the dead-letter writer if it has records for it.
+fn queue_dead_letters(share: &mut SharePartitionManager, key: &SharePartitionId) {
+    if let Some(Entry { state: EntryState::Active(active), has_dead_letters, .. }) =
+        share.share_partitions.entry(key)
+        && !*has_dead_letters
+        && active.dead_letters().next().is_some()
+    {
+        *has_dead_letters = true;
+        share.dead_letters.enqueue(key.clone(), 0);
+    }
+}
+
+/// Archives records whose dead letters are committed, and queues the remaining ones.
+pub(super) fn archive_dead_letters(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    key: &SharePartitionId,
+    ranges: &[DeadLetterRange],
+) {
+    let Some(Entry { state: EntryState::Active(active), has_dead_letters, .. }) =
+        share.share_partitions.entry(key)
+    else {
+        return;
+    };
+    *has_dead_letters = false;
+    if let Some(write) = active.archive_dead_letters(ranges) {
+        persist(share, cx, key, write, None);
+    }
+    queue_dead_letters(share, key);
 }
 
 /// Handles the state that the share coordinator has returned. Source: Kafka `SharePartition.maybeInitialize`.
@@ -309,6 +407,8 @@ pub(super) fn written(
         _ if may_have_records => notify(share, cx, key),
         _ => {}
     }
+    queue_dead_letters(share, key);
+    recover_if_failed(share, cx, key, now);
     forget_idle(share, key);
 }
 
@@ -361,10 +461,14 @@ pub(super) fn end_session(share: &mut SharePartitionManager, cx: &mut ShardConte
     }
 }
 
-/// Removes a share partition that has no members and no writes in flight.
+/// Removes a share partition that has no members, no writes in flight and no dead letters. One that is loading
+/// may have dead letters.
 fn forget_idle(share: &mut SharePartitionManager, key: &SharePartitionId) {
-    let entry = share.share_partitions.entry(key);
-    if entry.is_some_and(|entry| entry.members.is_empty() && entry.writes.is_empty()) {
+    let is_idle = |entry: &mut Entry| {
+        let is_busy = entry.has_dead_letters || matches!(entry.state, EntryState::Loading);
+        entry.members.is_empty() && entry.writes.is_empty() && !is_busy
+    };
+    if share.share_partitions.entry(key).is_some_and(is_idle) {
         share.share_partitions.entries.remove(&(key.id, Arc::clone(&key.group)));
     }
 }
@@ -378,6 +482,7 @@ fn fail(
 ) {
     let Some(entry) = share.share_partitions.entry(key) else { return };
     entry.state = EntryState::Failed(failure.clone());
+    entry.has_dead_letters = false;
     let waiting = std::mem::take(&mut entry.writes);
     for reply_to in waiting.into_values().flatten() {
         let error = Some(failure.clone());
@@ -460,8 +565,8 @@ impl SharePartitionManager {
         }
     }
 
-    /// Applies changed group configs.
-    pub(crate) fn apply_group_configs(&mut self, cx: &ShardContext) {
+    /// Applies changed group configs and features.
+    pub(super) fn apply_group_configs(&mut self, cx: &ShardContext) {
         for key in self.share_partitions.keys() {
             let limits = cx.share_limits(&key.group);
             if let Some(Entry { state: EntryState::Active(active) | EntryState::Starting(active), .. }) =

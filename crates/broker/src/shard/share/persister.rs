@@ -17,7 +17,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 
-use super::{Delayed, ShareEvent, SharePartitionManager, inter_broker, partitions};
+use super::{Delayed, ShareEvent, SharePartitionManager, inter_broker, partitions, recovery};
 use crate::config::internal_topics::SHARE_GROUP_STATE;
 use crate::peer::{PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
@@ -38,6 +38,8 @@ pub(super) enum Purpose {
     Job(PartitionId, ShareJobToken),
     /// Read the state summaries for a DescribeShareGroupOffsets.
     Summaries(DelayedOperationId),
+    /// Read the state summaries that show which share partitions to load for their dead letters.
+    Recovery,
 }
 
 /// A call that still lacks responses.
@@ -255,6 +257,7 @@ pub(super) fn finished(
         Purpose::Load(key) => {
             if let Some((_, response)) = responses.into_iter().next() {
                 partitions::loaded(share, cx, replicas, &key, response, now);
+                partitions::finish_load(share, cx, &key, now);
             }
         }
         Purpose::Write(key, token) => {
@@ -273,6 +276,7 @@ pub(super) fn finished(
             let outcomes = outcomes.collect::<BTreeMap<_, _>>();
             share.events.push_back(ShareEvent::JobDone { partition: coordinator, job, outcomes });
         }
+        Purpose::Recovery => recovery::on_summaries(share, cx, replicas, responses, now),
         Purpose::Summaries(waiter) => {
             share.events.push_back(ShareEvent::Summaries { waiter, summaries: responses.collect() })
         }

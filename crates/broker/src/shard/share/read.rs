@@ -167,6 +167,7 @@ fn read_one(
         EntryState::Active(active) if active.leader_epoch() == partition.leader_epoch => active,
         EntryState::Active(_) => {
             share.share_partitions.entries.remove(&entry_key);
+            share.recovery.retry(cx, &request.member.group, id, now);
             return Err(share_error(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
         EntryState::Failed(error) => {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use ottla_protocol::types::BrokerId;
 
 use super::{
-    Bounded, BrokerConfig, ConsumerGroupConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
-    MetadataLogConfig, MigrationPolicy, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter,
-    ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
-    TransactionConfig,
+    Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, GroupCoordinatorConfig, InterNodeConfig,
+    LogManagerConfig, MetadataLogConfig, MigrationPolicy, NetworkConfig, NodeConfig, ProcessRoles,
+    QuorumConfig, QuorumVoter, ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig,
+    StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::validate::assignor_name;
@@ -39,6 +39,7 @@ impl BrokerConfig {
             consumer_groups: keys.consumer_groups(),
             streams_groups: keys.streams_groups(),
             share_groups: keys.share_groups(),
+            dead_letters: keys.dead_letters(),
             share_coordinator: keys.share_coordinator(),
             transactions: keys.transactions(),
         })
@@ -495,6 +496,13 @@ impl Keys<'_> {
             size_max: self.group_size_max("group.share.max.size"),
             sessions_max: self.int("group.share.max.share.sessions"),
             initialize_retry_interval_ms: self.int("group.share.initialize.retry.interval.ms").into(),
+        }
+    }
+
+    fn dead_letters(&self) -> DeadLetterConfig {
+        DeadLetterConfig {
+            creates_topics: self.boolean("errors.deadletterqueue.auto.create.topics.enable"),
+            topic_prefix: self.text("errors.deadletterqueue.topic.name.prefix").unwrap_or_default(),
         }
     }
 

@@ -3,7 +3,7 @@
 use super::{Configs, parse};
 use crate::api_error::ApiError;
 use crate::config::table::GROUP_SYNONYMS;
-use crate::config::{ConfigLayers, ConfigValue, broker_def, group_def};
+use crate::config::{ConfigLayers, ConfigValue, DEAD_LETTER_TOPIC, broker_def, group_def};
 
 /// Validates the complete proposed configs of a group against the broker's bounds.
 ///
@@ -18,6 +18,11 @@ pub fn group_configs(name: &str, configs: &Configs, layers: &ConfigLayers) -> Re
     }
     for (name, text) in configs {
         parse(group_def(name), text)?;
+    }
+    if configs.get(DEAD_LETTER_TOPIC).is_some_and(|topic| topic.trim().starts_with("__")) {
+        return Err(ApiError::invalid_config(format!(
+            "{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"
+        )));
     }
     for (key, min_key, max_key) in GROUP_BOUNDS {
         let value = group_int(key, configs, layers);
@@ -165,6 +170,8 @@ mod tests {
         ] {
             assert_eq!((check(&[(key, valid)]).0, check(&[(key, invalid)]).0), (0, 40), "{key}");
         }
+        assert_eq!(check(&[(DEAD_LETTER_TOPIC, "dlq.jobs")]).0, 0);
+        assert_eq!(check(&[(DEAD_LETTER_TOPIC, " __consumer_offsets")]).0, 40);
         assert_eq!(check(&[("x", "1")]).1, "Unknown group config name: x");
         assert_eq!(code_and_text(group_configs("", &configs_of(&[]), &ConfigLayers::default())).0, 42);
     }

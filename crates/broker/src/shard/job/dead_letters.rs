@@ -1,0 +1,176 @@
+//! Encoding of dead letters: one record per source offset, with headers that identify the source.
+//!
+//! As in Kafka, a dead letter has the time of its creation, and a copy includes the key and the value, but
+//! not the original headers. Source: KIP-1191; Kafka `ShareGroupDLQStateManager`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ottla_coordinator::share_partition::DeadLetterRange;
+use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
+use ottla_protocol::record::{BatchBuilder, BatchOptions, BatchView, RecordHeader, records};
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::Offset;
+use ottla_storage::io::StorageError;
+
+use super::load::LoadRead;
+
+/// Maximum size in bytes of a batch with several dead letters.
+const BATCH_SIZE_MAX: usize = 512 << 10;
+
+/// The values that the dead letters of one batch share.
+#[derive(Debug)]
+pub(crate) struct DeadLetterSource {
+    pub group: Arc<str>,
+    pub topic: String,
+    pub partition: i32,
+    pub timestamp: Timestamp,
+    /// The largest batch that the dead-letter topic accepts, in bytes.
+    pub size_max: usize,
+}
+
+/// An encoded batch of dead letters.
+#[derive(Debug)]
+pub struct DeadLetterBatch {
+    pub(crate) bytes: Vec<u8>,
+    /// The source records that it covers: a prefix of the requested ranges.
+    pub(crate) ranges: Vec<DeadLetterRange>,
+    /// Number of dead letters without the requested copy, because that is too large or cannot be decoded.
+    pub(crate) uncopied_count: usize,
+}
+
+/// Builder of a [`DeadLetterBatch`], which visits the source offsets in order.
+#[derive(Debug)]
+pub(crate) struct DeadLetterBuilder {
+    source: DeadLetterSource,
+    /// The records without a dead letter yet. It is cleared when the batch is full.
+    pending: VecDeque<DeadLetterRange>,
+    covered: Vec<DeadLetterRange>,
+    builder: BatchBuilder,
+    uncopied_count: usize,
+}
+
+impl DeadLetterBuilder {
+    pub fn new(source: DeadLetterSource, pending: VecDeque<DeadLetterRange>) -> Self {
+        let builder = BatchBuilder::new(BatchOptions::default());
+        Self { source, pending, covered: Vec::new(), builder, uncopied_count: 0 }
+    }
+
+    /// Returns the next source offset, or `None` if the batch is complete.
+    pub fn next_offset(&self) -> Option<Offset> {
+        self.pending.front().map(|range| range.first)
+    }
+
+    /// Appends dead letters without key and value for the offsets below `end`.
+    pub fn append_empty(&mut self, end: Offset) {
+        while self.next_offset().is_some_and(|offset| offset < end) {
+            self.append(None, None);
+        }
+    }
+
+    pub fn build(self) -> DeadLetterBatch {
+        DeadLetterBatch {
+            bytes: self.builder.build(),
+            ranges: self.covered,
+            uncopied_count: self.uncopied_count,
+        }
+    }
+
+    /// Appends a copy of the record at `offset` if that is pending. Pending offsets before it have no record.
+    fn visit(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
+        self.append_empty(offset);
+        if self.next_offset() == Some(offset) {
+            self.append(key, value);
+        }
+    }
+
+    /// Appends the dead letter of the next offset, or completes the batch if it does not fit.
+    fn append(&mut self, mut key: Option<&[u8]>, mut value: Option<&[u8]>) {
+        let Some(range) = self.pending.front_mut() else { return };
+        let (offset, DeadLetterSource { timestamp, size_max, .. }) = (range.first, &self.source);
+        let numbers =
+            [self.source.partition.into(), offset.0, range.delivery_count.into()].map(|n| n.to_string());
+        let headers = [
+            ("__dlq.errors.topic", self.source.topic.as_str()),
+            ("__dlq.errors.partition", &numbers[0]),
+            ("__dlq.errors.offset", &numbers[1]),
+            ("__dlq.errors.group", &self.source.group),
+            ("__dlq.errors.delivery.count", &numbers[2]),
+            ("__dlq.errors.message", range.cause.message()),
+        ]
+        .map(|(key, value)| RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) });
+        let size = self.builder.uncompressed_size_with(*timestamp, key, value, &headers);
+        // Half of the limit leaves space for the overhead of the topic's codec.
+        if !self.covered.is_empty() && size > BATCH_SIZE_MAX.min(size_max / 2) {
+            return self.pending.clear();
+        }
+        if size > *size_max && (key.is_some() || value.is_some()) {
+            (key, value) = (None, None);
+            self.uncopied_count += 1;
+        }
+        if self.builder.append(*timestamp, key, value, &headers).is_err() {
+            return self.pending.clear();
+        }
+        match self.covered.last_mut() {
+            Some(last) if last.last.next() == offset => last.last = offset,
+            _ => self.covered.push(DeadLetterRange { last: offset, ..*range }),
+        }
+        range.first = offset.next();
+        if range.first > range.last {
+            self.pending.pop_front();
+        }
+    }
+
+    /// Visits the records of the batch at the start of `bytes`. Returns `None` if they cannot be decoded.
+    fn visit_batch(&mut self, header: &AnyHeader, bytes: &[u8], decompressed_max: usize) -> Option<()> {
+        match header {
+            AnyHeader::Current(header) if header.attributes.is_control() || header.record_count == 0 => {}
+            AnyHeader::Current(header) => {
+                let plain = BatchView::first_of(bytes).ok()?.uncompressed_records(decompressed_max).ok()?;
+                for record in records(&plain, header.record_count) {
+                    let record = record.ok()?;
+                    self.visit(record.offset(header), record.key, record.value);
+                }
+            }
+            AnyHeader::Legacy(_) => {
+                let set = LegacyView::first_of(bytes).ok()?.records(decompressed_max).ok()?;
+                set.iter().for_each(|record| self.visit(record.offset, record.key, record.value));
+            }
+        }
+        Some(())
+    }
+
+    /// Appends the dead letters of the pending offsets up to the last complete batch in `bytes`.
+    fn visit_batches(&mut self, mut bytes: &[u8], decompressed_max: usize) {
+        while let Some(next) = self.next_offset()
+            && let Ok(header) = AnyHeader::parse(bytes)
+            && let Some((batch, rest)) = bytes.split_at_checked(header.size_bytes())
+        {
+            let is_wanted = next <= header.last_offset();
+            if is_wanted && self.visit_batch(&header, batch, decompressed_max).is_none() {
+                self.uncopied_count += 1;
+            }
+            self.append_empty(header.next_offset());
+            bytes = rest;
+        }
+    }
+}
+
+/// A job that builds dead letters with copies of their records.
+#[derive(Debug)]
+pub struct CopyRecords {
+    pub(crate) builder: DeadLetterBuilder,
+    /// The source log, from the builder's next offset.
+    pub(crate) read: LoadRead,
+    /// Maximum decompressed size of one source batch, in bytes.
+    pub(crate) decompressed_max: usize,
+}
+
+impl CopyRecords {
+    /// Returns the batch, or `None` if only the index was read. Blocks on disk I/O.
+    pub(super) fn run(mut self) -> Result<Option<DeadLetterBatch>, StorageError> {
+        let Some(bytes) = self.read.run()? else { return Ok(None) };
+        self.builder.visit_batches(&bytes, self.decompressed_max);
+        Ok(Some(self.builder.build()))
+    }
+}

@@ -1,0 +1,343 @@
+//! The writer of dead letters: produces the ARCHIVING records of this shard's share partitions to their
+//! groups' dead-letter topics.
+//!
+//! ```text
+//!   ARCHIVING ─► queued ─► read the records (job, with copies only) ─► Produce, acks=all ─► ARCHIVED
+//!                  ▲                                                        │ any error
+//!                  └────────────────────── backoff ◄────────────────────────┘
+//! ```
+//! Kafka archives the records after five failed attempts, or at once if the topic is misconfigured. Ottla
+//! retries until the write succeeds or the group has no dead-letter topic any more (decision 0037).
+//! Source: KIP-1191; Kafka `ShareGroupDLQStateManager`.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_coordinator::share_partition::DeadLetterRange;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use ottla_protocol::messages::produce_response::ProduceResponse;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{BrokerId, Offset, PartitionId};
+use ottla_storage::io::StorageError;
+use ottla_storage::log::{CachedRead, ReadError, ReadRequest};
+
+use super::{Delayed, SharePartitionManager, partitions};
+use crate::config::source::EffectiveTopicConfig;
+use crate::peer::{PeerBody, PeerChannel};
+use crate::shard::context::ShardContext;
+use crate::shard::job::Job;
+use crate::shard::job::dead_letters::{CopyRecords, DeadLetterBatch, DeadLetterBuilder, DeadLetterSource};
+use crate::shard::job::load::LoadRead;
+use crate::shard::replica::ReplicaManager;
+use crate::shard::rpc::ShardEffect;
+use crate::shard::rpc::outbound::OutboundRequestKind;
+use crate::shard::rpc::share::SharePartitionId;
+
+/// The topic config that allows a topic's use as a dead-letter topic.
+const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
+/// Maximum number of writes in flight per shard, which bounds their memory. A share partition has at most one.
+const WRITES_MAX: usize = 16;
+/// Maximum number of bytes read from the source log for one write, unless a single batch is larger.
+const READ_BYTES_MAX: u32 = 1 << 20;
+/// Time that the leader of the dead-letter topic waits for its followers.
+const PRODUCE_TIMEOUT_MS: i32 = 10_000;
+/// Time until the first retry; it doubles with each, up to a limit.
+const BACKOFF: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// Number of consecutive failures from which they are logged. Earlier ones are normal during a leader change
+/// or the creation of the topic.
+const FAILURES_LOGGED_FROM: u32 = 5;
+/// Minimum time between two warnings of one kind from one shard.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The dead-letter writes of one shard.
+#[derive(Default)]
+pub(super) struct DeadLetterWriter {
+    /// The share partitions that wait for their turn, each with its number of consecutive failures.
+    queue: VecDeque<(SharePartitionId, u32)>,
+    in_flight: BTreeMap<u64, DeadLetterWrite>,
+    next_number: u64,
+    failure_warning_at: Monotonic,
+    copy_warning_at: Monotonic,
+}
+
+/// One attempt to write a batch of a share partition's dead letters.
+struct DeadLetterWrite {
+    key: SharePartitionId,
+    failures: u32,
+    destination: Destination,
+    /// The source records of the batch, once it is built.
+    ranges: Vec<DeadLetterRange>,
+}
+
+/// The partition of a dead-letter topic that receives the records of one source partition.
+struct Destination {
+    topic: String,
+    partition: PartitionId,
+    leader: BrokerId,
+    /// The largest batch that it accepts, in bytes.
+    size_max: usize,
+}
+
+impl DeadLetterWriter {
+    /// Queues a share partition that has dead letters to write.
+    pub fn enqueue(&mut self, key: SharePartitionId, failures: u32) {
+        self.queue.push_back((key, failures));
+    }
+
+    /// Returns `true` if [`start_writes`] has work.
+    pub fn is_ready(&self) -> bool {
+        !self.queue.is_empty() && self.in_flight.len() < WRITES_MAX
+    }
+
+    /// Returns `true` if a write of this share partition is in flight.
+    pub fn is_writing(&self, key: &SharePartitionId) -> bool {
+        self.in_flight.values().any(|write| write.key == *key)
+    }
+}
+
+/// Starts the writes of queued share partitions, up to the limit.
+pub(super) fn start_writes(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    replicas: &mut ReplicaManager,
+    now: Now,
+) {
+    while share.dead_letters.is_ready()
+        && let Some((key, failures)) = share.dead_letters.queue.pop_front()
+    {
+        if !cx.is_stopping
+            && let Err(reason) = start_write(share, cx, replicas, &key, failures, now)
+        {
+            retry(share, cx, key, failures, &reason, now);
+        }
+    }
+}
+
+/// Errors: the reason why the dead letters cannot be written now, for the operator.
+fn start_write(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    replicas: &mut ReplicaManager,
+    key: &SharePartitionId,
+    failures: u32,
+    now: Now,
+) -> Result<(), String> {
+    let Some(active) = share.share_partitions.active(key) else { return Ok(()) };
+    let mut pending: VecDeque<DeadLetterRange> = active.dead_letters().collect();
+    let (Some(partition), Some(first)) = (replicas.partition_mut(key.id), pending.front()) else {
+        return Ok(());
+    };
+    let first = first.first;
+    let Some(topic) = cx.dead_letter_topic(&key.group) else {
+        tracing::warn!(
+            group = &*key.group,
+            topic = &*partition.topic,
+            partition = key.id.partition,
+            first_offset = first.0,
+            "records are archived without dead letters: the group has no dead-letter topic any more"
+        );
+        partitions::archive_dead_letters(share, cx, key, pending.make_contiguous());
+        return Ok(());
+    };
+    let destination = find_destination(cx, topic, key.id.partition)?;
+    let source = DeadLetterSource {
+        group: Arc::clone(&key.group),
+        topic: partition.topic.to_string(),
+        partition: key.id.partition,
+        timestamp: now.wall,
+        size_max: destination.size_max,
+    };
+    let mut builder = DeadLetterBuilder::new(source, pending);
+    let mut read = None;
+    let decompressed_max = partition.topic_config.rules.decompressed_bytes_max;
+    if cx.copies_dead_letters(&key.group) {
+        let log = partition.get_or_open_log(&cx.disk, now).map_err(|error| error.message().to_owned())?;
+        // The records are committed, but the high watermark of a new leader may still be below them.
+        let upper_bound = log.log_end_offset();
+        let request =
+            ReadRequest { offset: first, upper_bound, max_bytes: READ_BYTES_MAX, min_one_batch: true };
+        match log.read_cached(&request) {
+            Ok(CachedRead::Cold(cold)) => read = Some(LoadRead::Index(cold)),
+            Ok(CachedRead::Region(region)) => {
+                read = Some(LoadRead::Records {
+                    file: region.file,
+                    position: region.position,
+                    size: region.size,
+                });
+            }
+            // Retention or compaction has removed the records.
+            Ok(CachedRead::Empty) | Err(ReadError::OffsetOutOfRange { .. }) => {
+                builder.append_empty(log.log_start_offset().max(first.next()));
+            }
+            Err(ReadError::Storage(error)) => return Err(error.to_string()),
+        }
+    } else {
+        builder.append_empty(Offset(i64::MAX));
+    }
+    let writer = &mut share.dead_letters;
+    let number = writer.next_number;
+    writer.next_number += 1;
+    writer
+        .in_flight
+        .insert(number, DeadLetterWrite { key: key.clone(), failures, destination, ranges: Vec::new() });
+    match read {
+        Some(read) => {
+            let copy = Box::new(CopyRecords { builder, read, decompressed_max });
+            cx.rpc.push(ShardEffect::Run(Job::CopyDeadLetters { number, copy }));
+        }
+        None => on_batch(share, cx, number, Ok(Some(builder.build())), now),
+    }
+    Ok(())
+}
+
+/// Returns the destination for a source partition, and requests the creation of a missing topic if that is
+/// enabled. Errors: the reason why there is none, with its remedy.
+fn find_destination(
+    cx: &mut ShardContext,
+    name: String,
+    source_partition: i32,
+) -> Result<Destination, String> {
+    let prefix = &cx.config.dead_letters.topic_prefix;
+    if !name.starts_with(prefix) {
+        return Err(format!(
+            "its name must start with `{prefix}` (errors.deadletterqueue.topic.name.prefix)"
+        ));
+    }
+    let Some(topic) = cx.image.topics.by_name(&name) else { return Err(create_topic(cx, name)) };
+    let config = EffectiveTopicConfig::of_topic(&name, &cx.image, &cx.config).topic;
+    if !config.errors_deadletterqueue_group_enable {
+        return Err(format!("set {TOPIC_ENABLE}=true on the topic"));
+    }
+    let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
+    let partition = PartitionId { topic_id: topic.id, partition: source_partition % count };
+    let leader = cx.image.topics.partition(partition).filter(|partition| partition.has_leader());
+    let leader = leader.ok_or_else(|| format!("its partition {} has no leader", partition.partition))?.leader;
+    let size_max = usize::try_from(config.max_message_bytes.min(config.segment_bytes)).unwrap_or(0);
+    Ok(Destination { topic: name, partition, leader, size_max })
+}
+
+/// Requests the creation of a dead-letter topic if that is enabled. Returns the reason why it is missing.
+fn create_topic(cx: &mut ShardContext, name: String) -> String {
+    if !cx.config.dead_letters.creates_topics {
+        return format!(
+            "the topic does not exist: create it with {TOPIC_ENABLE}=true, or set \
+             errors.deadletterqueue.auto.create.topics.enable=true"
+        );
+    }
+    if let Some(failure) = cx.topic_creation.failure(&name) {
+        return format!("the topic cannot be created: {failure}");
+    }
+    let configs = [(TOPIC_ENABLE, "true"), ("message.timestamp.type", "CreateTime")]
+        .map(|(name, value)| CreatableTopicConfig { name: name.to_owned(), value: Some(value.to_owned()) });
+    let topic = CreatableTopic {
+        name,
+        num_partitions: -1,
+        replication_factor: -1,
+        configs: configs.into(),
+        ..CreatableTopic::default()
+    };
+    cx.create_topic(topic, Some(BACKOFF_MAX * 2));
+    "the topic is being created".to_owned()
+}
+
+/// Sends the batch of a write. `result` is `Ok(None)` if its job has read only an index.
+pub(super) fn on_batch(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    number: u64,
+    result: Result<Option<DeadLetterBatch>, StorageError>,
+    now: Now,
+) {
+    let writer = &mut share.dead_letters;
+    let Some(mut write) = writer.in_flight.remove(&number).filter(|_| !cx.is_stopping) else { return };
+    let batch = match result {
+        Ok(Some(batch)) if !batch.ranges.is_empty() => batch,
+        Ok(Some(_)) => return retry(share, cx, write.key, write.failures, "the records cannot be read", now),
+        Ok(None) => return writer.enqueue(write.key, write.failures),
+        Err(error) => return retry(share, cx, write.key, write.failures, &error.to_string(), now),
+    };
+    let Destination { topic, partition, leader, .. } = &write.destination;
+    if batch.uncopied_count > 0 && is_due(&mut writer.copy_warning_at, now) {
+        tracing::warn!(
+            group = &*write.key.group,
+            dead_letter_topic = topic,
+            "dead letters have only headers: their records exceed the topic's max.message.bytes, or cannot be decoded"
+        );
+    }
+    let data = PartitionProduceData { index: partition.partition, records: Some(batch.bytes.into()) };
+    let data =
+        TopicProduceData { name: topic.clone(), topic_id: partition.topic_id.0, partition_data: vec![data] };
+    let request = ProduceRequest {
+        transactional_id: None,
+        acks: -1,
+        timeout_ms: PRODUCE_TIMEOUT_MS,
+        topic_data: vec![data],
+    };
+    let kind = OutboundRequestKind::DeadLetters(number);
+    if *leader == cx.identity.node_id {
+        cx.rpc.send_internal(&request, kind);
+    } else {
+        cx.send_to_broker(*leader, PeerChannel::DeadLetters, PeerBody::new(request), kind);
+    }
+    write.ranges = batch.ranges;
+    writer.in_flight.insert(number, write);
+}
+
+/// Handles the response to a write; `None` if the request failed.
+pub(super) fn on_response(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    number: u64,
+    response: Option<&ProduceResponse>,
+    now: Now,
+) {
+    let Some(write) = share.dead_letters.in_flight.remove(&number) else { return };
+    let reason = match response.and_then(|response| response.responses.first()?.partition_responses.first()) {
+        Some(result) if result.error_code == ErrorCode::NONE.0 => {
+            return partitions::archive_dead_letters(share, cx, &write.key, &write.ranges);
+        }
+        Some(result) => {
+            let error = ErrorCode(result.error_code);
+            format!("{}: {}", error.name(), result.error_message.as_deref().unwrap_or(error.message()))
+        }
+        None => format!("no response from broker {}", write.destination.leader),
+    };
+    retry(share, cx, write.key, write.failures, &reason, now);
+}
+
+/// Schedules the next attempt after a failure.
+fn retry(
+    share: &mut SharePartitionManager,
+    cx: &ShardContext,
+    key: SharePartitionId,
+    failures: u32,
+    reason: &str,
+    now: Now,
+) {
+    let backoff = (BACKOFF * (1 << failures.min(16))).min(BACKOFF_MAX);
+    let failures = failures.saturating_add(1);
+    if failures >= FAILURES_LOGGED_FROM && is_due(&mut share.dead_letters.failure_warning_at, now) {
+        tracing::warn!(
+            group = &*key.group,
+            dead_letter_topic = cx.dead_letter_topic(&key.group),
+            topic = cx.image.topics.by_id(key.id.topic_id).map(|topic| &*topic.name),
+            partition = key.id.partition,
+            reason,
+            "cannot write to the dead-letter topic; retrying, and the group's start offset waits"
+        );
+    }
+    share.delayed.park(Delayed::DeadLetters(key, failures), now.mono + backoff, None);
+}
+
+/// Returns `true` if a rate-limited warning may be logged now, and then sets the time of the next.
+fn is_due(warning_at: &mut Monotonic, now: Now) -> bool {
+    let is_due = *warning_at <= now.mono;
+    if is_due {
+        *warning_at = now.mono + WARNING_INTERVAL;
+    }
+    is_due
+}

@@ -1,0 +1,85 @@
+//! The ARCHIVING state: records that wait for their write to the group's dead-letter topic.
+//!
+//! Such records hold back the start offset, so their state survives in the share coordinator until the caller
+//! reports the write. Source: KIP-1191; Kafka `SharePartition.initiateDLQAndArchive`.
+
+use ottla_protocol::types::Offset;
+
+use super::batch::{InFlightBatch, RecordState};
+use super::{SharePartition, Write, count};
+
+/// The reason why a record becomes a dead letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeadLetterCause {
+    /// A member rejected the record.
+    Rejected,
+    /// The record reached `share.delivery.count.limit`.
+    Exhausted,
+}
+
+impl DeadLetterCause {
+    /// Returns the value of the header `__dlq.errors.message`. Source: Kafka `ShareGroupDLQManager`.
+    #[must_use]
+    pub fn message(self) -> &'static str {
+        match self {
+            Self::Rejected => "Offset rejected by client.",
+            Self::Exhausted => "Offset delivery count exceeded the threshold.",
+        }
+    }
+}
+
+/// Adjacent records whose dead letters are to be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeadLetterRange {
+    /// The first offset.
+    pub first: Offset,
+    /// The last offset, inclusive.
+    pub last: Offset,
+    /// Number of deliveries of each record.
+    pub delivery_count: i16,
+    /// The reason.
+    pub cause: DeadLetterCause,
+}
+
+impl SharePartition {
+    /// Returns the records whose dead letters are to be written, in offset order. It omits those whose state
+    /// change may still be rolled back.
+    pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetterRange> {
+        self.batches.values().flat_map(InFlightBatch::runs).filter_map(|run| match run.state {
+            RecordState::Archiving(cause) if run.transition.is_none() => Some(DeadLetterRange {
+                first: run.first,
+                last: run.last,
+                delivery_count: run.delivery_count,
+                cause,
+            }),
+            _ => None,
+        })
+    }
+
+    /// Archives the records of `ranges`, whose dead letters are committed. The change takes effect at once:
+    /// if the returned write is lost, a later leader only writes the dead letters again.
+    pub fn archive_dead_letters(&mut self, ranges: &[DeadLetterRange]) -> Option<Write> {
+        let mut changed = Vec::new();
+        for range in ranges {
+            let from = self.floor(range.first).map_or(range.first, |(key, _)| key);
+            for key in self.keys(from, range.last) {
+                let Some(batch) = self.batches.get_mut(&key) else { continue };
+                for run in batch.split_range(range.first, range.last) {
+                    if matches!(run.state, RecordState::Archiving(_)) && run.transition.is_none() {
+                        run.archive();
+                        self.complete_count += count(run.first, run.last);
+                        changed.push(run.to_state());
+                    }
+                }
+                batch.coalesce();
+            }
+        }
+        self.write(changed)
+    }
+
+    /// Returns the first offset in the ARCHIVING state, including changes that are in flight.
+    pub(super) fn first_archiving(&self) -> Option<Offset> {
+        let mut runs = self.batches.values().flat_map(InFlightBatch::runs);
+        runs.find(|run| matches!(run.state, RecordState::Archiving(_))).map(|run| run.first)
+    }
+}
