@@ -133,13 +133,16 @@ fn build(example: &Example) -> anyhow::Result<Command> {
     match example.language {
         Language::Java => {
             let java = find_java()?;
-            let status = Command::new("mvn")
+            // Maven prints terminal escape codes even when quiet, so its output is shown only on failure.
+            let output = Command::new("mvn")
                 .args(["--quiet", "--batch-mode", "-Dstyle.color=never", "package"])
                 .current_dir(&dir)
-                .status()
+                .output()
                 .ok()
                 .context("Maven is missing: install it, on Debian or Ubuntu with `apt-get install maven`")?;
-            ensure!(status.success(), "cannot build {}", dir.display());
+            let log = [output.stdout, output.stderr].concat();
+            let log = String::from_utf8_lossy(&log);
+            ensure!(output.status.success(), "cannot build {}:\n{}", dir.display(), log.trim_end());
             let mut command = Command::new(java);
             command.arg("-jar").arg(dir.join(format!("target/{}.jar", example.name)));
             Ok(command)

@@ -42,7 +42,9 @@ MASKS = [
 ]
 # The topic configs that Kafka 4.3 lacks: one of Ottla, and those of Kafka 4.4.
 OTTLA_ONLY_CONFIG = re.compile(
-    r"^  (ack\.durability|max\.decompressed\.message\.bytes|remote\.copy\.lag\.(bytes|ms))=.*\n?", re.M
+    r"^  (ack\.durability|errors\.deadletterqueue\.[a-z.]+|max\.decompressed\.message\.bytes"
+    r"|remote\.copy\.lag\.(bytes|ms))=.*\n?",
+    re.M,
 )
 TOPIC_CONFIGS = re.compile(r"(?<=\tConfigs: ).*$", re.M)
 NUMBER = re.compile(r"\d+(\.\d+)?")

@@ -385,6 +385,19 @@ fn every_way_to_exhaust_deliveries_yields_dead_letter() {
 }
 
 #[test]
+fn record_deleted_during_its_delivery_yields_dead_letter() {
+    let mut world = World::new(WITH_QUEUE);
+    world.fetch("a", 2, &[(0, 1)]);
+    world.partition.log_start_moved(Offset(20));
+    assert_eq!(world.acknowledge("a", 0, 0, Reject), Ok(()));
+    assert_eq!(world.acknowledge("a", 1, 1, Release), Ok(()));
+    assert_eq!(world.dead_letters(), [(0, 0, 1, Rejected)]);
+    world.archive_dead_letters();
+    world.partition.log_start_moved(Offset(20));
+    assert_eq!(world.fetch("a", 10, &[(20, 20)]), [(20, 20, 1)]);
+}
+
+#[test]
 fn failed_rejection_yields_no_dead_letter() {
     let mut world = World::new(WITH_QUEUE);
     world.fetch("a", 1, &[(0, 0)]);

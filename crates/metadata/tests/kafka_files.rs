@@ -17,6 +17,14 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
 /// The config keys that the fixtures lack, because Kafka 4.4 has added them.
 const NEW_IN_4_4: &[&str] = &[
+    "errors.deadletterqueue.auto.create.topics.enable",
+    "errors.deadletterqueue.copy.record.enable",
+    "errors.deadletterqueue.group.enable",
+    "errors.deadletterqueue.topic.name",
+    "errors.deadletterqueue.topic.name.prefix",
+    "group.streams.assignors",
+    "group.streams.rack.aware.assignment.tags",
+    "group.streams.topology.description.plugin.class",
     "log.remote.copy.lag.bytes",
     "log.remote.copy.lag.ms",
     "max.decompressed.message.bytes",
@@ -24,6 +32,8 @@ const NEW_IN_4_4: &[&str] = &[
     "remote.copy.lag.ms",
     "sasl.oauthbearer.allow.unverified.audience",
     "sasl.oauthbearer.allow.unverified.issuer",
+    "streams.assignor.name",
+    "streams.rack.aware.assignment.tags",
 ];
 const LOG: &[u8] = include_bytes!("fixtures/kafka-4.3.1/metadata.log");
 const BOOTSTRAP: &[u8] = include_bytes!("fixtures/kafka-4.3.1/bootstrap.checkpoint");
@@ -224,17 +234,7 @@ fn described(entries: Vec<ConfigEntry>, dynamic: &str) -> Vec<String> {
     lines
 }
 
-/// The public keys of streams groups that Kafka 4.4.0 added, and that the fixtures therefore lack.
-const STREAMS_KEYS_OF_4_4: [&str; 5] = [
-    "group.streams.assignors",
-    "group.streams.rack.aware.assignment.tags",
-    "group.streams.topology.description.plugin.class",
-    "streams.assignor.name",
-    "streams.rack.aware.assignment.tags",
-];
-
-fn check_described(printed: &str, mut entries: Vec<ConfigEntry>) {
-    entries.retain(|entry| !STREAMS_KEYS_OF_4_4.contains(&&*entry.name));
+fn check_described(printed: &str, entries: Vec<ConfigEntry>) {
     let theirs: Vec<String> = printed.lines().map(ToString::to_string).collect();
     let ours = described(entries, &theirs[0]);
     let missing: Vec<_> = theirs.iter().filter(|line| !ours.contains(line)).collect();

@@ -51,7 +51,7 @@ enum Delayed {
     /// A call to share coordinators, for its next attempt.
     Call(Box<Call>),
     /// A write of dead letters, for its next attempt, with the number of failed ones.
-    DeadLetters(SharePartitionId, u32),
+    DeadLetters(SharePartitionId, dead_letters::Failures),
 }
 
 /// The result of a call to share coordinators that another component has started.

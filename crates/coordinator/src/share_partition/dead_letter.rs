@@ -77,9 +77,15 @@ impl SharePartition {
         self.write(changed)
     }
 
-    /// Returns the first offset in the ARCHIVING state, including changes that are in flight.
-    pub(super) fn first_archiving(&self) -> Option<Offset> {
+    /// Returns the first offset that waits for its dead letter, or whose current delivery may still end in
+    /// one. A state change that is in flight may be rolled back to such a delivery.
+    pub(super) fn first_possible_dead_letter(&self) -> Option<Offset> {
+        let has_queue = self.limits.has_dead_letter_queue;
         let mut runs = self.batches.values().flat_map(InFlightBatch::runs);
-        runs.find(|run| matches!(run.state, RecordState::Archiving(_))).map(|run| run.first)
+        let first = runs.find(|run| match run.state {
+            RecordState::Archiving(_) => true,
+            _ => has_queue && (run.state == RecordState::Acquired || run.transition.is_some()),
+        });
+        first.map(|run| run.first)
     }
 }

@@ -72,14 +72,14 @@ impl SharePartition {
     /// Handles an increase of the log start offset, and archives the available records below it. Source:
     /// Kafka `SharePartition.updateCacheAndOffsets`.
     ///
-    /// Unlike in Kafka, the start offset does not pass a record whose dead letter is not written yet, because
+    /// Unlike in Kafka, the start offset does not pass a record that may still need a dead letter, because
     /// the share coordinator would drop its state. The caller repeats this call before each read.
     pub fn log_start_moved(&mut self, log_start_offset: Offset) {
         if log_start_offset <= self.start_offset {
             return;
         }
         let log_start_offset =
-            self.first_archiving().map_or(log_start_offset, |first| first.min(log_start_offset));
+            self.first_possible_dead_letter().map_or(log_start_offset, |first| first.min(log_start_offset));
         if log_start_offset <= self.start_offset {
             return;
         }

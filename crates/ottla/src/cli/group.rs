@@ -59,8 +59,12 @@ Examples:
     #[command(after_help = "\
 Examples:
   ottla group alter workers --set share.delivery.count.limit=3 --set share.record.lock.duration.ms=60000
-  ottla group alter workers --set errors.deadletterqueue.topic.name=dlq.jobs
-  ottla group alter workers --delete share.delivery.count.limit")]
+  ottla group alter workers --delete share.delivery.count.limit
+
+Send rejected records, with their keys and values, to a topic whose name starts with `dlq.`:
+  ottla topic create dlq.jobs --config errors.deadletterqueue.group.enable=true
+  ottla group alter workers --set errors.deadletterqueue.topic.name=dlq.jobs \\
+    --set errors.deadletterqueue.copy.record.enable=true")]
     Alter {
         /// ID of the group
         #[arg(value_name = "GROUP")]

@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 use super::output::{or_broken_pipe, print_json, print_table, table};
 use crate::cli::{GroupArgs, GroupCommand, KeyValue, TopicPartitions};
 
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
 /// Runs `ottla group`.
 pub async fn run(args: GroupArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
@@ -60,6 +62,14 @@ impl Groups {
     }
 
     async fn alter(&self, group: &str, set: Vec<KeyValue>, delete: Vec<String>) -> anyhow::Result<ExitCode> {
+        if set.iter().any(|config| config.key == DEAD_LETTER_TOPIC && !config.value.is_empty()) {
+            let features = self.admin.describe_features().await?;
+            anyhow::ensure!(
+                features.iter().any(|feature| feature.name == "share.version" && feature.level >= 2),
+                "{DEAD_LETTER_TOPIC} has no effect before share.version 2: first run \
+                 `ottla cluster upgrade --release-version 4.4`"
+            );
+        }
         let mut changes: Vec<ConfigChange> =
             set.into_iter().map(|config| ConfigChange::set(config.key, config.value)).collect();
         changes.extend(delete.into_iter().map(ConfigChange::delete));

@@ -229,6 +229,21 @@ async fn member_loses_nothing_across_broker_crash_and_restart() {
 }
 
 #[tokio::test]
+async fn dead_letter_topic_is_refused_until_upgrade_and_then_receives_rejected_records() {
+    let queue = Queue::start(1).await;
+    let alter = "group alter workers -s errors.deadletterqueue.topic.name=dlq.jobs \
+                 -s errors.deadletterqueue.copy.record.enable=true";
+    assert!(queue.fail(alter).await.contains("ottla cluster upgrade --release-version 4.4"));
+    queue.run("cluster upgrade --release-version 4.4").await;
+    queue.run("topic create dlq.jobs --config errors.deadletterqueue.group.enable=true").await;
+    queue.run(alter).await;
+    queue.produce(7..8).await;
+    queue.consume("--from beginning --reject --count 1").await;
+    let letter = queue.run("consume dlq.jobs --from beginning --count 1 --json").await;
+    assert_eq!(serde_json::from_str::<Value>(&letter).unwrap()["key"], "7");
+}
+
+#[tokio::test]
 async fn transaction_markers_and_aborted_records_leave_no_lag() {
     let queue = Queue::start(1).await;
     queue.run("group alter workers --set share.isolation.level=read_committed").await;

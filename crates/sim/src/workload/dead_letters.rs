@@ -64,8 +64,8 @@ impl DeadLetterReader {
         self.client.disconnect_all();
     }
 
-    /// Checks that every confirmed rejection becomes a dead letter within `timeout`, although the group has no
-    /// members any more.
+    /// Checks that every confirmed rejection becomes a dead letter within `timeout`, although the group has
+    /// no members any more.
     pub async fn await_rejected(&mut self, timeout: u64) {
         let deadline = self.context.sim.now() + timeout;
         while self.context.history().dead_letter_queue().is_some() {

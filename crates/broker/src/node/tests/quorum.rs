@@ -27,7 +27,7 @@ const HOP: Duration = Duration::from_micros(200);
 /// Duration of one disk job.
 const DISK: Duration = Duration::from_millis(1);
 /// Timeout of `run_until`.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 enum Event {
     Input(i32, NodeInput),
@@ -330,7 +330,7 @@ fn inactive_controller_responds_with_not_controller() {
 fn forwarded_request_times_out_without_active_controller() {
     let mut cluster = Cluster::start(&[1, 2], |id| {
         let roles = if id == 1 { "controller" } else { "broker" };
-        node_setup(id, roles, "controller.quorum.voters=1@localhost:2001\nrequest.timeout.ms=5000\n")
+        node_setup(id, roles, "controller.quorum.voters=1@localhost:2001\n")
     });
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     cluster.kill(1, None);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::Limits;
-use ottla_metadata::config::{Bounded, DEAD_LETTER_TOPIC};
+use ottla_metadata::config::Bounded;
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::ConfigResource;
 
@@ -58,7 +58,9 @@ impl ShardContext {
 
     /// Returns the name of the group's dead-letter topic, if it has one and the cluster supports that.
     pub(crate) fn dead_letter_topic(&self, group: &str) -> Option<String> {
-        let topic = self.has_dead_letter_queues().then(|| self.share_group_config(group, DEAD_LETTER_TOPIC));
+        let topic = self
+            .has_dead_letter_queues()
+            .then(|| self.share_group_config(group, "errors.deadletterqueue.topic.name"));
         topic.flatten().filter(|topic| !topic.is_empty())
     }
 

@@ -7,7 +7,7 @@
 //!                  └────────────────────── backoff ◄────────────────────────┘
 //! ```
 //! Kafka archives the records after five failed attempts, or at once if the topic is misconfigured. Ottla
-//! retries until the write succeeds or the group has no dead-letter topic any more (decision 0037).
+//! retries until the write succeeds or the group has no dead-letter topic any more (decision 0038).
 //! Source: KIP-1191; Kafka `ShareGroupDLQStateManager`.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -38,7 +38,8 @@ use crate::shard::rpc::share::SharePartitionId;
 
 /// The topic config that allows a topic's use as a dead-letter topic.
 const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
-/// Maximum number of writes in flight per shard, which bounds their memory. A share partition has at most one.
+/// Maximum number of writes in flight per shard, which bounds their memory. A share partition has at most
+/// one.
 const WRITES_MAX: usize = 16;
 /// Maximum number of bytes read from the source log for one write, unless a single batch is larger.
 const READ_BYTES_MAX: u32 = 1 << 20;
@@ -50,24 +51,48 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Number of consecutive failures from which they are logged. Earlier ones are normal during a leader change
 /// or the creation of the topic.
 const FAILURES_LOGGED_FROM: u32 = 5;
-/// Minimum time between two warnings of one kind from one shard.
+/// Minimum time between two warnings of one kind about one group, from one shard.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The dead-letter writes of one shard.
 #[derive(Default)]
 pub(super) struct DeadLetterWriter {
-    /// The share partitions that wait for their turn, each with its number of consecutive failures.
-    queue: VecDeque<(SharePartitionId, u32)>,
+    /// The share partitions that wait for their turn.
+    queue: VecDeque<(SharePartitionId, Failures)>,
     in_flight: BTreeMap<u64, DeadLetterWrite>,
     next_number: u64,
-    failure_warning_at: Monotonic,
-    copy_warning_at: Monotonic,
+    failure_warnings: WarningTimes,
+    copy_warnings: WarningTimes,
+}
+
+/// The consecutive failures of a share partition's writes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Failures {
+    count: u32,
+    /// Set if the topic has rejected a batch for its size, which its codec can increase.
+    was_too_large: bool,
+}
+
+/// The time of the next warning, for each group that was reported within [`WARNING_INTERVAL`].
+#[derive(Default)]
+struct WarningTimes(BTreeMap<Arc<str>, Monotonic>);
+
+impl WarningTimes {
+    /// Returns `true` if a warning about `group` may be logged now, and then sets the time of the next.
+    fn is_due(&mut self, group: &Arc<str>, now: Now) -> bool {
+        let is_due = self.0.get(group).is_none_or(|next| *next <= now.mono);
+        if is_due {
+            self.0.retain(|_, next| *next > now.mono);
+            self.0.insert(Arc::clone(group), now.mono + WARNING_INTERVAL);
+        }
+        is_due
+    }
 }
 
 /// One attempt to write a batch of a share partition's dead letters.
 struct DeadLetterWrite {
     key: SharePartitionId,
-    failures: u32,
+    failures: Failures,
     destination: Destination,
     /// The source records of the batch, once it is built.
     ranges: Vec<DeadLetterRange>,
@@ -80,11 +105,12 @@ struct Destination {
     leader: BrokerId,
     /// The largest batch that it accepts, in bytes.
     size_max: usize,
+    is_compacted: bool,
 }
 
 impl DeadLetterWriter {
     /// Queues a share partition that has dead letters to write.
-    pub fn enqueue(&mut self, key: SharePartitionId, failures: u32) {
+    pub fn enqueue(&mut self, key: SharePartitionId, failures: Failures) {
         self.queue.push_back((key, failures));
     }
 
@@ -123,7 +149,7 @@ fn start_write(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
     key: &SharePartitionId,
-    failures: u32,
+    failures: Failures,
     now: Now,
 ) -> Result<(), String> {
     let Some(active) = share.share_partitions.active(key) else { return Ok(()) };
@@ -149,7 +175,7 @@ fn start_write(
         topic: partition.topic.to_string(),
         partition: key.id.partition,
         timestamp: now.wall,
-        size_max: destination.size_max,
+        size_max: if failures.was_too_large { destination.size_max / 2 } else { destination.size_max },
     };
     let mut builder = DeadLetterBuilder::new(source, pending);
     let mut read = None;
@@ -217,7 +243,7 @@ fn find_destination(
     let leader = cx.image.topics.partition(partition).filter(|partition| partition.has_leader());
     let leader = leader.ok_or_else(|| format!("its partition {} has no leader", partition.partition))?.leader;
     let size_max = usize::try_from(config.max_message_bytes.min(config.segment_bytes)).unwrap_or(0);
-    Ok(Destination { topic: name, partition, leader, size_max })
+    Ok(Destination { topic: name, partition, leader, size_max, is_compacted: config.cleanup_policy.compact })
 }
 
 /// Requests the creation of a dead-letter topic if that is enabled. Returns the reason why it is missing.
@@ -261,7 +287,7 @@ pub(super) fn on_batch(
         Err(error) => return retry(share, cx, write.key, write.failures, &error.to_string(), now),
     };
     let Destination { topic, partition, leader, .. } = &write.destination;
-    if batch.uncopied_count > 0 && is_due(&mut writer.copy_warning_at, now) {
+    if batch.uncopied_count > 0 && writer.copy_warnings.is_due(&write.key.group, now) {
         tracing::warn!(
             group = &*write.key.group,
             dead_letter_topic = topic,
@@ -295,13 +321,20 @@ pub(super) fn on_response(
     response: Option<&ProduceResponse>,
     now: Now,
 ) {
-    let Some(write) = share.dead_letters.in_flight.remove(&number) else { return };
+    let Some(mut write) = share.dead_letters.in_flight.remove(&number) else { return };
     let reason = match response.and_then(|response| response.responses.first()?.partition_responses.first()) {
         Some(result) if result.error_code == ErrorCode::NONE.0 => {
             return partitions::archive_dead_letters(share, cx, &write.key, &write.ranges);
         }
+        Some(result)
+            if result.error_code == ErrorCode::INVALID_RECORD.0 && write.destination.is_compacted =>
+        {
+            "a dead letter has no key, and the topic is compacted: set cleanup.policy=delete on it".to_owned()
+        }
         Some(result) => {
             let error = ErrorCode(result.error_code);
+            write.failures.was_too_large |=
+                matches!(error, ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE);
             format!("{}: {}", error.name(), result.error_message.as_deref().unwrap_or(error.message()))
         }
         None => format!("no response from broker {}", write.destination.leader),
@@ -314,13 +347,13 @@ fn retry(
     share: &mut SharePartitionManager,
     cx: &ShardContext,
     key: SharePartitionId,
-    failures: u32,
+    failures: Failures,
     reason: &str,
     now: Now,
 ) {
-    let backoff = (BACKOFF * (1 << failures.min(16))).min(BACKOFF_MAX);
-    let failures = failures.saturating_add(1);
-    if failures >= FAILURES_LOGGED_FROM && is_due(&mut share.dead_letters.failure_warning_at, now) {
+    let backoff = (BACKOFF * (1 << failures.count.min(16))).min(BACKOFF_MAX);
+    let failures = Failures { count: failures.count.saturating_add(1), ..failures };
+    if failures.count >= FAILURES_LOGGED_FROM && share.dead_letters.failure_warnings.is_due(&key.group, now) {
         tracing::warn!(
             group = &*key.group,
             dead_letter_topic = cx.dead_letter_topic(&key.group),
@@ -331,13 +364,4 @@ fn retry(
         );
     }
     share.delayed.park(Delayed::DeadLetters(key, failures), now.mono + backoff, None);
-}
-
-/// Returns `true` if a rate-limited warning may be logged now, and then sets the time of the next.
-fn is_due(warning_at: &mut Monotonic, now: Now) -> bool {
-    let is_due = *warning_at <= now.mono;
-    if is_due {
-        *warning_at = now.mono + WARNING_INTERVAL;
-    }
-    is_due
 }

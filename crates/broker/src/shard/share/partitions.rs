@@ -222,7 +222,7 @@ fn queue_dead_letters(share: &mut SharePartitionManager, key: &SharePartitionId)
         && active.dead_letters().next().is_some()
     {
         *has_dead_letters = true;
-        share.dead_letters.enqueue(key.clone(), 0);
+        share.dead_letters.enqueue(key.clone(), super::dead_letters::Failures::default());
     }
 }
 
@@ -461,8 +461,8 @@ pub(super) fn end_session(share: &mut SharePartitionManager, cx: &mut ShardConte
     }
 }
 
-/// Removes a share partition that has no members, no writes in flight and no dead letters. One that is loading
-/// may have dead letters.
+/// Removes a share partition that has no members, no writes in flight and no dead letters. One that is
+/// loading may have dead letters.
 fn forget_idle(share: &mut SharePartitionManager, key: &SharePartitionId) {
     let is_idle = |entry: &mut Entry| {
         let is_busy = entry.has_dead_letters || matches!(entry.state, EntryState::Loading);

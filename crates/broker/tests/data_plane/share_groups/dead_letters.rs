@@ -43,15 +43,19 @@ fn deliver(host: &mut BrokerHost, acknowledgements: &Acknowledgements) -> Vec<(i
     delivered
 }
 
-/// Returns the dead letters in partition 0 after enough time for any retry.
-fn dead_letters(host: &mut BrokerHost) -> Vec<OwnedRecord> {
+fn wait_for_retries(host: &mut BrokerHost) {
     for _ in 0..20 {
         host.run_until_idle();
         host.advance(Duration::from_secs(1));
     }
+}
+
+/// Returns the dead letters in partition 0 after enough time for any retry.
+fn dead_letters(host: &mut BrokerHost) -> Vec<OwnedRecord> {
+    wait_for_retries(host);
     let mut found = Vec::new();
     if host.image.topics.by_name(QUEUE.name).is_some() {
-        let response = host.call_deferred(&fetch_from(QUEUE, &[(0, 0)], 0, 0));
+        let response = host.call(&fetch_from(QUEUE, &[(0, 0)], 0, 0));
         for batch in batches(fetched(&response).records.as_deref().unwrap_or_default()).map(Result::unwrap) {
             found.extend(batch.records().map(|record| OwnedRecord::of(&record.unwrap(), batch.header())));
         }
@@ -185,6 +189,28 @@ fn batches_and_copies_respect_max_message_bytes() {
     host.call_deferred(&produce(-1, records));
     deliver(&mut host, &[(0, 5, REJECT)]);
     assert_eq!(summary(&mut host), ["0=a", &format!("1={fitting}"), "2=null", "3=b", "4=c", "5=d"]);
+}
+
+#[test]
+fn copy_that_codec_makes_too_large_is_dropped() {
+    let mut host = start_without_topic();
+    create_queue(&mut host);
+    host.publish(&[
+        topic_config(QUEUE.name, "max.message.bytes", Some("4000")),
+        topic_config(QUEUE.name, "compression.type", Some("snappy")),
+    ]);
+    // The text is incompressible, and its dead letter fits only without the codec's framing.
+    let mut state = 1_u64;
+    let mut character = || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        char::from(33 + (state >> 33) as u8 % 90)
+    };
+    let texts = [3_744, 3_748, 3_752].map(|size| (0..size).map(|_| character()).collect::<String>());
+    host.call_deferred(&produce(-1, batch(host.now, &[&texts[0], &texts[1], &texts[2], "a"])));
+    deliver(&mut host, &[(0, 3, REJECT)]);
+    wait_for_retries(&mut host);
+    let response = host.call(&fetch_from(QUEUE, &[(0, 0)], 0, 0));
+    assert_eq!(fetched(&response).high_watermark, 4);
 }
 
 #[test]

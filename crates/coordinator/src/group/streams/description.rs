@@ -2,9 +2,9 @@
 //!
 //! A heartbeat response requests the description from one member, the member sends it with
 //! StreamsGroupTopologyDescriptionUpdate, and StreamsGroupDescribe returns it. As with Kafka's
-//! `InMemoryTopologyDescriptionPlugin`, a description is not written to the log. Unlike Kafka, the coordinator
-//! neither reads nor changes the `StoredDescriptionTopologyEpoch` of the group's record, so every new
-//! coordinator requests the description again (docs/decisions/0037).
+//! `InMemoryTopologyDescriptionPlugin`, a description is not written to the log. Unlike Kafka, the
+//! coordinator neither reads nor changes the `StoredDescriptionTopologyEpoch` of the group's record, so every
+//! new coordinator requests the description again (docs/decisions/0037).
 //!
 //! Source: Kafka `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff`.
 

@@ -30,7 +30,7 @@ record WorkQueue(String topic, String group, String deadLetterTopic) {
         if (version == null || version.maxVersionLevel() < 2) {
             throw new IllegalStateException("dead-letter queues need share.version 2: start the broker with "
                     + "`ottla serve --release-version 4.4`, or upgrade with "
-                    + "`kafka-features.sh upgrade --feature share.version=2`");
+                    + "`ottla cluster upgrade --release-version 4.4`");
         }
 
         NewTopic deadLetters = new NewTopic(deadLetterTopic, Optional.of(1), Optional.empty())
