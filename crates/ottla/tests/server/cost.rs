@@ -39,7 +39,9 @@ async fn cost(server: &Server, client: &Client, prefix: &str) -> Duration {
 #[tokio::test]
 async fn operations_on_one_topic_cost_the_same_among_thousands() {
     // The periodic checkpoint visits every partition, so it must not run during the measurement.
+    // The reuse of a deleted topic's name causes one too, so the producer must not create that topic again.
     let mut server = Server::new(1)
+        .set("auto.create.topics.enable", "false")
         .set("replica.high.watermark.checkpoint.interval.ms", "600000")
         .set("log.flush.offset.checkpoint.interval.ms", "600000")
         .set("log.flush.start.offset.checkpoint.interval.ms", "600000")
