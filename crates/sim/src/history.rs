@@ -105,6 +105,8 @@ struct Sent {
 pub struct History {
     /// The first violation.
     pub violation: Option<Violation>,
+    /// The time at which the audit last found the oldest undelivered record of the share group delivered.
+    pub drained_at: u64,
     /// Counters of completed operations, by kind.
     pub operations: BTreeMap<&'static str, u64>,
     producers: Vec<Guarantee>,

@@ -143,9 +143,11 @@ impl Machine {
         // A new disk has no faults, so these calls cannot fail.
         let _ = disk.create_dir_all(Path::new("/data"));
         let _ = disk.sync_dir(Path::new("/"));
-        let formats_itself = cluster_config.quorum == Quorum::Static && cluster_config.has_elr;
-        let directory_id =
-            if formats_itself { Uuid::ZERO } else { format_disk(index, &disk, sim, cluster_config) };
+        let directory_id = if cluster_config.formats_itself() {
+            Uuid::ZERO
+        } else {
+            format_disk(index, &disk, sim, cluster_config)
+        };
         Self {
             index,
             disk,
@@ -199,7 +201,8 @@ impl Machine {
             controller_listeners: resolved.node.listeners.iter().filter(is_controller).cloned().collect(),
             shard_count: self.shard_count,
             process_memory: Default::default(),
-            release_version: None,
+            // Dead-letter queues need the feature levels of Kafka 4.4.
+            release_version: "4.4".parse().ok().filter(|_| self.cluster_config.formats_itself()),
             auto_format: AutoFormat::Always { cluster_id: Some(CLUSTER_ID.to_owned()) },
         };
         let seed = || sim.random(crate::random::Random::next_u64);
@@ -355,6 +358,13 @@ impl Machine {
     /// Returns `true` if this node was added to replace a voter.
     fn is_new_voter(&self, sim: &Sim) -> bool {
         self.cluster_config.quorum != Quorum::Static && self.index >= sim.nodes()
+    }
+}
+
+impl ClusterConfig {
+    /// Returns `true` if the nodes format their disks at their first start.
+    fn formats_itself(self) -> bool {
+        self.quorum == Quorum::Static && self.has_elr
     }
 }
 

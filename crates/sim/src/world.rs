@@ -202,6 +202,8 @@ impl World {
             if self.context.history().violation.is_some() {
                 return;
             }
+            // A share group that has waited for its dead-letter topic can have a long backlog.
+            entered = entered.max(self.context.history().drained_at);
             match sim.phase() {
                 // A late request would change the logs during the audit.
                 Phase::Finishing

@@ -131,6 +131,7 @@ pub async fn drain(context: &ClientContext) {
         };
         if undelivered != awaited {
             (awaited, since) = (undelivered, context.sim.now());
+            context.history().drained_at = since;
         } else if context.sim.now() > since + DELIVERY_TIMEOUT {
             return context.history().fail("every record is delivered until it is accepted", undelivered);
         }

@@ -47,13 +47,16 @@ impl Log {
             segment.invalidate_from(position);
             let file = segment.file(&*disk, &dir)?;
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
+            let mut was_past_end = false;
             while position < size {
                 let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else { break };
-                if header.last_offset() >= end {
+                // The headers are not verified, so a single one past the end may have a corrupt offset.
+                let is_past_end = header.last_offset() >= end;
+                if std::mem::replace(&mut was_past_end, is_past_end) && is_past_end {
                     break;
                 }
                 position += header.size_bytes() as u32;
-                if let AnyHeader::Current(header) = header {
+                if !is_past_end && let AnyHeader::Current(header) = header {
                     ProducerEntry::push_scanned(&mut scanned, &header);
                 }
             }
