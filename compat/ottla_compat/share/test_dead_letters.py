@@ -119,7 +119,7 @@ def partition_is_source_partition_modulo_count(env):
 def dead_letters_are_split_by_max_message_bytes(env):
     create_queue(env, "max.message.bytes=1000")
     _, group = start_member(env, 12)
-    # The stored start offset depends on how the dead letters are grouped into requests, so it is not compared.
+    # The stored start offset is not compared: it depends on how the dead letters are grouped into requests.
     return [deliver(env, "reject", 11), finish(env, group, 12)[0]]
 
 
