@@ -18,9 +18,20 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "ottla-broker",
         &["ottla-protocol", "ottla-storage", "ottla-replication", "ottla-metadata", "ottla-coordinator"],
     ),
-    ("ottla-client", &["ottla-protocol"]),
-    ("ottla-server", &["ottla-protocol", "ottla-storage", "ottla-broker", "ottla-client"]),
-    ("ottla", &["ottla-protocol", "ottla-storage", "ottla-broker", "ottla-client", "ottla-server"]),
+    ("ottla-security", &[]),
+    ("ottla-client", &["ottla-protocol", "ottla-security"]),
+    ("ottla-server", &["ottla-protocol", "ottla-storage", "ottla-broker", "ottla-security", "ottla-client"]),
+    (
+        "ottla",
+        &[
+            "ottla-protocol",
+            "ottla-storage",
+            "ottla-broker",
+            "ottla-security",
+            "ottla-client",
+            "ottla-server",
+        ],
+    ),
     ("ottla-sim", &["ottla-protocol", "ottla-storage", "ottla-broker"]),
     ("event-sourcing", &["ottla-client"]),
 ];

@@ -14,6 +14,8 @@ pub enum Principal {
     Anonymous,
     /// `User:<name>`: an authenticated client.
     User(Arc<str>),
+    /// `User:<name>`: a client that has authenticated with a delegation token of this owner.
+    Token(Arc<str>),
     /// This node itself. No connection has this principal, and it is allowed everything.
     Internal,
 }
@@ -21,13 +23,22 @@ pub enum Principal {
 impl Principal {
     /// The user name of [`Self::Anonymous`].
     pub const ANONYMOUS_NAME: &'static str = "ANONYMOUS";
+
+    /// Returns the user name, without `User:`. It is empty for [`Self::Internal`].
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Anonymous => Self::ANONYMOUS_NAME,
+            Self::User(name) | Self::Token(name) => name,
+            Self::Internal => "",
+        }
+    }
 }
 
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Anonymous => write!(f, "User:{}", Self::ANONYMOUS_NAME),
-            Self::User(name) => write!(f, "User:{name}"),
+            Self::Anonymous | Self::User(_) | Self::Token(_) => write!(f, "User:{}", self.name()),
             Self::Internal => f.write_str("internal"),
         }
     }

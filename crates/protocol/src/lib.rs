@@ -19,6 +19,7 @@ pub mod produce_view;
 pub mod properties;
 pub mod random;
 pub mod record;
+pub mod scram;
 pub mod share_fetch_response;
 pub mod time;
 pub mod types;

@@ -48,7 +48,7 @@ pub fn seal(request: &NodeRequest) -> EnvelopeRequest {
 /// Serializes a principal. The internal principal is valid only inside a node, and is sent as anonymous.
 fn encode_principal(principal: &Principal) -> Bytes {
     let name = match principal {
-        Principal::User(name) => name,
+        Principal::User(name) | Principal::Token(name) => name,
         Principal::Anonymous | Principal::Internal => Principal::ANONYMOUS_NAME,
     };
     let data =

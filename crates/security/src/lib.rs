@@ -1,0 +1,5 @@
+//! Key stores, TLS and JAAS entries, configured with Kafka's keys. The client and the server share them.
+
+mod configs;
+
+pub use configs::{Config, Configs};
