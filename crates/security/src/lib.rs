@@ -1,5 +1,6 @@
 //! Key stores, TLS and JAAS entries, configured with Kafka's keys. The client and the server share them.
 
 mod configs;
+pub mod jaas;
 
 pub use configs::{Config, Configs};
