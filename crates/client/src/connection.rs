@@ -9,6 +9,7 @@ mod io;
 mod pipeline;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -30,6 +31,7 @@ use crate::versions::{ApiVersions, Negotiation};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::{Message, Request};
 use ottla_protocol::wire::Writer;
+use ottla_security::tls::ClientTls;
 
 pub use in_flight::{InFlight, InFlightFrame, OneWay};
 pub use pipeline::Pipeline;
@@ -39,7 +41,7 @@ pub use pipeline::Pipeline;
 pub struct ConnectionOptions {
     /// The name that identifies this client in broker logs, metrics and quotas (`client.id`).
     pub client_id: String,
-    /// Total timeout for name resolution, TCP connect and version negotiation (10 s).
+    /// Total timeout for name resolution, TCP connect, the TLS handshake and version negotiation (10 s).
     pub connect_timeout: Duration,
     /// Maximum time to wait for a response (`request.timeout.ms`, 30 s).
     pub request_timeout: Duration,
@@ -47,6 +49,8 @@ pub struct ConnectionOptions {
     pub in_flight_max: usize,
     /// Maximum response size in bytes (256 MiB).
     pub response_size_max: usize,
+    /// The TLS settings (`None`: plaintext). TLS runs over TCP or over `transport`.
+    pub tls: Option<ClientTls>,
     /// A custom transport (`None`: plain TCP).
     pub transport: Option<Arc<dyn Transport>>,
     /// The resolver of host names for plain TCP.
@@ -65,6 +69,7 @@ impl Default for ConnectionOptions {
             request_timeout: Duration::from_secs(30),
             in_flight_max: 64,
             response_size_max: 256 << 20,
+            tls: None,
             transport: None,
             resolver: Resolver::default(),
             receive_buffer_bytes: None,
@@ -304,17 +309,25 @@ async fn establish<T, F: Future<Output = Result<T, ConnectFailure>>>(
     options: &ConnectionOptions,
     negotiate: impl Fn(BoxReader, BoxWriter) -> F,
 ) -> Result<T, ConnectError> {
+    let negotiate = &negotiate;
+    let start = |reader: BoxReader, writer: BoxWriter| async move {
+        let (reader, writer) = match &options.tls {
+            Some(settings) => tls::handshake(settings, &address.host, reader, writer).await?,
+            None => (reader, writer),
+        };
+        negotiate(reader, writer).await.map_err(tls::recognize_alert)
+    };
     let connecting = async {
         let Some(transport) = &options.transport else {
             let handshake = |stream: TcpStream| {
                 let (reader, writer) = stream.into_split();
-                negotiate(Box::new(reader), Box::new(writer))
+                start(Box::new(reader), Box::new(writer))
             };
             return dial(address, options, handshake).await;
         };
         let opened = transport.open(address).await;
         let (reader, writer) = opened.map_err(|error| ConnectFailure::Socket(Arc::new(error)))?;
-        negotiate(reader, writer).await
+        start(reader, writer).await
     };
     tokio::time::timeout(options.connect_timeout, connecting)
         .await

@@ -26,6 +26,9 @@ pub enum ConnectFailure {
     /// The name did not resolve, or none of its addresses accepted the connection.
     #[error("{0}")]
     Socket(Arc<io::Error>),
+    /// The TLS handshake failed: a certificate was rejected, or the port does not use TLS.
+    #[error("TLS handshake failed: {0}")]
+    Tls(String),
     /// The connect timeout expired.
     #[error("timed out after {0:?}")]
     TimedOut(Duration),

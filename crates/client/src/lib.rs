@@ -82,6 +82,7 @@ pub use error::{ApiError, CloseReason, ConnectError, ConnectFailure, Error, Requ
 pub use ottla_protocol::record::{Compression, TimestampType};
 pub use ottla_protocol::time::Timestamp;
 pub use ottla_protocol::types::Offset;
+pub use ottla_security::tls::{ClientTls, TlsConfigError};
 pub use partition::TopicPartition;
 pub use partitioner::{murmur2, partition_for_key};
 pub use producer::{

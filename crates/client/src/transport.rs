@@ -1,4 +1,4 @@
-//! Pluggable transports, such as TLS or in-memory pipes. The default is plain TCP.
+//! Pluggable transports, such as Unix sockets or in-memory pipes. The default is plain TCP.
 
 use std::fmt;
 use std::future::Future;

@@ -2,5 +2,6 @@
 
 mod configs;
 pub mod jaas;
+pub mod tls;
 
 pub use configs::{Config, Configs};

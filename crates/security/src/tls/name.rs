@@ -1,0 +1,81 @@
+//! Distinguished names in the text form that Java gives them, and that existing ACLs therefore contain.
+//!
+//! Source: RFC 2253; the JDK's `AVA.toRFC2253String`.
+
+use std::borrow::Cow;
+
+use x509_parser::asn1_rs::Oid;
+
+use super::der::Element;
+
+/// The attribute types that Java writes as keywords. Other types are written as OIDs.
+const KEYWORDS: [(&str, &str); 9] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+];
+
+/// Formats the DER-encoded `name`, last RDN first. Returns `None` if it is malformed.
+pub(super) fn rfc2253(name: &[u8]) -> Option<String> {
+    let format_rdn = |rdn: &Element<'_>| {
+        Some(rdn.children()?.iter().map(format_attribute).collect::<Option<Vec<_>>>()?.join("+"))
+    };
+    let rdns = Element::parse(name)?.children()?;
+    Some(rdns.iter().rev().map(format_rdn).collect::<Option<Vec<_>>>()?.join(","))
+}
+
+fn format_attribute(attribute: &Element<'_>) -> Option<String> {
+    let (oid, value) = (attribute.child(0)?, attribute.child(1)?);
+    let oid = Oid::new(Cow::Borrowed(oid.content)).to_id_string();
+    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
+    Some(match keyword.zip(decode_string(&value)) {
+        Some((keyword, text)) => format!("{keyword}={}", escape(&text)),
+        None => {
+            let digits: Vec<_> = value.encoded.iter().map(|byte| format!("{byte:02x}")).collect();
+            format!("{}=#{}", keyword.unwrap_or(&oid), digits.concat())
+        }
+    })
+}
+
+/// Returns `None` for other types and for invalid text. Replacing invalid bytes would give different
+/// subjects the same name.
+fn decode_string(value: &Element<'_>) -> Option<String> {
+    const UTF8: u8 = 12;
+    const PRINTABLE: u8 = 19;
+    const TELETEX: u8 = 20;
+    const IA5: u8 = 22;
+    const GENERAL: u8 = 27;
+    const BMP: u8 = 30;
+    match value.tag {
+        UTF8 | PRINTABLE | IA5 | GENERAL => String::from_utf8(value.content.to_vec()).ok(),
+        TELETEX => Some(value.content.iter().copied().map(char::from).collect()),
+        BMP => {
+            let (units, []) = value.content.as_chunks::<2>() else { return None };
+            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).collect::<Result<_, _>>().ok()
+        }
+        _ => None,
+    }
+}
+
+fn escape(text: &str) -> String {
+    let blanks = [' ', '\r'];
+    let inner = text.len() - text.trim_start_matches(blanks).len()..text.trim_end_matches(blanks).len();
+    let mut escaped = String::new();
+    for (index, character) in text.char_indices() {
+        if character == '\0' {
+            escaped.push_str("\\00");
+            continue;
+        }
+        if ",=+<>#;\"\\".contains(character) || !inner.contains(&index) {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+    escaped
+}

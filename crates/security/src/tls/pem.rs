@@ -1,0 +1,71 @@
+//! PEM text. Any white space may separate the lines, because a properties file joins continuation lines with
+//! blanks. Source: Kafka `DefaultSslEngineFactory.PemParser`.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use rustls::pki_types::CertificateDer;
+use zeroize::Zeroizing;
+
+use super::pkcs12;
+use super::store_format::StoreError;
+
+const BEGIN: &str = "-----BEGIN";
+const DASHES: &str = "-----";
+
+/// Returns `true` if `bytes` contain the start of a PEM block.
+pub(super) fn is_pem(bytes: &[u8]) -> bool {
+    bytes.windows(BEGIN.len()).any(|window| window == BEGIN.as_bytes())
+}
+
+/// Returns the certificates of `text`, of which there is at least one.
+pub(super) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+    let certificates = blocks(text)?
+        .into_iter()
+        .filter(|(label, _)| label == "CERTIFICATE" || label == "X509 CERTIFICATE")
+        .map(|(_, body)| Ok(CertificateDer::from(decode(body)?.to_vec())))
+        .collect::<Result<Vec<_>, StoreError>>()?;
+    if certificates.is_empty() {
+        return Err(StoreError::invalid("the PEM text contains no CERTIFICATE block"));
+    }
+    Ok(certificates)
+}
+
+/// Returns the only private key of `text`, in PKCS#8 form.
+pub(super) fn private_key(text: &str, password: Option<&str>) -> Result<Zeroizing<Vec<u8>>, StoreError> {
+    let mut keys = blocks(text)?;
+    keys.retain(|(label, _)| label.ends_with("PRIVATE KEY"));
+    let [(label, body)] = &keys[..] else {
+        let count = keys.len();
+        return Err(StoreError::invalid(format!("the PEM text must contain one private key, not {count}")));
+    };
+    match (label.as_str(), password) {
+        ("PRIVATE KEY", None) => decode(body),
+        ("ENCRYPTED PRIVATE KEY", Some(password)) => pkcs12::decrypt_key(&decode(body)?, password),
+        ("PRIVATE KEY", Some(_)) => {
+            Err(StoreError::invalid("the private key is not encrypted; remove ssl.key.password"))
+        }
+        ("ENCRYPTED PRIVATE KEY", None) => {
+            Err(StoreError::invalid("the private key is encrypted; set ssl.key.password"))
+        }
+        _ => Err(StoreError::invalid(
+            "the private key is not in PKCS#8 form; convert it with `openssl pkcs8 -topk8`",
+        )),
+    }
+}
+
+/// Returns the label and the Base64 body of each block.
+fn blocks(text: &str) -> Result<Vec<(String, &str)>, StoreError> {
+    let block = |text| {
+        let (label, rest) = str::split_once(text, DASHES)?;
+        let (body, _) = rest.split_once("-----END")?;
+        Some((label.split_whitespace().collect::<Vec<_>>().join(" "), body))
+    };
+    let blocks: Option<_> = text.split(BEGIN).skip(1).map(block).collect();
+    blocks.ok_or_else(|| StoreError::invalid("a PEM block has no END line"))
+}
+
+fn decode(body: &str) -> Result<Zeroizing<Vec<u8>>, StoreError> {
+    let digits = Zeroizing::new(body.split_whitespace().collect::<String>());
+    let decoded = STANDARD.decode(digits.as_bytes());
+    decoded.map(Zeroizing::new).map_err(|_| StoreError::invalid("a PEM block is not valid Base64"))
+}

@@ -1,0 +1,108 @@
+//! The TLS settings of a listener.
+
+use std::fmt;
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
+use rustls::server::NoServerSessionStorage;
+
+use super::mapping_rules::PrincipalMappingRules;
+use super::stores::Stores;
+use super::trust::{Role, parse_certificate};
+use super::verifiers::{ClientVerifier, KeySelector};
+use super::{TlsConfigError, name, non_blank, policy};
+use crate::Configs;
+
+/// The value of `ssl.client.auth`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientAuth {
+    /// No certificate is requested.
+    None,
+    /// A client may omit its certificate, but an invalid one is rejected.
+    Requested,
+    /// A client must send a valid certificate.
+    Required,
+}
+
+/// The TLS settings of a listener. Clones are cheap.
+#[derive(Clone)]
+pub struct ServerTls {
+    config: Arc<ServerConfig>,
+    client_auth: ClientAuth,
+    rules: Arc<PrincipalMappingRules>,
+}
+
+impl ServerTls {
+    /// Reads the `ssl.*` keys of a listener, whose `stores` are already loaded.
+    ///
+    /// Errors: a config is invalid, or there is no key store.
+    pub fn new(configs: &dyn Configs, stores: &Stores) -> Result<Self, TlsConfigError> {
+        if stores.keys.is_empty() {
+            let reason = "a TLS listener needs a key store; set this config, or ssl.keystore.key and \
+                          ssl.keystore.certificate.chain";
+            return Err(TlsConfigError::new(&stores.key_store_key, reason));
+        }
+        let rules = match non_blank(configs, "ssl.principal.mapping.rules") {
+            Some(config) => PrincipalMappingRules::parse(&config.value)
+                .map_err(|reason| TlsConfigError::new(&config.key, reason))?,
+            None => PrincipalMappingRules::default(),
+        };
+        let builder = policy::config_builder(configs, Role::Server, ServerConfig::builder_with_provider)?;
+        let client_auth = client_auth(configs)?;
+        let builder = match client_auth {
+            ClientAuth::None => builder.with_no_client_auth(),
+            _ => builder.with_client_cert_verifier(Arc::new(ClientVerifier {
+                trust_store: stores.trust(),
+                is_required: client_auth == ClientAuth::Required,
+            })),
+        };
+        let mut config = builder.with_cert_resolver(Arc::new(KeySelector(stores.keys.clone())));
+        // A resumed session would skip the validation of a certificate that has expired since.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        // As in Java, the order of `ssl.cipher.suites` is the server's preference.
+        config.ignore_client_order = non_blank(configs, "ssl.cipher.suites").is_some();
+        Ok(Self { config: Arc::new(config), client_auth, rules: Arc::new(rules) })
+    }
+
+    /// Returns the rustls config for new connections.
+    #[must_use]
+    pub fn config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.config)
+    }
+
+    /// Returns the listener's `ssl.client.auth`.
+    #[must_use]
+    pub fn client_auth(&self) -> ClientAuth {
+        self.client_auth
+    }
+
+    /// Returns the principal name of a client whose validated certificate is `leaf`.
+    ///
+    /// Errors: the subject is malformed, or no mapping rule matches it. The text is for the log.
+    pub fn principal_name(&self, leaf: &CertificateDer<'_>) -> Result<String, String> {
+        let subject = parse_certificate(leaf).ok().and_then(|leaf| name::rfc2253(leaf.subject().as_raw()));
+        let subject = subject.ok_or("the certificate's subject is malformed")?;
+        let name = self.rules.apply(&subject);
+        name.ok_or_else(|| format!("no rule of ssl.principal.mapping.rules matches {subject:?}"))
+    }
+}
+
+impl fmt::Debug for ServerTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServerTls").field("client_auth", &self.client_auth).finish_non_exhaustive()
+    }
+}
+
+fn client_auth(configs: &dyn Configs) -> Result<ClientAuth, TlsConfigError> {
+    let Some(config) = non_blank(configs, "ssl.client.auth") else { return Ok(ClientAuth::None) };
+    match config.value.to_lowercase().as_str() {
+        "none" => Ok(ClientAuth::None),
+        "requested" => Ok(ClientAuth::Requested),
+        "required" => Ok(ClientAuth::Required),
+        other => {
+            Err(TlsConfigError::new(&config.key, format!("`{other}` is not required, requested or none")))
+        }
+    }
+}

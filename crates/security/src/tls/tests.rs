@@ -1,0 +1,1 @@
+//! Tests with stores that `keytool` and `openssl` wrote.
