@@ -21,6 +21,7 @@ pub mod random;
 pub mod record;
 pub mod scram;
 pub mod share_fetch_response;
+pub mod throttle_time;
 pub mod time;
 pub mod types;
 pub mod wire;
