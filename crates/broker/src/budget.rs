@@ -1,12 +1,13 @@
 //! Resource budgets that all shards of a broker share.
 //!
 //! A limit that is divided among the shards starves a busy shard, and a limit that each shard has in full
-//! grows with the number of CPUs. So usage is counted once per broker. The counters are atomic and never
-//! block; on the simulator's single thread they are deterministic.
+//! grows with the number of CPUs. So usage is counted once per broker. The counters are atomic or locked
+//! only briefly; on the simulator's single thread they are deterministic.
 
 use ottla_metadata::config::BrokerConfig;
 
 use crate::budget::cleaner_threads::CleanerThreads;
+use crate::quota::client::ClientQuotaUsage;
 use crate::quota::replication::{ReplicationQuota, ReplicationQuotas};
 
 pub use ottla_protocol::budget::{Budget, Reservation};
@@ -18,6 +19,8 @@ pub(crate) mod cleaner_threads;
 pub struct BrokerBudgets {
     /// Byte rates of throttled replication.
     pub replication: ReplicationQuotas,
+    /// Usage of the quotas of users and client ids.
+    pub(crate) client_quotas: ClientQuotaUsage,
     /// Rounds of compaction (`log.cleaner.threads`).
     pub(crate) cleaner_threads: CleanerThreads,
     /// Byte rate of compaction (`log.cleaner.io.max.bytes.per.second`).

@@ -46,6 +46,7 @@ use crate::config::log_levels::LogLevels;
 use crate::kraft_level::KRaftLevel;
 use crate::message::{BootedLogDir, NodeMessage, ProducerIdBlock};
 use crate::peer::{PeerChannel, PeerResponse};
+use crate::quota::mutation::MutationQuotas;
 use crate::request::ShardId;
 use api::DelayedResponse;
 use boot::{
@@ -152,6 +153,7 @@ pub struct Node {
     is_stalled: bool,
     snapshots: SnapshotSchedule,
     size_limit: MetadataSizeLimit,
+    mutation_quotas: MutationQuotas,
     failure_detector: FailureDetector,
     rejection_log: crate::log_throttle::LogThrottle,
     reachable_brokers: ReachableBrokers,
@@ -208,6 +210,7 @@ impl Node {
                 clean_at: Monotonic::NEVER,
             },
             size_limit: MetadataSizeLimit::new(parts.process_memory),
+            mutation_quotas: MutationQuotas::new(config.quotas.mutation_windows),
             failure_detector: FailureDetector::default(),
             rejection_log: Default::default(),
             reachable_brokers: ReachableBrokers::default(),

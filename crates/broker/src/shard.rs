@@ -16,6 +16,7 @@
 //! A component calls only those below it. It reports upward with events, which [`Shard`] delivers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_metadata::config::StaticConfigError;
 use ottla_metadata::delta::MetadataChanges;
@@ -142,6 +143,8 @@ pub struct Shard {
     replicas: ReplicaManager,
     /// Set once [`ShardEffect::Stopped`] is queued.
     has_stopped: bool,
+    /// The time at which the last round ended, and from which the throttle times of its responses count.
+    round_ended_at: Monotonic,
 }
 
 impl Shard {
@@ -172,6 +175,7 @@ impl Shard {
             share: SharePartitionManager::default(),
             replicas: ReplicaManager::new(&cx, setup.log_dirs, now),
             has_stopped: false,
+            round_ended_at: now.mono,
             cx,
         };
         shard.replicas.start(&mut shard.cx, now);
@@ -193,9 +197,40 @@ impl Shard {
         sink: &mut ResponseSink,
         now: Now,
     ) -> Dispatch {
+        self.request_timed(connection, request, frame, sink, now, Duration::default)
+    }
+
+    /// Like [`Self::request`], for a host that measures request time. `elapsed` returns the time since `now`,
+    /// and is called only if a `request_percentage` quota applies.
+    pub fn request_timed(
+        &mut self,
+        connection: &mut ConnectionState,
+        request: RequestId,
+        frame: &[u8],
+        sink: &mut ResponseSink,
+        now: Now,
+        elapsed: impl FnOnce() -> Duration,
+    ) -> Dispatch {
+        let (start, first_effect) = (sink.bytes.len(), self.cx.rpc.effect_count());
         let dispatch = api::pipeline::process(&mut self.apis(), connection, request, frame, sink, now);
         self.dispatch_events(now);
+        let Self { cx, api, .. } = self;
+        if let Some(account) =
+            api.metered.on_dispatched(cx, (request, dispatch), (sink, start), elapsed, now.mono)
+        {
+            cx.rpc.charge_messages(first_effect, account);
+        }
         dispatch
+    }
+
+    /// Like [`Self::handle`], for a host that measures request time. `elapsed` returns the time since `now`,
+    /// and is called only for a part of a request to which a `request_percentage` quota applies.
+    pub fn handle_timed(&mut self, input: ShardInput, now: Now, elapsed: impl FnOnce() -> Duration) {
+        let account = if let ShardInput::FromShard(envelope) = &input { envelope.account() } else { None };
+        self.handle(input, now);
+        if let Some(account) = account {
+            api::throttling::record_sub_request(&self.cx, account, elapsed(), now.mono);
+        }
     }
 
     /// Handles an input. Call [`Self::end_round`] after the last input that is available.
@@ -246,6 +281,7 @@ impl Shard {
     /// Starts the work that the requests and inputs of a round share: one batch per coordinator, one flush
     /// per partition, and one check of each delayed operation.
     pub fn end_round(&mut self, now: Now) {
+        self.round_ended_at = now.mono;
         self.run_coordinators(now);
         while let Some(id) = self.replicas.pop_changed() {
             delayed::complete_flushed(&mut self.apis(), id);
@@ -263,8 +299,9 @@ impl Shard {
 
     /// Returns the next action that the host must perform, or `None` if there is none for now.
     pub fn poll_effect(&mut self) -> Option<ShardEffect> {
-        let effect = self.cx.rpc.poll_effect()?;
-        if let ShardEffect::Respond { request, .. } = effect {
+        let mut effect = self.cx.rpc.poll_effect()?;
+        if let ShardEffect::Respond { request, ref mut response } = effect {
+            self.api.metered.on_response(&self.cx, request, response, self.round_ended_at);
             api::pipeline::complete(&mut self.api, request, Dispatch::Deferred);
         }
         Some(effect)

@@ -9,6 +9,7 @@ mod io;
 mod pipeline;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod tls;
 
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -32,6 +33,7 @@ use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::{Message, Request};
 use ottla_protocol::wire::Writer;
 use ottla_security::tls::ClientTls;
+use throttle::Throttle;
 
 pub use in_flight::{InFlight, InFlightFrame, OneWay};
 pub use pipeline::Pipeline;
@@ -43,7 +45,7 @@ pub struct ConnectionOptions {
     pub client_id: String,
     /// Total timeout for name resolution, TCP connect, the TLS handshake and version negotiation (10 s).
     pub connect_timeout: Duration,
-    /// Maximum time to wait for a response (`request.timeout.ms`, 30 s).
+    /// Maximum time to wait for a response (`request.timeout.ms`, 30 s), after any throttle time.
     pub request_timeout: Duration,
     /// Maximum number of in-flight requests (64). Further requests wait.
     pub in_flight_max: usize,
@@ -111,6 +113,7 @@ struct Shared {
     fail: Notify,
     /// Signals the I/O task to exit after completing all queued and in-flight requests.
     finish: Notify,
+    throttle: Throttle,
 }
 
 /// A request frame queued for writing.
@@ -125,6 +128,8 @@ struct Outgoing {
 #[derive(Debug)]
 enum Expects {
     Response {
+        api: ApiKey,
+        version: i16,
         correlation_id: i32,
         reply: oneshot::Sender<Bytes>,
     },
@@ -167,6 +172,7 @@ impl Connection {
             in_flight: Arc::new(Semaphore::new(options.in_flight_max)),
             fail: Notify::new(),
             finish: Notify::new(),
+            throttle: Throttle::default(),
         });
         // The semaphore bounds the queue, so the channel needs no more capacity than that.
         let (outgoing, frames) = mpsc::channel(options.in_flight_max.max(1));
@@ -247,8 +253,8 @@ impl Connection {
         let (reply, response) = oneshot::channel();
         let in_flight =
             InFlightFrame { response, api, version, timeout, deadline, shared: Arc::clone(&self.shared) };
-        let queued = self.queue(frame, Expects::Response { correlation_id, reply });
-        match tokio::time::timeout_at(deadline, queued).await {
+        let queued = self.queue(frame, Expects::Response { api, version, correlation_id, reply });
+        match self.shared.throttle.timeout_at(deadline, timeout, queued).await {
             Ok(result) => result.map(|()| in_flight),
             Err(_) => Err(in_flight.timed_out()),
         }
@@ -267,7 +273,7 @@ impl Connection {
         let frame = self.encode(api, version, self.next_correlation_id(), write)?;
         let (done, written) = oneshot::channel();
         let queued = self.queue(frame, Expects::Nothing { written: done });
-        match tokio::time::timeout_at(deadline, queued).await {
+        match self.shared.throttle.timeout_at(deadline, timeout, queued).await {
             Ok(result) => result?,
             Err(_) => return Err(in_flight::timed_out(&self.shared, api, timeout)),
         }

@@ -25,8 +25,8 @@ mod value;
 pub use broker::{
     Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, GroupCoordinatorConfig, InterNodeConfig,
     LogManagerConfig, MetadataLogConfig, MigrationPolicy, NetworkConfig, NodeConfig, ProcessRoles,
-    QuorumConfig, QuorumVoter, ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig,
-    StreamsGroupConfig, TopicDefaults, TransactionConfig,
+    QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows, ReplicationConfig, ShareCoordinatorConfig,
+    ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};

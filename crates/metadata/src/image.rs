@@ -18,7 +18,7 @@ pub use configs::{ConfigMap, ConfigResource, ConfigResourceType, ConfigsImage};
 pub use features::FeaturesImage;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
-pub use quotas::{ClientQuotaEntity, ClientQuotasImage, QuotaMap};
+pub use quotas::{ClientQuota, ClientQuotaEntity, ClientQuotaType, ClientQuotasImage, EntityMatch, QuotaMap};
 pub use replay::ReplayError;
 pub(crate) use replay::merge_partition;
 pub use security::{

@@ -12,4 +12,5 @@ pub(crate) mod descriptor_pool;
 pub(crate) mod endpoints;
 pub(crate) mod listener;
 pub(crate) mod memory_budget;
+mod mute;
 mod output;

@@ -1,6 +1,6 @@
 //! The threads that host the sans-IO core, and the process resources that they use.
 
-mod clock;
+pub(crate) mod clock;
 mod descriptors;
 mod job_pools;
 mod node_thread;

@@ -26,7 +26,7 @@ use ottla_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use ottla_protocol::messages::envelope_request::EnvelopeRequest;
 use ottla_protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
 use ottla_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
-use ottla_protocol::messages::{Message, Request};
+use ottla_protocol::messages::{Message, Request, Response};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 use ottla_protocol::wire::{Reader, Writer};
@@ -407,8 +407,12 @@ impl Node {
             return Ok(());
         };
         let (now, seed) = (self.now, self.random.next_u64());
+        let mut quota = self.mutation_quotas.of(&self.published.client_quotas, &request.context, now.mono);
         let controller = &self.control().controller;
-        let outcome = with_context(now, seed, version, |context| decide(controller, &body, context));
+        let mut outcome = with_context(now, seed, version, |context| {
+            decide(controller, &body, &mut RequestContext { quota: &mut quota, ..*context })
+        });
+        outcome.response.set_throttle_time_ms(quota.throttle_time_ms());
         let is_allowed = self.size_limit.allows(&outcome.records, &self.published);
         let Some((response, end_offset)) = is_allowed.then(|| self.append(outcome)).flatten() else {
             let frame = error_frame(&request, ErrorCode::POLICY_VIOLATION);

@@ -7,6 +7,7 @@ mod configs;
 mod crash;
 mod directories;
 mod quorum;
+mod quotas;
 mod shutdown;
 mod snapshots;
 

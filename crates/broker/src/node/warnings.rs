@@ -20,9 +20,6 @@ pub(super) fn warn_of_ignored(
     if changes.acls && after.acls != Default::default() {
         tracing::warn!("ACLs are stored but not enforced: every client has full access");
     }
-    if changes.client_quotas.iter().any(|entity| after.client_quotas.get(entity).is_some()) {
-        tracing::warn!("client quotas are stored but not enforced");
-    }
     if changes.scram && after.scram != Default::default() {
         tracing::warn!("SCRAM credentials are stored but not enforced: clients are not authenticated");
     }

@@ -1,7 +1,7 @@
 //! Connection counting and admission for `max.connections`, `max.connections.per.ip` with its overrides, and
 //! `listener.name.NAME.max.connections`.
 //!
-//! Source: Kafka `ConnectionQuotas` (KIP-402, KIP-612 without rates).
+//! Source: Kafka `ConnectionQuotas` (KIP-402).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -38,7 +38,7 @@ impl ConnectionLimits {
     ) -> Self {
         let controllers = &config.node.controller_listener_names;
         let listeners = config.node.listeners.iter().filter(|listener| !controllers.contains(&listener.name));
-        let limit = |name: &String| (name.clone(), listener_limit(layers, name));
+        let limit = |name: &String| (name.clone(), listener_limit(layers, name, MAX_CONNECTIONS));
         Self {
             broker: count(config.network.connections_max),
             per_ip: count(config.network.connections_per_ip_max),
@@ -158,9 +158,10 @@ impl ConnectionQuota {
     }
 }
 
-fn listener_limit(layers: &ConfigLayers, listener: &str) -> u32 {
-    let key = format!("listener.name.{}.{MAX_CONNECTIONS}", listener.to_lowercase());
-    let def = broker_def(MAX_CONNECTIONS).expect("max.connections is a broker config");
+/// Returns a listener's value of the integer config `name`.
+pub(super) fn listener_limit(layers: &ConfigLayers, listener: &str, name: &str) -> u32 {
+    let key = format!("listener.name.{}.{name}", listener.to_lowercase());
+    let def = broker_def(name).expect("the limit is a broker config");
     let own = layers.set_in(&key).find_map(|(_, text)| def.parse(text).ok());
     // A listener without its own limit uses the broker-wide value, which also limits the sum of all
     // listeners.

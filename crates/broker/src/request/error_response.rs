@@ -65,7 +65,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::wire::Reader;
 
 use crate::request::RequestContext;
-use crate::request::response::{Dispatch, FrameWriter, ResponseSink, THROTTLE_TIME_MS};
+use crate::request::response::{Dispatch, FrameWriter, ResponseSink};
 
 /// First version of FindCoordinator that has a list of keys instead of a top-level error code.
 const BATCHED_FIND_COORDINATOR_FROM: i16 = 4;
@@ -78,10 +78,9 @@ pub(crate) fn respond(
     body: &[u8],
     code: ErrorCode,
 ) -> Dispatch {
-    let Some(mut response) = build(context.api_key, context.api_version, body, code) else {
+    let Some(response) = build(context.api_key, context.api_version, body, code) else {
         return Dispatch::Close;
     };
-    response.set_throttle_time_ms(THROTTLE_TIME_MS);
     let mut frame = FrameWriter::begin(sink, context);
     response.encode(&mut frame.writer, context.api_version);
     frame.end();

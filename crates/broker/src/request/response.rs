@@ -5,13 +5,11 @@ use std::sync::Arc;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame::{self, FrameStart};
 use ottla_protocol::message::Response;
+use ottla_protocol::time::Monotonic;
 use ottla_protocol::wire::Writer;
 use ottla_storage::io::DiskFile;
 
 use crate::request::RequestContext;
-
-/// The throttle time of every response, in milliseconds: client quotas are not enforced.
-pub(crate) const THROTTLE_TIME_MS: i32 = 0;
 
 /// Initial buffer capacity in bytes, enough for most Produce and Fetch responses without their records.
 const USUAL_SIZE: usize = 192;
@@ -39,6 +37,9 @@ pub struct ResponseSink {
     /// Set if a response was dropped because it was too large for a frame. The connection must then be
     /// closed.
     pub is_broken: bool,
+    /// Set if the client is over a quota. The host must start no further request of the connection before
+    /// this time. A request that has no response yet, or none at all, can set it too.
+    pub muted_until: Option<Monotonic>,
 }
 
 impl ResponseSink {
@@ -95,13 +96,13 @@ pub(crate) fn encode<M: Response>(sink: &mut ResponseSink, context: &RequestCont
     frame.end();
 }
 
-/// Sets the throttle time of a response, and appends its frame to the sink.
+/// Appends the frame of an immediate response to the sink.
+#[allow(clippy::needless_pass_by_value, reason = "callers pass the result of a handler")]
 pub(crate) fn respond<M: Response>(
     sink: &mut ResponseSink,
     context: &RequestContext,
-    mut message: M,
+    message: M,
 ) -> Dispatch {
-    message.set_throttle_time_ms(THROTTLE_TIME_MS);
     encode(sink, context, &message);
     Dispatch::Done
 }

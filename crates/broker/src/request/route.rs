@@ -55,10 +55,10 @@ pub(crate) enum FanOut {
     Coordinators,
 }
 
-/// The client quota that a request counts against. Quotas are not enforced. Source: KIP-13, KIP-124, KIP-599.
+/// The client quota that a request counts against. Source: KIP-13, KIP-124, KIP-599.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quota {
-    /// No quota: the request comes from another node.
+    /// No quota, unless the request is denied: it comes from another node.
     Exempt,
     /// `request_percentage`, which also applies to the variants below.
     Request,

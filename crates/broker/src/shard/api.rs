@@ -28,6 +28,7 @@ use fetch_session::FetchSessions;
 use produce::ValidationQueue;
 use request_memory::RequestMemory;
 use share::sessions::ShareSessions;
+use throttling::MeteredRequests;
 use verification::PendingVerifications;
 
 pub(crate) mod alter_replica_log_dirs;
@@ -60,6 +61,7 @@ mod sasl;
 pub(crate) mod share;
 mod split;
 mod telemetry;
+pub(crate) mod throttling;
 pub(crate) mod transactions;
 pub(crate) mod verification;
 
@@ -69,6 +71,7 @@ pub(crate) struct ApiState {
     /// Requests that wait for coordinators, by the id of their fan-out.
     coordinator_fan_outs: BTreeMap<u64, CoordinatorFanOut>,
     request_memory: RequestMemory,
+    pub metered: MeteredRequests,
     validation_queue: ValidationQueue,
     /// Transactional writes that wait for verification.
     pending_verifications: PendingVerifications,
@@ -102,6 +105,7 @@ impl ApiState {
             purgatory: Purgatory::default(),
             coordinator_fan_outs: BTreeMap::new(),
             request_memory: RequestMemory::default(),
+            metered: MeteredRequests::default(),
             validation_queue: ValidationQueue::default(),
             pending_verifications: PendingVerifications::default(),
             sessions: FetchSessions::new(slots, session_bytes_max, &cx.budgets, seed),
@@ -168,6 +172,7 @@ pub(crate) fn on_half_closed(apis: &mut Apis<'_>, connection: ConnectionId, now:
 pub(crate) fn on_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) {
     apis.state.purgatory.forget(connection);
     apis.state.request_memory.disconnected(connection);
+    apis.state.metered.disconnected(connection);
     apis.state.traced_requests.extract_if(connection.requests(), |_, _| true).for_each(drop);
     on_broker_disconnected(apis, connection, now);
     for member in apis.state.share_sessions.disconnected(connection) {

@@ -17,6 +17,7 @@ use ottla_protocol::types::{Offset, PartitionId};
 
 use crate::message::NodeMessage;
 use crate::peer::{PeerRequest, PeerResponseBody};
+use crate::quota::client::QuotaAccount;
 use crate::request::response::ResponseSink;
 use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
 use crate::shard::job::Job;
@@ -66,6 +67,14 @@ pub enum ShardEffect {
 pub struct InterShardEnvelope {
     from: ShardId,
     message: InterShardMessage,
+    /// The request time quota to which the receiver charges its work. Boxed, because few messages have one.
+    account: Option<Box<QuotaAccount>>,
+}
+
+impl InterShardEnvelope {
+    pub(crate) fn account(&self) -> Option<QuotaAccount> {
+        self.account.as_deref().copied()
+    }
 }
 
 impl std::fmt::Debug for InterShardEnvelope {
@@ -171,16 +180,30 @@ impl Rpc {
 
     /// Sends a message to a shard, which may be this one.
     pub fn send_to_shard(&mut self, shard: ShardId, message: InterShardMessage) {
-        let from = self.shard;
-        if shard == from {
-            self.receive(InterShardEnvelope { from, message });
+        let message = InterShardEnvelope { from: self.shard, message, account: None };
+        if shard == self.shard {
+            self.receive(message);
         } else {
-            self.push(ShardEffect::ToShard { shard, message: InterShardEnvelope { from, message } });
+            self.push(ShardEffect::ToShard { shard, message });
+        }
+    }
+
+    /// Returns the number of queued effects.
+    pub fn effect_count(&self) -> usize {
+        self.effects.len()
+    }
+
+    /// Makes other shards charge `account` for the messages among the queued effects from index `first` on.
+    pub fn charge_messages(&mut self, first: usize, account: QuotaAccount) {
+        for effect in self.effects.range_mut(first..) {
+            if let ShardEffect::ToShard { message, .. } = effect {
+                message.account = Some(Box::new(account));
+            }
         }
     }
 
     /// Handles a message from a shard.
-    pub fn receive(&mut self, InterShardEnvelope { from, message }: InterShardEnvelope) {
+    pub fn receive(&mut self, InterShardEnvelope { from, message, .. }: InterShardEnvelope) {
         match message {
             InterShardMessage::Response { id, response } => self.reply(id, *response),
             InterShardMessage::Close(connection) => self.close(connection),

@@ -181,6 +181,8 @@ pub struct BrokerHost {
     pub closed: Vec<ConnectionId>,
     /// The first producer id of the next block. It survives restarts.
     pub next_producer_id: i64,
+    /// The time that a shard reports for handling one request, or its part of one.
+    pub request_time: Duration,
     /// Empty while the broker is down.
     shards: Vec<Shard>,
     stopped_count: usize,
@@ -212,6 +214,7 @@ impl BrokerHost {
             responses: Vec::new(),
             closed: Vec::new(),
             next_producer_id: 0,
+            request_time: Duration::ZERO,
             shards: Vec::new(),
             stopped_count: 0,
             connections: BTreeMap::new(),
@@ -376,7 +379,7 @@ impl BrokerHost {
     /// Passes an input to one shard without ending the round.
     pub fn handle_in_round(&mut self, shard: ShardId, input: ShardInput) {
         if let Some(shard) = self.shards.get_mut(usize::from(shard.0)) {
-            shard.handle(input, self.now);
+            shard.handle_timed(input, self.now, || self.request_time);
         }
     }
 
@@ -561,7 +564,7 @@ impl BrokerHost {
         *sequence += 1;
         let mut sink = ResponseSink::default();
         let shard = &mut self.shards[usize::from(connection.shard().0)];
-        (request, shard.request(state, request, frame, &mut sink, self.now), sink)
+        (request, shard.request_timed(state, request, frame, &mut sink, self.now, || self.request_time), sink)
     }
 
     /// Sends a request frame without ending the round. [`Self::drain`] ends it.

@@ -146,6 +146,17 @@ fn config(resource_type: i8, resource_name: &str, name: &str, value: Option<&str
     })
 }
 
+/// Returns the record that sets a quota, or deletes it if `value` is 0. `entity` holds entity types and
+/// names, where `None` is the default.
+pub fn quota(entity: &[(&str, Option<&str>)], key: &str, value: f64) -> MetadataRecord {
+    let entity = entity.iter().map(|(entity_type, name)| client_quota_record::EntityData {
+        entity_type: (*entity_type).to_owned(),
+        entity_name: name.map(str::to_owned),
+    });
+    let (entity, key) = (entity.collect(), key.to_owned());
+    client_quota_record::ClientQuotaRecord { entity, key, value, remove: value == 0.0 }.into()
+}
+
 /// Returns the record that gives a partition another leader; -1 for none.
 pub fn leader(topic: Topic, partition_id: i32, leader: i32) -> MetadataRecord {
     MetadataRecord::PartitionChange(partition_change_record::PartitionChangeRecord {

@@ -19,6 +19,7 @@ mod offsets;
 mod ordering;
 mod placement;
 mod produce;
+mod quotas;
 mod recreation;
 mod runtime_changes;
 mod sessions;

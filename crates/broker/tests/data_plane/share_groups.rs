@@ -137,6 +137,18 @@ fn accepted_records_are_not_redelivered_after_crash() {
 }
 
 #[test]
+fn share_fetch_over_quota_keeps_its_records_and_is_limited_to_one_burst() {
+    let mut host = start();
+    (0..3).for_each(|_| write(&mut host, 100));
+    host.publish(&[metadata::quota(&[("client-id", None)], "consumer_byte_rate", 100.0)]);
+    let response = host.call_deferred(&share_fetch("a", 0, &[]));
+    assert_eq!(acquired(&response), [(0, 99, 1)]);
+    let size = partition_of(&response).records.len() as i32;
+    let excess = response.throttle_time_ms - (size * 10 - 10_000);
+    assert!((1..1000).contains(&excess), "the headers count too: {excess} ms");
+}
+
+#[test]
 fn share_fetch_waits_for_new_or_released_records() {
     let mut host = start();
     let version = newest(ottla_protocol::api::ApiKey::ShareFetch);

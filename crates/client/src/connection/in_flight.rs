@@ -67,7 +67,7 @@ impl OneWay {
     /// Waits until the request is written to the socket. If the timeout expires first, the connection is
     /// closed.
     pub async fn written(mut self) -> Result<(), RequestError> {
-        match tokio::time::timeout_at(self.deadline, &mut self.written).await {
+        match self.shared.throttle.timeout_at(self.deadline, self.timeout, &mut self.written).await {
             Ok(written) => written.map_err(|_| self.shared.closed_error()),
             Err(_) => Err(timed_out(&self.shared, self.api, self.timeout)),
         }
@@ -77,7 +77,7 @@ impl OneWay {
 impl InFlightFrame {
     /// Waits for the response and returns the raw frame, starting at the correlation id.
     pub async fn frame(mut self) -> Result<Bytes, RequestError> {
-        match tokio::time::timeout_at(self.deadline, &mut self.response).await {
+        match self.shared.throttle.timeout_at(self.deadline, self.timeout, &mut self.response).await {
             Ok(Ok(frame)) => Ok(frame),
             Ok(Err(_)) => Err(self.shared.closed_error()),
             Err(_) => Err(self.timed_out()),

@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use ottla_protocol::api::ApiKey;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
@@ -23,6 +24,8 @@ struct PendingRequests {
 }
 
 struct PendingRequest {
+    api: ApiKey,
+    version: i16,
     correlation_id: i32,
     reply: oneshot::Sender<Bytes>,
     /// The in-flight permit, released when the response arrives.
@@ -58,7 +61,7 @@ pub(super) async fn run(
 ) {
     let pending = PendingRequests::default();
     let reason = tokio::select! {
-        reason = read(reader, &pending, response_size_max) => reason,
+        reason = read(reader, &pending, &shared, response_size_max) => reason,
         reason = write(writer, frames, &pending, &shared) => reason,
         () = shared.fail.notified() => CloseReason::Local,
     };
@@ -88,6 +91,7 @@ async fn write(
             }
         };
         let Some(first) = first else { break };
+        shared.throttle.wait().await;
         buffer.add(first, pending);
         while buffer.bytes.len() < COALESCE_SIZE {
             let Ok(next) = frames.try_recv() else { break };
@@ -120,8 +124,14 @@ impl WriteBuffer {
             self.bytes.extend_from_slice(&outgoing.frame);
         }
         match outgoing.expects {
-            Expects::Response { correlation_id, reply } => {
-                pending.push(PendingRequest { correlation_id, reply, _permit: outgoing.permit });
+            Expects::Response { api, version, correlation_id, reply } => {
+                pending.push(PendingRequest {
+                    api,
+                    version,
+                    correlation_id,
+                    reply,
+                    _permit: outgoing.permit,
+                });
             }
             Expects::Nothing { written } => self.written.push(written),
         }
@@ -140,18 +150,24 @@ impl WriteBuffer {
 }
 
 /// Reads responses until the socket closes or the peer violates the protocol.
-async fn read(mut reader: impl AsyncRead + Unpin, pending: &PendingRequests, size_max: usize) -> CloseReason {
+async fn read(
+    mut reader: impl AsyncRead + Unpin,
+    pending: &PendingRequests,
+    shared: &Shared,
+    size_max: usize,
+) -> CloseReason {
     let mut responses = FrameDecoder::new(size_max);
     loop {
         let frame = poll_fn(|cx| responses.poll_next(&mut reader, cx)).await;
-        if let Err(reason) = frame.and_then(|frame| deliver(frame, pending)) {
+        if let Err(reason) = frame.and_then(|frame| deliver(frame, pending, shared)) {
             return reason;
         }
     }
 }
 
-fn deliver(frame: Bytes, pending: &PendingRequests) -> Result<(), CloseReason> {
+fn deliver(frame: Bytes, pending: &PendingRequests, shared: &Shared) -> Result<(), CloseReason> {
     let request = frame::match_request(&frame, pending.pop(), |request| request.correlation_id)?;
+    shared.throttle.on_response(&frame, request.api, request.version);
     // The receiver is gone if the caller was canceled.
     let _ = request.reply.send(frame);
     Ok(())

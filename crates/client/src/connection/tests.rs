@@ -71,6 +71,28 @@ async fn request_timeout_closes_connection() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn throttle_time_delays_next_request_and_does_not_count_toward_its_timeout() {
+    let broker = TestBroker::new(|received| {
+        let response = InitProducerIdResponse { throttle_time_ms: 100_000, ..Default::default() };
+        (received.key == ApiKey::InitProducerId).then(|| {
+            match received.decode::<InitProducerIdRequest>().transaction_timeout_ms {
+                0 => Reply::with(&response, received),
+                _ => Reply::Silence,
+            }
+        })
+    });
+    let connection = connect(broker).await.unwrap();
+    let start = Instant::now();
+    for seconds in [0, 100] {
+        connection.send(&numbered_request(0)).await.unwrap();
+        assert_eq!(start.elapsed().as_secs(), seconds);
+    }
+    let error = connection.send(&numbered_request(1)).await.unwrap_err();
+    assert!(matches!(error, RequestError::TimedOut { .. }), "{error}");
+    assert_eq!(start.elapsed().as_secs(), 230);
+}
+
+#[tokio::test(start_paused = true)]
 async fn in_flight_requests_fail_when_broker_closes() {
     let broker = TestBroker::new(|received| (received.key == ApiKey::InitProducerId).then_some(Reply::Close));
     let connection = connect(broker).await.unwrap();

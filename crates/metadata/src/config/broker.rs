@@ -20,6 +20,8 @@ pub struct BrokerConfig {
     pub node: NodeConfig,
     /// Connection and request limits.
     pub network: NetworkConfig,
+    /// Measurement of client quotas.
+    pub quotas: QuotaConfig,
     /// Connections and requests to other nodes.
     pub inter_node: InterNodeConfig,
     /// Topic creation and deletion.
@@ -127,6 +129,24 @@ pub struct NetworkConfig {
     pub fetch_session_cache_slots: i32,
     /// `max.request.partition.size.limit`.
     pub describe_partitions_max: i32,
+}
+
+/// The periods over which client quotas are measured. The quotas themselves are metadata records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QuotaConfig {
+    /// `quota.window.num` and `quota.window.size.seconds`, for bytes, request time and connections.
+    pub client_windows: QuotaWindows,
+    /// `controller.quota.window.num` and `controller.quota.window.size.seconds`, for partition mutations.
+    pub mutation_windows: QuotaWindows,
+}
+
+/// The sample windows of a quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QuotaWindows {
+    /// Number of windows; at least 1.
+    pub count: u32,
+    /// Length of one window.
+    pub size: Duration,
 }
 
 /// Timeouts and socket options of the connections that a node opens to other nodes.

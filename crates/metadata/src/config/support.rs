@@ -68,7 +68,7 @@ pub fn why_ignored(kind: ConfigResourceType, key: &str, value: &str) -> Option<&
         Status::Implemented if key.contains(char::is_uppercase) => {
             Some("the listener name in a key must be in lower case")
         }
-        Status::Implemented if def.name == "max.connections" => None,
+        Status::Implemented if matches!(def.name, "max.connections" | "max.connection.creation.rate") => None,
         Status::Implemented => Some("the key cannot be set for one listener"),
         Status::Rejected(_) if is_default(def, value) => None,
         Status::NotYet(reason) | Status::NotApplicable(reason) | Status::Rejected(reason) => Some(reason),
@@ -139,8 +139,6 @@ mod tests {
             "client.quota.callback.class=a.Quota",
             "principal.builder.class=a.Builder",
             "listener.name.plaintext.principal.builder.class=a.Builder",
-            "max.connection.creation.rate=10",
-            "listener.name.plaintext.max.connection.creation.rate=10",
             "ssl.client.auth=required",
             "group.share.persister.class.name=a.Persister",
             "group.streams.assignors=sticky,a.Assignor",

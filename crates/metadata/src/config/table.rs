@@ -21,7 +21,6 @@ const AUTHORIZATION: &str = "ACLs are stored but not enforced yet, so every clie
 const CLIENT_TAGS: &str = "the task assignor does not use client tags yet";
 const LIMITS: &str = "this limit is not enforced yet";
 const PREALLOCATE: &str = "segment files grow as they are written";
-const QUOTAS: &str = "quotas are not enforced yet";
 const SASL: &str = "SASL is not supported yet";
 const TELEMETRY: &str = "client telemetry is not collected yet";
 const TIERED: &str = "tiered storage is not served yet";
@@ -34,6 +33,7 @@ const JVM: &str = "it tunes a part of the Java broker that Ottla does not have";
 const LOAD_BUFFER: &str = "coordinator logs are loaded incrementally, regardless of their size";
 const METRICS: &str = "metrics are served over HTTP, not through Java reporters";
 const NO_OP: &str = "an idle controller writes no NoOpRecords";
+const NO_WINDOWS: &str = "each transfer delays the next one, without sample windows";
 const ONE_BATCH: &str = "a metadata batch is written as soon as the previous one is committed";
 const PLUGIN: &str = "Java classes cannot be loaded";
 const PRODUCERS: &str = "producer ids are expired during the log retention check";
@@ -72,8 +72,8 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 379] = [
     key("add.partitions.to.txn.retry.backoff.ms", Int, Text("20"), AtLeast(1.0), ReadOnly, "backoff before the broker retries adding a partition to a transaction after CONCURRENT_TRANSACTIONS", Implemented),
     key("advertised.listeners", List, Null, ListOf(NotEmpty, &[]), ReadOnly, "addresses advertised to clients; a controller may also list its controller listeners", Implemented),
     key("alter.config.policy.class.name", Class, Null, Any, ReadOnly, "config change policy plug-in (runs on controller)", Rejected(PLUGIN)),
-    key("alter.log.dirs.replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "number of quota windows for moves between log directories", NotYet(QUOTAS)),
-    key("alter.log.dirs.replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "length of a quota window for moves between log directories", NotYet(QUOTAS)),
+    key("alter.log.dirs.replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "number of quota windows for moves between log directories", NotApplicable(NO_WINDOWS)),
+    key("alter.log.dirs.replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "length of a quota window for moves between log directories", NotApplicable(NO_WINDOWS)),
     key("authorizer.class.name", String, Text(""), Any, ReadOnly, "authorizer class; empty = no authorization (StandardAuthorizer is org.apache.kafka.metadata.authorizer.StandardAuthorizer)", Rejected(AUTHORIZATION)),
     key("auto.create.topics.enable", Boolean, Text("true"), Any, ReadOnly, "create unknown topics named in Metadata requests", Implemented),
     key("auto.leader.rebalance.enable", Boolean, Text("true"), Any, ReadOnly, "periodically move leadership back to preferred replicas", Implemented),
@@ -106,8 +106,8 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 379] = [
     key("controller.quorum.request.timeout.ms", Int, Text("2000"), AtLeast(0.0), ReadOnly, "raft request timeout", Implemented),
     key("controller.quorum.retry.backoff.ms", Int, Text("20"), AtLeast(0.0), ReadOnly, "backoff before retrying a Raft request", Implemented),
     key("controller.quorum.voters", List, Text(""), QuorumVoters, ReadOnly, "static voters id@host:port (kraft.version 0)", Implemented),
-    key("controller.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "mutation quota windows", NotYet(QUOTAS)),
-    key("controller.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "mutation quota window length", NotYet(QUOTAS)),
+    key("controller.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "mutation quota windows", Implemented),
+    key("controller.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "mutation quota window length", Implemented),
     key("controller.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "broker to controller request timeout", Implemented),
     key("cordoned.log.dirs", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "log directories that get no new replicas; * = all (KIP-1066)", Implemented),
     key("create.topic.policy.class.name", Class, Null, Any, ReadOnly, "topic creation policy plug-in (runs on controller)", Rejected(PLUGIN)),
@@ -246,7 +246,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 379] = [
     key("log.roll.ms", Long, Null, Any, ClusterWide, "default segment.ms", Implemented),
     key("log.segment.bytes", Int, Text("1073741824"), AtLeast(1048576.0), ClusterWide, "default segment.bytes", Implemented),
     key("log.segment.delete.delay.ms", Long, Text("60000"), AtLeast(0.0), ClusterWide, "default file.delete.delay.ms", Implemented),
-    key("max.connection.creation.rate", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "maximum new connections per second (also with listener prefix)", Rejected(LIMITS)),
+    key("max.connection.creation.rate", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "maximum new connections per second (also with listener prefix)", Implemented),
     key("max.connections", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "maximum number of connections to the broker (also with listener prefix)", Implemented),
     key("max.connections.per.ip", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "maximum number of connections per IP address", Implemented),
     key("max.connections.per.ip.overrides", String, Text(""), Any, ClusterWide, "comma-separated host:count overrides of max.connections.per.ip", Implemented),
@@ -290,8 +290,8 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 379] = [
     key("producer.purgatory.purge.interval.requests", Int, Text("1000"), Any, ReadOnly, "number of requests between purges of the purgatory", NotApplicable(PURGATORY)),
     key("queued.max.request.bytes", Long, Text("-1"), Any, ReadOnly, "maximum bytes of queued requests; -1 = unlimited", Implemented),
     key("queued.max.requests", Int, Text("500"), AtLeast(1.0), ReadOnly, "request queue length", NotApplicable(SHARDS)),
-    key("quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "client quota windows", NotYet(QUOTAS)),
-    key("quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "client quota window length", NotYet(QUOTAS)),
+    key("quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "client quota windows", Implemented),
+    key("quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "client quota window length", Implemented),
     key("remote.fetch.max.wait.ms", Int, Text("500"), AtLeast(1.0), ClusterWide, "maximum wait for a remote read", NotYet(TIERED)),
     key("remote.list.offsets.request.timeout.ms", Long, Text("30000"), AtLeast(1.0), ClusterWide, "timeout of a remote ListOffsets", NotYet(TIERED)),
     key("remote.log.index.file.cache.total.size.bytes", Long, Text("1073741824"), AtLeast(1.0), ClusterWide, "disk cache size for remote index files", NotYet(TIERED)),
@@ -331,8 +331,8 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 379] = [
     key("replica.selector.class", String, Null, Any, ReadOnly, "follower-fetch selector; RackAwareReplicaSelector", Implemented),
     key("replica.socket.receive.buffer.bytes", Int, Text("65536"), Any, ReadOnly, "fetcher SO_RCVBUF; -1 or not set: the kernel tunes it", Implemented),
     key("replica.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "fetcher socket timeout", Implemented),
-    key("replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "replication quota windows", NotYet(QUOTAS)),
-    key("replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "replication quota window length", NotYet(QUOTAS)),
+    key("replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "replication quota windows", NotApplicable(NO_WINDOWS)),
+    key("replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "replication quota window length", NotApplicable(NO_WINDOWS)),
     key("request.timeout.ms", Int, Text("30000"), Any, ReadOnly, "timeout of requests that the node sends to other nodes", Implemented),
     key("sasl.client.callback.handler.class", Class, Null, Any, ReadOnly, "client callback class", NotApplicable(PLUGIN)),
     key("sasl.enabled.mechanisms", List, Text("GSSAPI"), ListOf(AllowEmpty, &[]), PerBroker, "mechanisms offered", NotYet(SASL)),

@@ -1,11 +1,8 @@
 //! The static configuration of a real process: rejected and ignored configs, and config providers.
 
-use ottla_protocol::messages::alter_client_quotas_request::{
-    AlterClientQuotasRequest, EntityData, EntryData, OpData,
-};
 use ottla_protocol::messages::metadata_request::MetadataRequest;
 
-use crate::harness::{Server, eventually};
+use crate::harness::Server;
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
@@ -33,18 +30,6 @@ async fn configs_without_effect_produce_warnings() {
     assert!(
         server.output().lines().any(|line| line.contains("no effect") && line.contains("num.io.threads"))
     );
-
-    let entry = EntryData {
-        entity: vec![EntityData { entity_type: "client-id".into(), entity_name: Some("a".into()) }],
-        ops: vec![OpData { key: "producer_byte_rate".into(), value: 1.0, remove: false }],
-    };
-    let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
-    let response = server.connection().await.send(&request).await.unwrap();
-    assert_eq!(response.entries[0].error_code, 0);
-    eventually("the quota has a warning", async || {
-        server.output().contains("quotas are stored but not enforced").then_some(())
-    })
-    .await;
 }
 
 #[tokio::test]

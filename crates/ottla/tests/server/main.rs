@@ -8,6 +8,7 @@ mod connections;
 mod cost;
 mod dynamic_listeners;
 mod formation;
+mod quotas;
 mod request_limits;
 mod restart;
 mod shards;

@@ -3,10 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_broker::quota::connection_rate::ConnectionThrottle;
 use tokio::task::JoinSet;
 
 use super::admission::{Admission, Admitted};
 use super::listener::BoundListener;
+
+/// Maximum number of rejected connections that one listening socket holds open. Further ones are closed at
+/// once.
+const HELD_MAX: usize = 64;
 
 /// A notification from the listeners to a shard.
 pub(crate) enum ListenerEvent {
@@ -63,9 +68,19 @@ pub(super) struct Acceptor {
 impl Acceptor {
     pub(super) async fn run(self, socket: tokio::net::TcpListener) {
         let mut next = 0;
+        let mut held = JoinSet::new();
         loop {
             match socket.accept().await {
                 Ok((stream, remote_addr)) => {
+                    match self.admission.throttle(&self.listener, remote_addr.ip()) {
+                        ConnectionThrottle::Delay(Duration::ZERO) => {}
+                        ConnectionThrottle::Delay(delay) => tokio::time::sleep(delay).await,
+                        ConnectionThrottle::Reject(time) => {
+                            tracing::debug!(%remote_addr, "connection_creation_rate exceeded; closing");
+                            self.hold(stream, time, &mut held);
+                            continue;
+                        }
+                    }
                     let Some(admitted) = self.admission.admit(&self.listener, remote_addr.ip()).await else {
                         continue;
                     };
@@ -79,6 +94,19 @@ impl Acceptor {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             }
+        }
+    }
+
+    /// Closes a rejected connection after `time`, so that its client does not reconnect at once.
+    fn hold(&self, stream: tokio::net::TcpStream, time: Duration, held: &mut JoinSet<()>) {
+        while held.try_join_next().is_some() {}
+        if held.len() < HELD_MAX
+            && let Some(descriptor) = self.admission.spare_descriptor()
+        {
+            held.spawn(async move {
+                tokio::time::sleep(time).await;
+                drop((stream, descriptor));
+            });
         }
     }
 }

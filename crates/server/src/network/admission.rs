@@ -1,4 +1,4 @@
-//! Admission control: enforces `max.connections` and the per-IP limits on accepted connections.
+//! Admission control: enforces the limits on the number and on the rate of accepted connections.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -6,14 +6,19 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ottla_broker::config::{BrokerConfig, ConfigLayers};
+use ottla_broker::image::ClientQuotasImage;
 use ottla_broker::quota::connection::{ConnectionLimits, ConnectionQuota, ConnectionRejection};
+use ottla_broker::quota::connection_rate::{ConnectionRates, ConnectionThrottle};
 use tokio::sync::Notify;
 
 use super::descriptor_pool::{Descriptor, DescriptorPool};
+use crate::runtime::clock::Clock;
 
 /// The broker-wide connection quota, shared by the listeners, the shards and the control plane.
 pub(crate) struct Admission {
     quota: Mutex<ConnectionQuota>,
+    rates: Mutex<ConnectionRates>,
+    clock: Clock,
     slot_is_free: Notify,
     descriptors: DescriptorPool,
     names: Mutex<HostNames>,
@@ -62,6 +67,8 @@ impl Admission {
         let (quota, names) = (ConnectionQuota::new(limits), HostNames { resolved, ..HostNames::default() });
         Arc::new(Self {
             quota: Mutex::new(quota),
+            rates: Mutex::new(ConnectionRates::new(config, layers)),
+            clock: Clock::start(),
             slot_is_free: Notify::new(),
             names: Mutex::new(names),
             lookup,
@@ -72,6 +79,7 @@ impl Admission {
     /// Applies a changed configuration without blocking: the caller is the control plane. Host names keep
     /// their previous addresses until another thread has resolved them.
     pub(crate) fn configure(self: &Arc<Self>, config: &BrokerConfig, layers: &ConfigLayers) {
+        self.rates().configure(config, layers);
         let mut names = self.names();
         let has_names = Cell::new(false);
         self.set_limits(ConnectionLimits::new(config, layers, |host| {
@@ -91,6 +99,25 @@ impl Admission {
                 Err(error) => tracing::error!(%error, "cannot resolve max.connections.per.ip.overrides"),
             }
         }
+    }
+
+    /// Applies the `connection_creation_rate` quotas.
+    pub(crate) fn set_ip_quotas(&self, quotas: &ClientQuotasImage) {
+        self.rates().set_ip_quotas(quotas);
+    }
+
+    /// Records a new connection in the connection rates. Call it before [`Self::admit`].
+    pub(crate) fn throttle(&self, listener: &str, ip: IpAddr) -> ConnectionThrottle {
+        self.rates().record(listener, ip, self.clock.monotonic())
+    }
+
+    /// Returns a descriptor for holding a rejected connection, if one is free.
+    pub(crate) fn spare_descriptor(&self) -> Option<Descriptor> {
+        self.descriptors.try_acquire_common()
+    }
+
+    fn rates(&self) -> MutexGuard<'_, ConnectionRates> {
+        self.rates.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn resolve_pending(&self) {

@@ -32,6 +32,7 @@ use tokio::net::tcp::ReadHalf;
 
 use super::buffer_pool::BufferPool;
 use super::memory_budget::{Allocation, MemoryBudget, QueueKind, WaitingFor};
+use super::mute::Mute;
 use super::output::Output;
 
 /// The interface between a connection and the thread of its shard.
@@ -87,6 +88,8 @@ const READ_BATCH_BYTES: usize = 256 * 1024;
 const TIME_SLICE: Duration = Duration::from_millis(10);
 /// Initial size in bytes of the buffer for an incomplete frame.
 const PARTIAL_MIN: usize = 4 * 1024;
+/// Maximum throttle time that a draining connection waits for. Its client may be gone.
+const DRAINING_MUTE_MAX: Duration = Duration::from_secs(300);
 
 /// The connection state that the shard's host can access, to deliver deferred responses and to close the
 /// connection.
@@ -103,6 +106,7 @@ pub(crate) struct Mailbox {
     active_at: Cell<Monotonic>,
     /// Bytes of in-memory responses that have not been written to the socket.
     unsent_bytes: Cell<usize>,
+    mute: Mute,
 }
 
 #[derive(Default)]
@@ -155,6 +159,7 @@ impl Mailbox {
             allocation: RefCell::new(allocation),
             active_at: Cell::new(now),
             unsent_bytes: Cell::new(0),
+            mute: Mute::default(),
         }
     }
 
@@ -165,6 +170,7 @@ impl Mailbox {
 
     /// Stores the response to the deferred request with this sequence number.
     pub(crate) fn deliver(&self, sequence: u64, response: ResponseSink) {
+        self.mute.extend(response.muted_until);
         let mut slots = self.slots.borrow_mut();
         let Some(index) = sequence.checked_sub(slots.first) else { return };
         let size = response.memory_size();
@@ -203,6 +209,13 @@ impl Mailbox {
     /// Returns the time at which bytes were last received or sent.
     pub(crate) fn active_at(&self) -> Monotonic {
         self.active_at.get()
+    }
+
+    /// Returns the time from which the connection counts as idle: its last transfer, or the end of its
+    /// throttle time.
+    pub(crate) fn idle_since(&self) -> Monotonic {
+        let latest = if self.is_draining() { self.active_at() + DRAINING_MUTE_MAX } else { Monotonic::NEVER };
+        self.active_at().max(self.mute.until().min(latest))
     }
 
     /// Returns `true` if the connection only remains open to complete the requests it has received.
@@ -315,6 +328,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
             if self.mailbox.finishing.get() && self.close_reason.is_none() {
                 self.close_reason = Some(io::Error::other("the broker or the listener is shutting down"));
             }
+            self.mailbox.mute.poll_end(|| self.host.monotonic(), cx);
             self.collect_responses();
             let sent_before = self.output.total_sent;
             let flushed = self.output.poll_flush(self.stream.as_ref(), self.host.read_buffer(), cx)?;
@@ -431,8 +445,13 @@ impl<H: ConnectionHost> Connection<'_, H> {
         let waiting = self.mailbox.slots.borrow().bytes;
         let bytes = self.partial.buffer.len() + self.output.sink.memory_size() + waiting;
         let would_read = self.partial.filled > 0 && !self.partial.is_full() && self.may_dispatch();
-        let waiting_for =
-            if would_read || !self.output.sink.is_empty() { WaitingFor::Client } else { WaitingFor::Broker };
+        let waiting_for = if would_read || !self.output.sink.is_empty() {
+            WaitingFor::Client
+        } else if self.mailbox.mute.is_active() {
+            WaitingFor::Quota
+        } else {
+            WaitingFor::Broker
+        };
         self.mailbox.allocation.borrow_mut().set(bytes as u64, waiting_for);
         let unsent = self.output.sink.bytes.len();
         if unsent != self.mailbox.unsent_bytes.get() {
@@ -476,6 +495,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
         let slots = self.mailbox.slots.borrow();
         slots.queue.len() < self.limits.requests_in_flight
             && slots.bytes < self.limits.waiting_bytes
+            && !self.mailbox.mute.is_active()
             && self.blocked.is_none_or(|class| slots.admits(class))
     }
 
@@ -595,6 +615,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
         let mut deferred = ResponseSink::default();
         let sink = if is_next { &mut self.output.sink } else { &mut deferred };
         let outcome = self.host.request(&mut self.state, request, frame, sink);
+        self.mailbox.mute.extend(sink.muted_until.take());
         let sink_is_broken = sink.is_broken;
         self.sequence += 1;
         let mut slots = self.mailbox.slots.borrow_mut();

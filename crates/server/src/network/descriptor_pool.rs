@@ -40,6 +40,12 @@ impl DescriptorPool {
         Self { common: permits(common), reserves: reserved_for.map(reserve) }
     }
 
+    /// Returns a descriptor that is not from a reserve, or `None` if all are in use.
+    pub(crate) fn try_acquire_common(&self) -> Option<Descriptor> {
+        let _permit = Arc::clone(&self.common).try_acquire_owned().ok()?;
+        Some(Descriptor { _permit, contended: None })
+    }
+
     /// Waits for a descriptor for a new connection on `listener`.
     pub(crate) async fn acquire(&self, listener: &str) -> Descriptor {
         let common = || async { Descriptor { _permit: permit(&self.common).await, contended: None } };

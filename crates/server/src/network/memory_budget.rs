@@ -9,7 +9,7 @@
 //! * Larger requests wait in a queue (see [`QueueKind`]) for that queue's single permit. The permit holder
 //!   may read its request even if that exceeds the budget.
 //! * A connection that holds more than its share, or a permit, is closed unless it makes progress
-//!   ([`Allocation::is_stalled`]).
+//!   ([`Allocation::is_stalled`]). A muted connection is exempt, unless it holds a permit.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -58,6 +58,8 @@ pub(crate) enum WaitingFor {
     Client,
     /// The broker has to grant memory, or complete a request.
     Broker,
+    /// The connection is muted until its client's throttle time is over.
+    Quota,
 }
 
 /// A fair queue: requests get the permit in the order in which they would finish if all were read
@@ -169,6 +171,11 @@ impl Allocation {
     /// Sets the number of bytes that the connection holds, and the party that it is waiting for.
     pub(crate) fn set(&mut self, bytes: u64, waiting_for: WaitingFor) {
         self.waiting_for = waiting_for;
+        // A muted connection does not read, so it must not keep others waiting for the permit. Only memory
+        // that the permit has granted keeps it: the budget would have no bound otherwise.
+        if waiting_for == WaitingFor::Quota && (bytes <= self.budget.share() || !self.has_permit()) {
+            self.dequeue();
+        }
         if bytes == self.held {
             return;
         }
@@ -222,7 +229,8 @@ impl Allocation {
     /// Accounts for `elapsed` more time under pressure. Returns `true` if the connection must be closed to
     /// free memory for other connections.
     pub(crate) fn is_stalled(&mut self, elapsed: Duration) -> bool {
-        let blocks_others = self.held > self.budget.share() || self.has_permit();
+        let is_over_share = self.held > self.budget.share() && self.waiting_for != WaitingFor::Quota;
+        let blocks_others = is_over_share || self.has_permit();
         if !blocks_others || self.stall.transferred >= self.held / 2 {
             self.stall = Stall::default();
             return false;

@@ -127,6 +127,9 @@ impl NodeHost {
                     self.admission.configure(&config, &self.config_resolver.layers(&image));
                     self.report(NodeEvent::Configured(Box::new(config)));
                 }
+                if !changes.client_quotas.is_empty() {
+                    self.admission.set_ip_quotas(&image.client_quotas);
+                }
                 // Data shards that have not started yet get their first image from `StartShards`.
                 let first = if self.has_started { 0 } else { self.shard_count };
                 for shard in first..self.shards.len() {

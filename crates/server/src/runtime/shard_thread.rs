@@ -345,7 +345,9 @@ impl ConnectionHost for ShardHost {
         sink: &mut ResponseSink,
     ) -> Dispatch {
         self.is_round_open.set(true);
-        self.shard.borrow_mut().request(connection, request, frame, sink, self.clock.now())
+        let now = self.clock.now();
+        let elapsed = || self.monotonic() - now.mono;
+        self.shard.borrow_mut().request_timed(connection, request, frame, sink, now, elapsed)
     }
 
     fn end_round(&self) {
@@ -373,7 +375,10 @@ impl ShardHost {
     fn handle_messages(self: &Rc<Self>, messages: &mut Vec<ShardMessage>, connections: &mut Connections) {
         for message in messages.drain(..) {
             match message {
-                ShardMessage::Input(input) => self.shard.borrow_mut().handle(input, self.clock.now()),
+                ShardMessage::Input(input) => {
+                    let now = self.clock.now();
+                    self.shard.borrow_mut().handle_timed(input, now, || self.monotonic() - now.mono);
+                }
                 ShardMessage::Listener(ListenerEvent::Closed(name)) => {
                     let mailboxes = self.mailboxes.borrow();
                     mailboxes
@@ -487,7 +492,7 @@ impl ShardHost {
                 true => Some(DRAIN_TIMEOUT),
                 false => idle_max.filter(|_| mailbox.is_idle()),
             };
-            if timeout.is_some_and(|timeout| now.since(mailbox.active_at()) > timeout) {
+            if timeout.is_some_and(|timeout| now.since(mailbox.idle_since()) > timeout) {
                 mailbox.close();
             }
         }

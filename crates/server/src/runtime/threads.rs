@@ -93,6 +93,7 @@ impl Threads {
         let config_resolver = ConfigResolver::new(Arc::clone(&static_config), config.node.id);
         let dynamic_config = config_resolver.broker_at_start(&booted.image)?;
         let admission = Admission::new(&dynamic_config, &config_resolver.layers(&booted.image), descriptors);
+        admission.set_ip_quotas(&booted.image.client_quotas);
         to_supervisor.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs)?);
         let node = node_thread::NodeSetup {

@@ -56,7 +56,11 @@ pub(super) fn authorize(
     }))
 }
 
-fn is_inter_broker(rule: InterBroker, version: i16, body: &mut RequestBody<'_>) -> Result<bool, DecodeError> {
+pub(super) fn is_inter_broker(
+    rule: InterBroker,
+    version: i16,
+    body: &mut RequestBody<'_>,
+) -> Result<bool, DecodeError> {
     Ok(match rule {
         InterBroker::Never => false,
         InterBroker::Always => true,

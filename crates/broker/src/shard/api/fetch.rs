@@ -91,6 +91,7 @@ pub(crate) fn handle(
         apis.replicas.track_follower_connection(connection);
     }
     params.bytes_max = params.bytes_max.min(apis.cx.config.network.fetch_bytes_max).min(RESPONSE_BYTES_MAX);
+    params.bytes_max = params.bytes_max.min(apis.state.metered.fetch_bytes_max(apis.cx, origin.request));
     params.bytes_min = params.bytes_min.min(params.bytes_max);
     if !apis.cx.config.replication.selects_replicas_by_rack {
         params.rack = None;
@@ -124,7 +125,7 @@ pub(crate) fn handle(
         && let Requester::Client(origin, context) = &delayed.requester
     {
         record_throttled_bytes(apis.cx, &read, now);
-        fetch_response::encode(apis, origin, context, &delayed.targets, read.fetched, sink);
+        fetch_response::encode(apis, origin, context, &delayed.targets, read.fetched, sink, now);
         return Dispatch::Done;
     }
     park(apis, delayed, read.cold, now);
@@ -312,7 +313,7 @@ fn respond(apis: &mut Apis<'_>, delayed: DelayedFetch, read: ReadAll, now: Now) 
         Requester::Client(origin, context) => {
             record_throttled_bytes(apis.cx, &read, now);
             let mut sink = ResponseSink::default();
-            fetch_response::encode(apis, &origin, &context, &delayed.targets, read.fetched, &mut sink);
+            fetch_response::encode(apis, &origin, &context, &delayed.targets, read.fetched, &mut sink, now);
             apis.cx.respond(origin.request, sink);
         }
         Requester::Shard(other, waiter) => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_response::{FetchResponseEncoder, FetchResponseHead};
 use ottla_protocol::messages::fetch_response::NodeEndpoint;
+use ottla_protocol::time::Now;
 
 use super::Apis;
 use super::fetch_session::FetchContext;
@@ -17,6 +18,10 @@ use crate::shard::rpc::fetch::{FetchTarget, Fetched};
 /// Encodes a response with a top-level error and no partitions.
 pub(super) fn encode_error(origin: &RequestOrigin, error: ErrorCode, sink: &mut ResponseSink) {
     let head = FetchResponseHead { error_code: error.into(), ..FetchResponseHead::default() };
+    encode_empty(origin, head, sink);
+}
+
+fn encode_empty(origin: &RequestOrigin, head: FetchResponseHead, sink: &mut ResponseSink) {
     let mut frame = FrameWriter::begin(sink, &origin.context);
     let mut splices = Vec::new();
     let version = origin.context.api_version;
@@ -24,7 +29,8 @@ pub(super) fn encode_error(origin: &RequestOrigin, error: ErrorCode, sink: &mut 
     frame.end();
 }
 
-/// Encodes the response, and records the reported offsets in the session.
+/// Encodes the response, and records the reported offsets in the session. The response to a consumer that is
+/// over its quota has no partitions.
 pub(super) fn encode(
     apis: &mut Apis<'_>,
     origin: &RequestOrigin,
@@ -32,7 +38,16 @@ pub(super) fn encode(
     targets: &[FetchTarget],
     fetched: Vec<Fetched>,
     sink: &mut ResponseSink,
+    now: Now,
 ) {
+    let size = || fetched.iter().flat_map(|it| &it.region).map(|region| u64::from(region.size)).sum();
+    if let Err(throttle_time_ms) =
+        apis.state.metered.try_charge_fetch(apis.cx, origin.request, size, now.mono)
+    {
+        let session_id = apis.state.sessions.on_throttled(session);
+        let head = FetchResponseHead { throttle_time_ms, session_id, ..FetchResponseHead::default() };
+        return encode_empty(origin, head, sink);
+    }
     let context = &origin.context;
     let sessions = &mut apis.state.sessions;
     let listed = targets.iter().zip(fetched).filter(|(target, fetched)| {

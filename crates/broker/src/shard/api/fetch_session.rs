@@ -191,6 +191,16 @@ impl FetchSessions {
         session.report(&(topic.clone(), partition), report, is_full) || is_full
     }
 
+    /// Returns the session id for a throttled response, which lists no partitions. Clients treat such a
+    /// response to a full request as if no session was created, so a new session is removed.
+    pub fn on_throttled(&mut self, context: &FetchContext) -> i32 {
+        if let FetchContext::Full(id) = context {
+            self.sessions.remove(id);
+            return NO_SESSION;
+        }
+        context.session_id()
+    }
+
     /// Returns the number of sessions.
     #[cfg(test)]
     fn count(&self) -> usize {

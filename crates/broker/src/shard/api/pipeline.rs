@@ -14,12 +14,12 @@ use ottla_protocol::frame::{self, RequestHeadError};
 use ottla_protocol::time::Now;
 use ottla_protocol::wire::DecodeError;
 
-use super::authorization::{Authorization, authorize};
+use super::authorization::{Authorization, authorize, is_inter_broker};
 use super::request_memory::{self, Admission};
-use super::{ApiState, Apis, api_versions, handlers, listener_kind, split};
+use super::{ApiState, Apis, api_versions, handlers, listener_kind, split, throttling};
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
-use crate::request::route::{FanOut, Handler, route};
+use crate::request::route::{FanOut, Handler, Quota, route};
 use crate::request::{RequestBody, RequestContext, RequestId, RequestOrigin, error_response};
 
 #[cfg(test)]
@@ -108,6 +108,16 @@ fn run_stages(
     // Authorize. A denied request still passes admission, because its error response takes memory too.
     let authorization = authorize(apis, route, listener, &context, &mut body)?;
     let origin = RequestOrigin { request, context };
+
+    // Meter. Other nodes are exempt from quotas, and denied requests are not.
+    if throttling::is_enabled(apis.cx) {
+        let is_from_node = route.quota == Quota::Exempt
+            || (route.quota == Quota::Fetch && handler == Handler::Quorum)
+            || is_inter_broker(route.inter_broker, head.api_version, &mut body)?;
+        if !is_from_node || matches!(authorization, Authorization::Denied(_)) {
+            apis.state.metered.begin(apis.cx, &origin, frame.len(), body.bytes, now.mono);
+        }
+    }
     let request = AuthorizedRequest { origin, handler, fan_out: route.fan_out, authorization };
 
     // Admit, and handle.

@@ -23,7 +23,7 @@ use super::delayed::DelayedOperation;
 use super::metadata::{self, LeaderEndpoint};
 use super::verification::VerificationResult;
 use crate::config::internal_topics;
-use crate::request::response::{Dispatch, FrameWriter, ResponseSink, THROTTLE_TIME_MS};
+use crate::request::response::{Dispatch, FrameWriter, ResponseSink};
 use crate::request::{RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::DelayedOperationId;
@@ -553,6 +553,7 @@ fn encode(cx: &ShardContext, origin: &RequestOrigin, outcomes: &[Outcome], sink:
     let endpoints: Vec<NodeEndpoint> = endpoints
         .map(|LeaderEndpoint { node_id, host, port, rack }| NodeEndpoint { node_id, host, port, rack })
         .collect();
-    encoder.finish(THROTTLE_TIME_MS, &endpoints);
+    // The quota stage sets the throttle time.
+    encoder.finish(0, &endpoints);
     frame.end();
 }

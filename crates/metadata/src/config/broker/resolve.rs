@@ -7,8 +7,8 @@ use ottla_protocol::types::BrokerId;
 use super::{
     Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, GroupCoordinatorConfig, InterNodeConfig,
     LogManagerConfig, MetadataLogConfig, MigrationPolicy, NetworkConfig, NodeConfig, ProcessRoles,
-    QuorumConfig, QuorumVoter, ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig,
-    StreamsGroupConfig, TopicDefaults, TransactionConfig,
+    QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows, ReplicationConfig, ShareCoordinatorConfig,
+    ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::validate::assignor_name;
@@ -28,6 +28,7 @@ impl BrokerConfig {
         Ok(Self {
             node,
             network: keys.network(),
+            quotas: keys.quotas(),
             inter_node: keys.inter_node(),
             topics: keys.topics(),
             topic_config: TopicConfig::defaults(layers),
@@ -273,6 +274,17 @@ impl Keys<'_> {
             fetch_bytes_max: self.int("fetch.max.bytes"),
             fetch_session_cache_slots: self.int("max.incremental.fetch.session.cache.slots"),
             describe_partitions_max: self.int("max.request.partition.size.limit"),
+        }
+    }
+
+    fn quotas(&self) -> QuotaConfig {
+        let windows = |count, seconds| QuotaWindows {
+            count: self.int(count).unsigned_abs(),
+            size: Duration::from_secs(self.int(seconds).unsigned_abs().into()),
+        };
+        QuotaConfig {
+            client_windows: windows("quota.window.num", "quota.window.size.seconds"),
+            mutation_windows: windows("controller.quota.window.num", "controller.quota.window.size.seconds"),
         }
     }
 

@@ -154,3 +154,16 @@ fn slow_client_without_waiters_is_closed_only_over_budget() {
     a.allocation.set(81 * MB, WaitingFor::Client);
     assert_eq!(a.closed_after(1), Some(30));
 }
+
+#[test]
+fn muted_connection_is_not_stalled_and_passes_its_permit_on() {
+    let (_, [mut a, mut b, mut c, _d]) = under_pressure();
+    assert!(b.acquire(QueueKind::Produce, 20 * MB));
+    assert!(!c.acquire(QueueKind::Produce, 20 * MB));
+    a.allocation.set(41 * MB, WaitingFor::Quota);
+    assert_eq!(a.closed_after(0), None);
+    b.allocation.set(20 * MB, WaitingFor::Quota);
+    assert!(!c.was_woken(), "the request that the permit granted is still in memory");
+    b.allocation.set(0, WaitingFor::Quota);
+    assert!(c.was_woken() && c.acquire(QueueKind::Produce, 20 * MB));
+}

@@ -157,7 +157,8 @@ fn try_fetch(
         <= apis.state.request_memory.reservation(origin.request).map_or(0, |held| held.amount());
     let may_wait = is_covered || request_memory::reserve(apis, origin, delayed_bytes, now);
     let deadline = if may_wait { deadline } else { now.mono };
-    let fetch = Fetch::new(apis.cx, request, targets);
+    let quota_bytes_max = apis.state.metered.fetch_bytes_max(apis.cx, origin.request);
+    let fetch = Fetch::new(apis.cx, request, quota_bytes_max, targets);
     let delayed = DelayedShareFetch {
         origin: origin.clone(),
         member,
@@ -254,7 +255,12 @@ fn exists(cx: &ShardContext, id: PartitionId) -> Result<(), ErrorCode> {
 }
 
 impl Fetch {
-    fn new(cx: &ShardContext, request: &ShareFetchRequest, mut targets: Vec<PartitionId>) -> Self {
+    fn new(
+        cx: &ShardContext,
+        request: &ShareFetchRequest,
+        quota_bytes_max: i32,
+        mut targets: Vec<PartitionId>,
+    ) -> Self {
         // Rotate the partitions, so that none starves.
         if !targets.is_empty() {
             let rotation = usize::try_from(request.share_session_epoch).unwrap_or(0) % targets.len();
@@ -280,6 +286,7 @@ impl Fetch {
             }
         }
         let bytes_max = request.max_bytes.min(cx.config.network.fetch_bytes_max).min(RESPONSE_BYTES_MAX);
+        let bytes_max = bytes_max.min(quota_bytes_max);
         let bytes = |bytes: i32| u64::try_from(bytes).unwrap_or(0);
         let params = Params {
             bytes_min: bytes(request.min_bytes.min(bytes_max)),

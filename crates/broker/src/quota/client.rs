@@ -1,0 +1,106 @@
+//! The quotas of users and client ids on bytes and on request time.
+//!
+//! Source: KIP-13, KIP-55, KIP-124; Kafka `ClientQuotaManager`, `ClientRequestQuotaManager`.
+
+use std::time::Duration;
+
+use ottla_metadata::config::QuotaWindows;
+use ottla_metadata::image::{ClientQuota, ClientQuotaType, ClientQuotasImage, EntityMatch};
+use ottla_protocol::time::Monotonic;
+
+use super::buckets::{BucketKey, Buckets};
+use super::rate::SampledRate;
+use crate::request::RequestContext;
+use crate::security::Principal;
+
+/// The quota that applies to a client, and the bucket that its usage is recorded in.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QuotaAccount {
+    pub(super) key: BucketKey,
+    /// The limit per second.
+    pub(super) limit: f64,
+}
+
+impl QuotaAccount {
+    /// Returns the account of a request's sender, or `None` if no quota of this type applies.
+    pub fn find(
+        quotas: &ClientQuotasImage,
+        quota_type: ClientQuotaType,
+        context: &RequestContext,
+    ) -> Option<Self> {
+        if !quotas.has(quota_type) || context.principal == Principal::Internal {
+            return None;
+        }
+        let (user_name, client_name) = (context.principal.name(), context.client_id.as_deref().unwrap_or(""));
+        let ClientQuota { limit, user, client_id } = quotas.find(quota_type, user_name, client_name)?;
+        let key = BucketKey::new(
+            (user != EntityMatch::Absent).then_some(user_name),
+            (client_id != EntityMatch::Absent).then_some(client_name),
+            user != EntityMatch::Default && client_id != EntityMatch::Default,
+        );
+        Some(Self { key, limit })
+    }
+
+    /// Returns the largest amount that an unused quota allows without throttling.
+    pub fn burst(self, windows: QuotaWindows) -> u64 {
+        (self.limit * (windows.size * (windows.count - 1)).as_secs_f64()) as u64
+    }
+}
+
+/// The usage of a broker's client quotas. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClientQuotaUsage {
+    produced_bytes: Buckets<SampledRate>,
+    fetched_bytes: Buckets<SampledRate>,
+    request_time: Buckets<SampledRate>,
+}
+
+/// Access to the usage of client quotas at one point in time. Its methods return throttle times.
+#[derive(Clone, Copy)]
+pub(crate) struct Meter<'a> {
+    pub usage: &'a ClientQuotaUsage,
+    pub windows: QuotaWindows,
+    pub now: Monotonic,
+}
+
+impl Meter<'_> {
+    /// Records a Produce request of `size` bytes.
+    pub fn record_produce(self, account: QuotaAccount, size: u64) -> Duration {
+        self.record(&self.usage.produced_bytes, account, size as f64)
+    }
+
+    /// Records `size` bytes of a response to a consumer.
+    pub fn record_fetch(self, account: QuotaAccount, size: u64) -> Duration {
+        self.record(&self.usage.fetched_bytes, account, size as f64)
+    }
+
+    /// Like [`Self::record_fetch`], for records that can be withheld.
+    ///
+    /// Errors: the records exceed the quota, and were not recorded. They count as at most one
+    /// [burst](QuotaAccount::burst) for this check, or a larger batch could never be fetched.
+    pub fn try_record_fetch(self, account: QuotaAccount, size: u64) -> Result<Duration, Duration> {
+        let Self { windows, now, .. } = self;
+        self.usage.fetched_bytes.update(account.key, now, |rate| {
+            let checked = size.min(account.burst(windows));
+            let throttle = rate.throttle_time(checked as f64, account.limit, windows, now);
+            if !throttle.is_zero() {
+                return Err(throttle);
+            }
+            rate.record(size as f64, windows, now);
+            Ok(rate.throttle_time(0.0, account.limit, windows, now))
+        })
+    }
+
+    /// Records the time that a thread spent on a request. The throttle time is at most one window, so that
+    /// one pause of the process does not mute a client for long.
+    pub fn record_request_time(self, account: QuotaAccount, time: Duration) -> Duration {
+        self.record(&self.usage.request_time, account, 100.0 * time.as_secs_f64()).min(self.windows.size)
+    }
+
+    fn record(self, buckets: &Buckets<SampledRate>, account: QuotaAccount, amount: f64) -> Duration {
+        buckets.update(account.key, self.now, |rate| {
+            rate.record(amount, self.windows, self.now);
+            rate.throttle_time(0.0, account.limit, self.windows, self.now)
+        })
+    }
+}

@@ -1,0 +1,118 @@
+//! `controller_mutation_rate`: a token bucket for the partitions that a client creates and deletes.
+//!
+//! Source: KIP-599; Kafka `ControllerMutationQuotaManager`, `TokenBucket`.
+
+use std::time::Duration;
+
+use ottla_metadata::config::QuotaWindows;
+use ottla_metadata::controller::{MutationQuota, QuotaExceeded};
+use ottla_metadata::image::{ClientQuotaType, ClientQuotasImage};
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::time::Monotonic;
+
+use super::buckets::{Bucket, Buckets};
+use super::client::QuotaAccount;
+use super::rate::throttle_time;
+use crate::request::RequestContext;
+
+/// The usage of the mutation quotas on one controller.
+#[derive(Debug)]
+pub(crate) struct MutationQuotas {
+    buckets: Buckets<TokenBucket>,
+    /// The time in which an empty bucket fills up.
+    burst: Duration,
+}
+
+/// The tokens that a client has taken and that have not been refilled. A new bucket is full.
+#[derive(Debug, Default)]
+struct TokenBucket {
+    taken: f64,
+    /// Tokens per second at the last update.
+    rate: f64,
+    updated_at: Monotonic,
+}
+
+/// The mutation quota of one request.
+pub(crate) struct RequestMutationQuota {
+    /// `None` if no quota applies.
+    account: Option<(QuotaAccount, Buckets<TokenBucket>)>,
+    burst: Duration,
+    /// Set if the client understands `THROTTLING_QUOTA_EXCEEDED`. Other clients are only throttled.
+    is_strict: bool,
+    now: Monotonic,
+    throttle_time_ms: i32,
+}
+
+impl MutationQuotas {
+    pub fn new(windows: QuotaWindows) -> Self {
+        Self { buckets: Buckets::default(), burst: windows.size * windows.count }
+    }
+
+    /// Returns the quota of a request. The `context` of a forwarded request is that of its client.
+    pub fn of(
+        &self,
+        quotas: &ClientQuotasImage,
+        context: &RequestContext,
+        now: Monotonic,
+    ) -> RequestMutationQuota {
+        let strict_from = match context.api_key {
+            ApiKey::CreateTopics => 6,
+            ApiKey::DeleteTopics => 5,
+            ApiKey::CreatePartitions => 3,
+            _ => 0,
+        };
+        let account = QuotaAccount::find(quotas, ClientQuotaType::ControllerMutation, context);
+        RequestMutationQuota {
+            account: account.map(|account| (account, self.buckets.clone())),
+            burst: self.burst,
+            is_strict: context.api_version >= strict_from,
+            now,
+            throttle_time_ms: 0,
+        }
+    }
+}
+
+impl RequestMutationQuota {
+    /// Returns the throttle time of the response, in milliseconds.
+    pub fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+}
+
+impl MutationQuota for RequestMutationQuota {
+    /// Admits a topic in full as long as the bucket is not overdrawn, so that a topic with more partitions
+    /// than the burst can be created too.
+    fn charge(&mut self, partitions: usize) -> Result<(), QuotaExceeded> {
+        let Some((account, buckets)) = &self.account else { return Ok(()) };
+        let (now, burst, is_strict) = (self.now, self.burst, self.is_strict);
+        let throttle = buckets.update(account.key, now, |bucket| {
+            bucket.rate = account.limit;
+            (bucket.taken, bucket.updated_at) = (bucket.taken_at(now), now);
+            let before = bucket.overdraft(burst);
+            if !is_strict || before.is_zero() {
+                bucket.taken += partitions as f64;
+            }
+            if is_strict { before } else { bucket.overdraft(burst) }
+        });
+        let throttle_time_ms = i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX);
+        self.throttle_time_ms = throttle_time_ms;
+        if is_strict && throttle_time_ms > 0 { Err(QuotaExceeded { throttle_time_ms }) } else { Ok(()) }
+    }
+}
+
+impl TokenBucket {
+    fn taken_at(&self, now: Monotonic) -> f64 {
+        (self.taken - self.rate * now.since(self.updated_at).as_secs_f64()).max(0.0)
+    }
+
+    /// Returns the time until the balance is no longer negative.
+    fn overdraft(&self, burst: Duration) -> Duration {
+        throttle_time(self.taken / self.rate - burst.as_secs_f64())
+    }
+}
+
+impl Bucket for TokenBucket {
+    fn is_unused(&self, now: Monotonic) -> bool {
+        self.taken_at(now) <= 0.0
+    }
+}

@@ -1,0 +1,233 @@
+//! The quota stage of the request pipeline: charges requests to their clients' quotas, sets the throttle time
+//! of their responses, and mutes their connections.
+//!
+//! | quota | charged | on |
+//! |---|---|---|
+//! | produced bytes | when the request arrives | the connection's shard |
+//! | fetched bytes | when the response is built | the connection's shard |
+//! | request time | after the handler, and after each sub-request | the shard that did the work |
+//! | mutations | when the request is decided | the active controller |
+//!
+//! A throttled request is served, and its response is not delayed. Instead the host starts no further request
+//! of the connection until [`ResponseSink::muted_until`]. A request without a quota is not tracked here.
+//!
+//! Source: KIP-219; Kafka `RequestHandlerHelper`, `KafkaApis`, `ThrottledChannel`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_metadata::image::ClientQuotaType;
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::frame::FRAME_LENGTH_SIZE;
+use ottla_protocol::produce_view::ProduceView;
+use ottla_protocol::throttle_time;
+use ottla_protocol::time::Monotonic;
+
+use crate::quota::client::{Meter, QuotaAccount};
+use crate::request::response::{Dispatch, ResponseSink};
+use crate::request::route::{Quota, route};
+use crate::request::{ConnectionId, RequestId, RequestOrigin};
+use crate::shard::context::ShardContext;
+
+/// The requests in flight on one shard's connections to which a quota applies.
+#[derive(Default)]
+pub(crate) struct MeteredRequests {
+    requests: BTreeMap<RequestId, MeteredRequest>,
+}
+
+struct MeteredRequest {
+    api: ApiKey,
+    version: i16,
+    time_account: Option<QuotaAccount>,
+    fetch_account: Option<QuotaAccount>,
+    /// Bytes of a Fetch that were recorded before its response was encoded.
+    fetched_records_size: Option<u64>,
+    /// End of the longest throttle time so far.
+    throttled_until: Monotonic,
+}
+
+/// Returns `true` if any client quota is configured.
+pub(super) fn is_enabled(cx: &ShardContext) -> bool {
+    use ClientQuotaType::{ControllerMutation, Fetch, Produce, Request};
+    [Produce, Fetch, Request, ControllerMutation].into_iter().any(|it| cx.image.client_quotas.has(it))
+}
+
+/// Records the time that this shard has spent on a sub-request. The request's own shard applies the throttle
+/// time when it responds.
+pub(crate) fn record_sub_request(cx: &ShardContext, account: QuotaAccount, time: Duration, now: Monotonic) {
+    meter(cx, now).record_request_time(account, time);
+}
+
+impl MeteredRequests {
+    /// Looks up the quotas of a client's request, and charges the `frame_size` bytes of a Produce.
+    pub(super) fn begin(
+        &mut self,
+        cx: &ShardContext,
+        RequestOrigin { request, context }: &RequestOrigin,
+        frame_size: usize,
+        body: &[u8],
+        now: Monotonic,
+    ) {
+        let (api, version, quota) = (context.api_key, context.api_version, route(context.api_key).quota);
+        let account = |quota_type| QuotaAccount::find(&cx.image.client_quotas, quota_type, context);
+        let account_if = |own: Quota, quota_type| if quota == own { account(quota_type) } else { None };
+        let has_response =
+            || api != ApiKey::Produce || ProduceView::new(body, 0, version).is_ok_and(|it| it.acks != 0);
+        let time_account = account(ClientQuotaType::Request).filter(|_| has_response());
+        let fetch_account = account_if(Quota::Fetch, ClientQuotaType::Fetch);
+        // Produce requests overlap. If they were charged when they complete, the connection would start
+        // many more before it is muted.
+        let throttle = account_if(Quota::Produce, ClientQuotaType::Produce)
+            .map(|account| meter(cx, now).record_produce(account, frame_size as u64))
+            .filter(|throttle| !throttle.is_zero());
+        if time_account.is_some() || fetch_account.is_some() || throttle.is_some() || quota == Quota::Mutation
+        {
+            let throttled_until = now + throttle.unwrap_or_default();
+            let fetched_records_size = None;
+            let metered = MeteredRequest {
+                api,
+                version,
+                time_account,
+                fetch_account,
+                fetched_records_size,
+                throttled_until,
+            };
+            self.requests.insert(*request, metered);
+        }
+    }
+
+    /// Returns the maximum record bytes in the response to a Fetch or ShareFetch. A larger response would be
+    /// throttled however long the consumer has waited (KAFKA-9677).
+    pub(super) fn fetch_bytes_max(&self, cx: &ShardContext, request: RequestId) -> i32 {
+        let account = self.requests.get(&request).and_then(|metered| metered.fetch_account);
+        let burst = account.map(|account| account.burst(cx.config.quotas.client_windows).max(1));
+        burst.and_then(|burst| i32::try_from(burst).ok()).unwrap_or(i32::MAX)
+    }
+
+    /// Charges the records of a Fetch, whose bytes `size` returns, before its response is encoded.
+    ///
+    /// Errors: the throttle time in milliseconds, if the response must have no partitions.
+    pub(super) fn try_charge_fetch(
+        &mut self,
+        cx: &ShardContext,
+        request: RequestId,
+        size: impl FnOnce() -> u64,
+        now: Monotonic,
+    ) -> Result<(), i32> {
+        let Some(metered) = self.requests.get_mut(&request) else { return Ok(()) };
+        let Some(account) = metered.fetch_account else { return Ok(()) };
+        let size = size();
+        match meter(cx, now).try_record_fetch(account, size) {
+            Ok(throttle) => {
+                metered.fetched_records_size = Some(size);
+                metered.throttle(throttle, now);
+                Ok(())
+            }
+            Err(throttle) => {
+                // The empty response is free, so that retries do not keep the bucket from draining.
+                metered.fetch_account = None;
+                Err(millis(throttle))
+            }
+        }
+    }
+
+    /// Charges the time for which the pipeline has run, which `elapsed` measures, and completes the request
+    /// unless it is deferred. Its response starts at index `start` of the sink's bytes.
+    ///
+    /// Returns the account for the time of the request's sub-requests.
+    pub fn on_dispatched(
+        &mut self,
+        cx: &ShardContext,
+        (request, dispatch): (RequestId, Dispatch),
+        (sink, start): (&mut ResponseSink, usize),
+        elapsed: impl FnOnce() -> Duration,
+        now: Monotonic,
+    ) -> Option<QuotaAccount> {
+        let metered = self.requests.get_mut(&request)?;
+        let account = metered.time_account;
+        if account.is_some() {
+            let throttle = metered.request_time_throttle(cx, elapsed(), now);
+            metered.throttle(throttle, now);
+        }
+        if dispatch == Dispatch::Deferred {
+            metered.mute(sink, now);
+        } else if let Some(metered) = self.requests.remove(&request) {
+            metered.complete(cx, sink, start, now);
+        }
+        account
+    }
+
+    /// Completes a request whose response was deferred.
+    pub fn on_response(
+        &mut self,
+        cx: &ShardContext,
+        request: RequestId,
+        response: &mut ResponseSink,
+        now: Monotonic,
+    ) {
+        let Some(mut metered) = self.requests.remove(&request) else { return };
+        // Sub-requests and other connections have used the quota meanwhile.
+        let throttle = metered.request_time_throttle(cx, Duration::ZERO, now);
+        metered.throttle(throttle, now);
+        metered.complete(cx, response, 0, now);
+    }
+
+    /// Drops the requests of a closed connection.
+    pub(super) fn disconnected(&mut self, connection: ConnectionId) {
+        self.requests.extract_if(connection.requests(), |_, _| true).for_each(drop);
+    }
+}
+
+impl MeteredRequest {
+    /// Records `time`, and returns the throttle time of the request time quota.
+    fn request_time_throttle(&self, cx: &ShardContext, time: Duration, now: Monotonic) -> Duration {
+        self.time_account.map_or(Duration::ZERO, |account| meter(cx, now).record_request_time(account, time))
+    }
+
+    fn throttle(&mut self, time: Duration, now: Monotonic) {
+        self.throttled_until = self.throttled_until.max(now + time);
+    }
+
+    fn mute(&self, sink: &mut ResponseSink, now: Monotonic) {
+        if self.throttled_until > now {
+            sink.muted_until = sink.muted_until.max(Some(self.throttled_until));
+        }
+    }
+
+    /// Charges the response at index `start` of the sink's bytes, if there is one, and sets its throttle time.
+    fn complete(mut self, cx: &ShardContext, sink: &mut ResponseSink, start: usize, now: Monotonic) {
+        let response =
+            sink.bytes.get_mut(start..).and_then(<[u8]>::split_first_chunk_mut::<FRAME_LENGTH_SIZE>);
+        if let Some((size, frame)) = response {
+            if let Some(account) = self.fetch_account {
+                let size = u64::from(u32::from_be_bytes(*size));
+                let rest = size.saturating_sub(self.fetched_records_size.unwrap_or(0));
+                let throttle = meter(cx, now).record_fetch(account, rest);
+                // The headers around the records of a Fetch throttle only the next one.
+                if self.fetched_records_size.is_none() {
+                    self.throttle(throttle, now);
+                }
+            }
+            // The controller and a throttled Fetch have set a throttle time already. Finding the field in a
+            // Produce response takes decoding it.
+            if self.api != ApiKey::Produce
+                && let Some(ms @ 1..) = throttle_time::read(frame, self.api, self.version)
+            {
+                self.throttle(Duration::from_millis(ms.unsigned_abs().into()), now);
+            }
+            if self.throttled_until > now {
+                throttle_time::write(frame, self.api, self.version, millis(self.throttled_until - now));
+            }
+        }
+        self.mute(sink, now);
+    }
+}
+
+fn meter(cx: &ShardContext, now: Monotonic) -> Meter<'_> {
+    Meter { usage: &cx.budgets.client_quotas, windows: cx.config.quotas.client_windows, now }
+}
+
+/// Converts a throttle time. It is rounded up, so that the client does not resume before the broker does.
+fn millis(time: Duration) -> i32 {
+    i32::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(i32::MAX)
+}
