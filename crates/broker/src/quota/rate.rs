@@ -87,7 +87,7 @@ mod tests {
         Monotonic(0) + Duration::from_millis(ms)
     }
 
-    /// Records each `(time in ms, amount)` under a limit of 1000 per second. Returns the throttle times in ms.
+    /// Records each `(time in ms, amount)` at a limit of 1000 per second. Returns the throttle times in ms.
     fn throttle_times(events: &[(u64, f64)]) -> Vec<u128> {
         let mut rate = SampledRate::default();
         let record = |(ms, amount): &(u64, f64)| {

@@ -32,7 +32,7 @@ impl Throttle {
         }
     }
 
-    /// Runs `future` until `deadline`, or until `timeout` after the end of the throttle time if that is later.
+    /// Runs `future` until `deadline`, or until `timeout` after the throttle time if that is later.
     pub(super) async fn timeout_at<F: Future>(
         &self,
         mut deadline: Instant,

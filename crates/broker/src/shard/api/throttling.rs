@@ -194,7 +194,7 @@ impl MeteredRequest {
         }
     }
 
-    /// Charges the response at index `start` of the sink's bytes, if there is one, and sets its throttle time.
+    /// Charges the response at index `start` of the sink's bytes, if any, and sets its throttle time.
     fn complete(mut self, cx: &ShardContext, sink: &mut ResponseSink, start: usize, now: Monotonic) {
         let response =
             sink.bytes.get_mut(start..).and_then(<[u8]>::split_first_chunk_mut::<FRAME_LENGTH_SIZE>);
