@@ -15,6 +15,7 @@ use crate::root;
 const CONFIG: &str = "crates/metadata/src/config";
 /// The code in which configs take effect.
 const READERS: &[&str] = &[
+    "crates/metadata/src/authorizer.rs",
     "crates/metadata/src/config/support.rs",
     "crates/metadata/src/controller",
     "crates/metadata/src/controller.rs",

@@ -24,5 +24,5 @@ pub mod shard;
 #[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
 
-pub use ottla_metadata::image;
+pub use ottla_metadata::{authorizer, image};
 pub use request::route::is_served;

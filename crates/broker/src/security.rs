@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 pub(crate) mod authorizer;
+pub mod delegation_token;
 pub(crate) mod operations;
 pub mod scram;
 

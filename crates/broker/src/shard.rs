@@ -39,6 +39,7 @@ use crate::peer::{PeerResponse, PeerResponseBody};
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
+use crate::security::authorizer::Authorizer;
 use api::{ApiState, Apis, delayed};
 use context::ShardContext;
 use coordinator::{CoordinatorEvent, CoordinatorRuntime};
@@ -153,12 +154,14 @@ impl Shard {
     ///
     /// Errors: the configs contradict each other.
     pub fn new(setup: ShardSetup, now: Now) -> Result<Self, StaticConfigError> {
+        let config = Arc::new(setup.config_source.broker_at_start(&setup.image)?);
         let cx = ShardContext {
             id: setup.id,
             shard_count: setup.shard_count.max(1),
             identity: setup.identity,
             disk: setup.disk,
-            config: Arc::new(setup.config_source.broker_at_start(&setup.image)?),
+            authorizer: Authorizer::new(&config, &setup.image),
+            config,
             source: setup.config_source,
             image: setup.image,
             budgets: setup.budgets,
@@ -212,6 +215,7 @@ impl Shard {
         elapsed: impl FnOnce() -> Duration,
     ) -> Dispatch {
         let (start, first_effect) = (sink.bytes.len(), self.cx.rpc.effect_count());
+        self.cx.authorizer.tick(now.mono);
         let dispatch = api::pipeline::process(&mut self.apis(), connection, request, frame, sink, now);
         self.dispatch_events(now);
         let Self { cx, api, .. } = self;
@@ -529,6 +533,7 @@ impl Shard {
 
     /// Applies a new metadata image, from the lowest component upward.
     fn on_metadata(&mut self, image: Arc<MetadataImage>, changes: &MetadataChanges, now: Now) {
+        self.cx.authorizer.update(&image);
         self.cx.image = image;
         self.api.on_metadata();
         self.replicas.apply_metadata(&mut self.cx, changes, now);
@@ -545,6 +550,7 @@ impl Shard {
         if self.replicas.tick(&mut self.cx, now) && !self.cx.is_stopping {
             api::evict_idle(&mut self.apis(), now);
         }
+        self.cx.authorizer.tick(now.mono);
         self.cx.rpc.fail_unsent();
         self.cx.topic_creation.expire_failures(now.mono);
     }

@@ -18,15 +18,17 @@ mod placeholder;
 mod static_config;
 pub mod support;
 mod table;
+mod token_secret;
 mod topic;
 pub mod validate;
 mod value;
 
 pub use broker::{
-    Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, GroupCoordinatorConfig, InterNodeConfig,
-    LogManagerConfig, MetadataLogConfig, MigrationPolicy, NetworkConfig, NodeConfig, ProcessRoles,
-    QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows, ReplicationConfig, ShareCoordinatorConfig,
-    ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
+    AuthorizerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelegationTokenConfig,
+    GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy,
+    NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows,
+    ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
+    TransactionConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};
@@ -34,6 +36,7 @@ pub use listeners::{Listener, parse_listeners};
 pub use ottla_protocol::properties::{PropertiesError, parse_properties, properties_text};
 pub use placeholder::{Placeholder, placeholders};
 pub use static_config::{StaticConfig, StaticConfigError};
+pub use token_secret::TokenSecret;
 pub use topic::{AckDurability, TopicConfig};
 pub use value::{ConfigValue, InvalidConfig, double_text};
 

@@ -75,7 +75,7 @@ fn acls_are_rejected_without_authorizer() {
     let mut scenario = Scenario::new(&[1]);
     assert_eq!(create(&mut scenario, &[("orders", LITERAL)]), [54]);
     assert_eq!(delete(&mut scenario, &[(None, ANY)]), [(54, 0)]);
-    assert!(scenario.image().acls.by_id.is_empty());
+    assert!(scenario.image().acls.by_id().is_empty());
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn duplicate_acl_is_stored_once_and_invalid_acl_fails_independently() {
         [0, 42, 0, 42]
     );
     assert_eq!(create(&mut scenario, &[("a", LITERAL), ("a", PREFIXED)]), [0, 0]);
-    assert_eq!(scenario.image().acls.by_id.len(), 2);
+    assert_eq!(scenario.image().acls.by_id().len(), 2);
 }
 
 #[test]
@@ -154,6 +154,6 @@ fn cidr_host_requires_metadata_version_4_4_iv1() {
         let request = CreateAclsRequest { creations: creations.into() };
         let response = scenario.run(|controller, context| controller.create_acls(&request, context));
         assert_eq!(response.results.iter().map(|result| result.error_code).collect::<Vec<_>>(), codes);
-        assert_eq!(scenario.image().acls.by_id.len(), codes.iter().filter(|code| **code == 0).count());
+        assert_eq!(scenario.image().acls.by_id().len(), codes.iter().filter(|code| **code == 0).count());
     }
 }

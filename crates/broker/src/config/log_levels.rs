@@ -9,11 +9,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ottla_metadata::api_error::ApiError;
 
+use crate::security::authorizer::AUDIT_TARGET;
+
 /// Name of the root logger.
 pub const ROOT_LOGGER: &str = "root";
 
 /// The loggers other than root, each with its `tracing` target.
-const LOGGERS: [(&str, &str); 11] = [
+const LOGGERS: [(&str, &str); 12] = [
+    (AUDIT_TARGET, AUDIT_TARGET),
     ("ottla", "ottla"),
     ("ottla.broker", "ottla_broker"),
     ("ottla.broker.node", "ottla_broker::node"),

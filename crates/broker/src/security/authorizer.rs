@@ -1,30 +1,23 @@
-//! The interface between the request pipeline and access control. Source: Kafka `Authorizer`.
+//! Access control for the requests of both planes: the decisions of [`ottla_metadata::authorizer`] for a
+//! request's principal and address, with the audit log.
+//!
+//! Source: Kafka `StandardAuthorizer`, `AuthHelper`.
 
-use ottla_protocol::error::ErrorCode;
+mod audit;
 
+use std::sync::Arc;
+
+use ottla_metadata::authorizer::{self, Requester, Rule};
+pub(crate) use ottla_metadata::authorizer::{CLUSTER_NAME, ResourceType};
+use ottla_metadata::config::{AuthorizerConfig, BrokerConfig};
+use ottla_metadata::image::{AclsImage, MetadataImage};
+use ottla_protocol::time::Monotonic;
+
+use super::Principal;
 use super::operations::AclOperation;
 use crate::request::RequestContext;
-
-/// The type of a resource that ACLs protect. Source: Kafka `ResourceType`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ResourceType {
-    Topic,
-    Group,
-    Cluster,
-    TransactionalId,
-}
-
-impl ResourceType {
-    /// Returns the error for a denied operation on a resource of this type.
-    pub fn denied_error(self) -> ErrorCode {
-        match self {
-            Self::Topic => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-            Self::Group => ErrorCode::GROUP_AUTHORIZATION_FAILED,
-            Self::Cluster => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-            Self::TransactionalId => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-        }
-    }
-}
+pub(crate) use audit::TARGET as AUDIT_TARGET;
+use audit::{AuditLog, Event};
 
 /// An operation on resources of one type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,18 +32,128 @@ impl Permission {
         Self { operation: AclOperation::ClusterAction, resource_type: ResourceType::Cluster };
 }
 
-/// An access control policy. It is called on the connection's shard, and must not block.
-pub(crate) trait Authorizer: Send {
-    /// Returns `true` if the request's principal and client address have `permission` on every resource of
-    /// its type. The pipeline then needs no resource names, and does not decode the request to authorize it.
-    fn allows_all(&self, context: &RequestContext, permission: Permission) -> bool;
+/// The access control policy at one metadata image. A clone increments one reference count, and keeps its
+/// ACLs when the original is updated. The default allows everything, like a node without
+/// `authorizer.class.name`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Authorizer(Option<Arc<Policy>>);
+
+#[derive(Clone, Debug)]
+struct Policy {
+    config: Arc<AuthorizerConfig>,
+    /// `None` until the ACLs are loaded.
+    acls: Option<AclsImage>,
+    audit_log: Arc<AuditLog>,
 }
 
-/// The policy of a broker without `authorizer.class.name`.
-pub(crate) struct AllowAll;
+impl Authorizer {
+    /// Creates an authorizer with the ACLs of `image`.
+    pub fn new(config: &BrokerConfig, image: &MetadataImage) -> Self {
+        let mut authorizer = Self::unloaded(config);
+        authorizer.update(image);
+        authorizer
+    }
 
-impl Authorizer for AllowAll {
-    fn allows_all(&self, _: &RequestContext, _: Permission) -> bool {
-        true
+    /// Creates an authorizer that allows only super users until the first [`Self::update`].
+    pub fn unloaded(config: &BrokerConfig) -> Self {
+        Self(config.authorizer.is_enabled.then(|| {
+            let config = Arc::new(config.authorizer.clone());
+            Arc::new(Policy { config, acls: None, audit_log: Arc::default() })
+        }))
+    }
+
+    /// Replaces all ACLs at once with those of `image`.
+    pub fn update(&mut self, image: &MetadataImage) {
+        if let Some(policy) = &mut self.0 {
+            Arc::make_mut(policy).acls = Some(image.acls.clone());
+        }
+    }
+
+    /// Advances the rate limit of the audit log.
+    pub fn tick(&self, now: Monotonic) {
+        if let Some(policy) = &self.0 {
+            policy.audit_log.tick(now);
+        }
+    }
+
+    /// Returns `true` if `authorizer.class.name` is set.
+    pub fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Returns `true` if the request needs no check for any resource: there is no authorizer, or the
+    /// principal is this node or a super user. While the audit log includes grants, it returns `false` for a
+    /// super user, so that the checks that follow log the resources.
+    pub fn allows_all(&self, context: &RequestContext, _: Permission) -> bool {
+        self.policy(context).is_none_or(|policy| {
+            policy.config.is_super_user(context.principal.name()) && !audit::includes_grants()
+        })
+    }
+
+    /// Returns `true` if the operation is allowed on the resource, and writes the decision to the audit log.
+    pub fn authorize(
+        &self,
+        context: &RequestContext,
+        operation: AclOperation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> bool {
+        self.check(&Event { context, operation, resource_type, name: Some(name) }, AuditLog::access)
+    }
+
+    /// Like [`Self::authorize`], for filtering a list or for a permission that has an alternative. A denial is
+    /// no failed access, so the decision is logged at TRACE.
+    pub fn is_allowed(
+        &self,
+        context: &RequestContext,
+        operation: AclOperation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> bool {
+        self.check(&Event { context, operation, resource_type, name: Some(name) }, AuditLog::filter)
+    }
+
+    /// Like [`Self::authorize`], for at least one resource of the type.
+    pub fn authorize_any(
+        &self,
+        context: &RequestContext,
+        operation: AclOperation,
+        resource_type: ResourceType,
+    ) -> bool {
+        self.check(&Event { context, operation, resource_type, name: None }, AuditLog::access)
+    }
+
+    /// Returns the `AuthorizedOperations` bit field of a resource. Source: KIP-430.
+    pub fn authorized_operations(
+        &self,
+        context: &RequestContext,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> i32 {
+        let operations = resource_type.operations().iter();
+        let allowed =
+            operations.filter(|operation| self.is_allowed(context, **operation, resource_type, name));
+        allowed.fold(0, |field, operation| field | (1 << *operation as u8))
+    }
+
+    /// Returns the policy that applies to the request, or `None` if it is allowed everything.
+    fn policy(&self, context: &RequestContext) -> Option<&Policy> {
+        self.0.as_deref().filter(|_| context.principal != Principal::Internal)
+    }
+
+    fn check(&self, event: &Event<'_>, log: fn(&AuditLog, &Event<'_>, Rule<'_>)) -> bool {
+        let Event { context, operation, resource_type, name } = *event;
+        let Some(Policy { config, acls, audit_log }) = self.policy(context) else { return true };
+        let requester = Requester { user: context.principal.name(), address: context.client_address };
+        let rule = match (acls, name) {
+            (Some(acls), Some(name)) => {
+                authorizer::decide(config, acls, requester, operation, resource_type, name)
+            }
+            (Some(acls), None) => authorizer::decide_any(config, acls, requester, operation, resource_type),
+            (None, _) if config.is_super_user(requester.user) => Rule::SuperUser,
+            (None, _) => Rule::DefaultDeny,
+        };
+        log(audit_log, event, rule);
+        rule.is_allowed()
     }
 }

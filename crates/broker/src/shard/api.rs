@@ -13,7 +13,6 @@ use ottla_protocol::wire::{DecodeError, Reader};
 use crate::log_throttle::LogThrottle;
 use crate::message::NodeMessage;
 use crate::request::{ConnectionId, RequestContext, RequestId};
-use crate::security::authorizer::{AllowAll, Authorizer};
 use crate::shard::context::ShardContext;
 use crate::shard::coordinator::CoordinatorRuntime;
 use crate::shard::purgatory::Purgatory;
@@ -81,7 +80,6 @@ pub(crate) struct ApiState {
     /// Connections on which other brokers send heartbeats to this node's controller.
     heartbeat_connections: BTreeSet<ConnectionId>,
     rejection_log: LogThrottle,
-    authorizer: Box<dyn Authorizer>,
     /// The requests in flight, for the request log. Empty unless trace logging is enabled.
     traced_requests: BTreeMap<RequestId, RequestContext>,
 }
@@ -113,7 +111,6 @@ impl ApiState {
             api_versions: ApiVersionsCache::default(),
             heartbeat_connections: BTreeSet::new(),
             rejection_log: LogThrottle::default(),
-            authorizer: Box::new(AllowAll),
             traced_requests: BTreeMap::new(),
         }
     }
@@ -122,12 +119,6 @@ impl ApiState {
     pub fn next_deadline(&self) -> Monotonic {
         let purgatory = self.purgatory.next_deadline().unwrap_or(Monotonic::NEVER);
         purgatory.min(self.request_memory.next_deadline()).min(self.validation_queue.next_deadline())
-    }
-
-    /// Replaces the authorizer.
-    #[cfg(test)]
-    pub fn set_authorizer(&mut self, authorizer: Box<dyn Authorizer>) {
-        self.authorizer = authorizer;
     }
 
     /// Drops the cached responses that depend on the metadata image.

@@ -24,6 +24,7 @@ use crate::kraft_level::KRaftLevel;
 use crate::peer::{PeerAddress, PeerBody, PeerChannel};
 use crate::request::response::{self, ResponseSink};
 use crate::request::{RequestId, RequestOrigin, ShardId};
+use crate::security::authorizer::Authorizer;
 use crate::shard::rpc::Rpc;
 use crate::shard::rpc::fan_out::{CoordinatorRequest, SubResponse};
 use crate::shard::rpc::outbound::OutboundRequestKind;
@@ -55,6 +56,8 @@ pub(crate) struct ShardContext {
     pub source: ConfigResolver,
     pub config: Arc<BrokerConfig>,
     pub image: Arc<MetadataImage>,
+    /// Has the ACLs of `image`.
+    pub authorizer: Authorizer,
     pub budgets: BrokerBudgets,
     pub rpc: Rpc,
     pub topic_creation: TopicCreation,

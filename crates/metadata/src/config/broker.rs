@@ -7,11 +7,12 @@
 
 mod resolve;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_protocol::types::BrokerId;
 
-use super::{Listener, TopicConfig};
+use super::{Listener, TokenSecret, TopicConfig};
 
 /// The resolved configuration of a node. Resolve it again when dynamic broker configs change.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +25,10 @@ pub struct BrokerConfig {
     pub quotas: QuotaConfig,
     /// Connections and requests to other nodes.
     pub inter_node: InterNodeConfig,
+    /// Access control.
+    pub authorizer: AuthorizerConfig,
+    /// Delegation tokens.
+    pub delegation_tokens: DelegationTokenConfig,
     /// Topic creation and deletion.
     pub topics: TopicDefaults,
     /// Default configs for topics without overrides.
@@ -164,6 +169,30 @@ pub struct InterNodeConfig {
     /// `replica.socket.receive.buffer.bytes`; `None` if it is -1 or not set. Kafka's default of 64 KiB would
     /// turn off the kernel's tuning and limit replication to 64 KiB per round trip.
     pub fetcher_receive_buffer_bytes: Option<u32>,
+}
+
+/// Access control. Source: Kafka `StandardAuthorizer.configure`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AuthorizerConfig {
+    /// Whether `authorizer.class.name` is set.
+    pub is_enabled: bool,
+    /// The names in `super.users`, without their principal type.
+    pub super_users: BTreeSet<String>,
+    /// `allow.everyone.if.no.acl.found`.
+    pub allows_if_no_acl_found: bool,
+}
+
+/// Delegation tokens (KIP-48). Times are in milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DelegationTokenConfig {
+    /// `delegation.token.secret.key`; `None` disables tokens.
+    pub secret: Option<TokenSecret>,
+    /// `delegation.token.max.lifetime.ms`.
+    pub lifetime_ms_max: i64,
+    /// `delegation.token.expiry.time.ms`.
+    pub renew_period_ms_max: i64,
+    /// `delegation.token.expiry.check.interval.ms`.
+    pub expiry_check_interval_ms: i64,
 }
 
 /// Settings for topic creation and deletion.

@@ -176,7 +176,7 @@ mod tests {
             assert_eq!(reason(def.name).is_none(), def.status == Status::Implemented, "{}", def.name);
         }
         assert_eq!(reason("listener.name.a.max.connections"), None);
-        for key in ["listener.name.A.max.connections", "listener.name.a.message.max.bytes", "super.users"] {
+        for key in ["listener.name.A.max.connections", "listener.name.a.message.max.bytes", "no.such.key"] {
             assert!(reason(key).is_some(), "{key}");
         }
     }

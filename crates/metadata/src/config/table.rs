@@ -67,10 +67,11 @@ const fn internal(
 
 /// Kafka's broker keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static BROKER_CONFIGS: [ConfigDef; 379] = [
+pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("add.partitions.to.txn.retry.backoff.max.ms", Int, Text("100"), AtLeast(0.0), ReadOnly, "total time for which the broker retries implicitly adding a partition to a transaction", Implemented),
     key("add.partitions.to.txn.retry.backoff.ms", Int, Text("20"), AtLeast(1.0), ReadOnly, "backoff before the broker retries adding a partition to a transaction after CONCURRENT_TRANSACTIONS", Implemented),
     key("advertised.listeners", List, Null, ListOf(NotEmpty, &[]), ReadOnly, "addresses advertised to clients; a controller may also list its controller listeners", Implemented),
+    internal("allow.everyone.if.no.acl.found", Boolean, Text("false"), Any, ReadOnly, "allow every operation on a resource that no ACL covers", Implemented),
     key("alter.config.policy.class.name", Class, Null, Any, ReadOnly, "config change policy plug-in (runs on controller)", Rejected(PLUGIN)),
     key("alter.log.dirs.replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "number of quota windows for moves between log directories", NotApplicable(NO_WINDOWS)),
     key("alter.log.dirs.replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "length of a quota window for moves between log directories", NotApplicable(NO_WINDOWS)),
@@ -431,6 +432,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 379] = [
     key("ssl.truststore.location", String, Null, Any, PerBroker, "TLS: truststore location", NotYet(TLS)),
     key("ssl.truststore.password", Password, Null, Any, PerBroker, "TLS: truststore password", NotYet(TLS)),
     key("ssl.truststore.type", String, Text("JKS"), Any, PerBroker, "TLS: truststore type", NotYet(TLS)),
+    internal("super.users", String, Text(""), Any, ReadOnly, "principals that are allowed every operation, separated by semicolons", Implemented),
     key("telemetry.max.bytes", Int, Text("1048576"), AtLeast(1.0), ReadOnly, "maximum size of a PushTelemetry payload", NotYet(TELEMETRY)),
     key("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Text("10000"), AtLeast(1.0), ReadOnly, "interval between checks for timed-out transactions", Implemented),
     key("transaction.max.timeout.ms", Int, Text("900000"), AtLeast(1.0), ReadOnly, "maximum transaction timeout that a client may request", Implemented),

@@ -1,4 +1,4 @@
-//! CreateAcls, DeleteAcls and DescribeAcls. This module stores and looks up ACLs; it does not enforce them.
+//! CreateAcls, DeleteAcls and DescribeAcls. [`crate::authorizer`] evaluates the stored ACLs.
 //!
 //! Source: KIP-140, KIP-290, KIP-801; Kafka `AclApis`, `AclControlManager`.
 
@@ -101,7 +101,7 @@ impl Controller {
                 Err(error) => creation_error(&error),
             });
         }
-        for acl in self.latest.acls.by_id.values() {
+        for acl in self.latest.acls.by_id().values() {
             missing.remove(&**acl);
         }
         let mut random = Random::new(seed);
@@ -122,7 +122,7 @@ struct DeletionSearch<'a> {
 
 impl<'a> DeletionSearch<'a> {
     fn new(image: &'a AclsImage) -> Self {
-        let mut acls: Vec<_> = image.by_id.iter().map(|(id, acl)| (*id, &**acl)).collect();
+        let mut acls: Vec<_> = image.by_id().iter().map(|(id, acl)| (*id, &**acl)).collect();
         acls.sort_by_key(|(_, acl)| &acl.resource_name);
         let (matches_left, bytes_left) = (RECORDS_PER_REQUEST_MAX, MATCHED_BYTES_MAX);
         Self { comparisons_left: COMPARISONS_MAX.max(acls.len()), acls, matches_left, bytes_left }

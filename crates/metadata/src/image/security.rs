@@ -7,6 +7,8 @@ use imbl::OrdMap;
 use ottla_protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use ottla_protocol::types::Uuid;
 
+use crate::authorizer::index::AclIndex;
+
 /// One access control entry. The `i8` fields hold the codes used in records (Kafka `ResourceType`,
 /// `PatternType`, `AclOperation`, `AclPermissionType`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,11 +46,51 @@ impl StandardAcl {
     }
 }
 
-/// All access control entries by id.
-#[derive(Clone, Debug, Default, PartialEq)]
+/// All access control entries, with the index that authorization uses.
+#[derive(Clone, Default)]
 pub struct AclsImage {
-    /// Entries by id.
-    pub by_id: OrdMap<Uuid, Arc<StandardAcl>>,
+    by_id: OrdMap<Uuid, Arc<StandardAcl>>,
+    /// Derived from `by_id`.
+    index: AclIndex,
+}
+
+impl AclsImage {
+    /// Returns the entries by id.
+    #[must_use]
+    pub fn by_id(&self) -> &OrdMap<Uuid, Arc<StandardAcl>> {
+        &self.by_id
+    }
+
+    /// Adds an entry, which replaces any other with this id.
+    pub fn insert(&mut self, id: Uuid, acl: StandardAcl) {
+        self.remove(id);
+        let acl = Arc::new(acl);
+        self.index.insert(id, &acl);
+        self.by_id.insert(id, acl);
+    }
+
+    /// Removes the entry with this id, if there is one.
+    pub fn remove(&mut self, id: Uuid) {
+        if let Some(acl) = self.by_id.remove(&id) {
+            self.index.remove(id, &acl);
+        }
+    }
+
+    pub(crate) fn index(&self) -> &AclIndex {
+        &self.index
+    }
+}
+
+impl PartialEq for AclsImage {
+    fn eq(&self, other: &Self) -> bool {
+        self.by_id == other.by_id
+    }
+}
+
+impl std::fmt::Debug for AclsImage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.by_id.fmt(f)
+    }
 }
 
 /// The id of a SCRAM mechanism in records and on the wire.

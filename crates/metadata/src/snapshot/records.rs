@@ -184,7 +184,7 @@ fn quotas(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
 }
 
 fn security(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
-    records.extend(image.acls.by_id.iter().map(|(id, acl)| acl.record(*id).into()));
+    records.extend(image.acls.by_id().iter().map(|(id, acl)| acl.record(*id).into()));
     for ((mechanism, name), credential) in &image.scram.credentials {
         let record = UserScramCredentialRecord {
             name: name.to_string(),

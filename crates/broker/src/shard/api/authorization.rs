@@ -39,7 +39,7 @@ pub(super) fn authorize(
     if context.principal == Principal::Internal {
         return Ok(Authorization::Allowed);
     }
-    let authorizer = &apis.state.authorizer;
+    let authorizer = &apis.cx.authorizer;
     if listener == Listener::Broker && is_inter_broker(route.inter_broker, context.api_version, body)? {
         let is_allowed = *context.listener == *apis.cx.config.node.inter_broker_listener
             && authorizer.allows_all(context, Permission::CLUSTER_ACTION);

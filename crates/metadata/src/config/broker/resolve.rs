@@ -5,15 +5,17 @@ use std::time::Duration;
 use ottla_protocol::types::BrokerId;
 
 use super::{
-    Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, GroupCoordinatorConfig, InterNodeConfig,
-    LogManagerConfig, MetadataLogConfig, MigrationPolicy, NetworkConfig, NodeConfig, ProcessRoles,
-    QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows, ReplicationConfig, ShareCoordinatorConfig,
-    ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
+    AuthorizerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelegationTokenConfig,
+    GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy,
+    NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows,
+    ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
+    TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::validate::assignor_name;
 use crate::config::{
-    ConfigLayers, ConfigValue, Listener, StaticConfigError, TopicConfig, broker_def, parse_listeners,
+    ConfigLayers, ConfigValue, Listener, StaticConfigError, TokenSecret, TopicConfig, broker_def,
+    parse_listeners,
 };
 use crate::topic_name::INTERNAL_TOPICS;
 
@@ -30,6 +32,8 @@ impl BrokerConfig {
             network: keys.network(),
             quotas: keys.quotas(),
             inter_node: keys.inter_node(),
+            authorizer: keys.authorizer()?,
+            delegation_tokens: keys.delegation_tokens(),
             topics: keys.topics(),
             topic_config: TopicConfig::defaults(layers),
             log_manager: keys.log_manager(),
@@ -299,6 +303,42 @@ impl Keys<'_> {
             fetcher_receive_buffer_bytes: u32::try_from(self.int(buffer))
                 .ok()
                 .filter(|_| self.is_set(buffer)),
+        }
+    }
+
+    fn authorizer(&self) -> Result<AuthorizerConfig, StaticConfigError> {
+        let is_enabled = self.text("authorizer.class.name").is_some_and(|name| !name.is_empty());
+        let listed = self.text("super.users").filter(|_| is_enabled).unwrap_or_default();
+        let mut config = AuthorizerConfig {
+            is_enabled,
+            allows_if_no_acl_found: self.boolean("allow.everyone.if.no.acl.found"),
+            ..Default::default()
+        };
+        for principal in listed.split(';').map(str::trim).filter(|principal| !principal.is_empty()) {
+            match principal.split_once(':') {
+                Some(("User", name)) => config.super_users.extend([name.to_owned()]),
+                // No connection has a principal of another type.
+                Some(_) => {}
+                None => {
+                    return Err(StaticConfigError::InvalidValue(format!(
+                        "Invalid value {principal} for configuration super.users: write each principal as \
+                         User:<name>, and separate them with semicolons"
+                    )));
+                }
+            }
+        }
+        Ok(config)
+    }
+
+    fn delegation_tokens(&self) -> DelegationTokenConfig {
+        DelegationTokenConfig {
+            secret: match self.value("delegation.token.secret.key") {
+                Some(ConfigValue::Password(key)) => TokenSecret::new(&key),
+                _ => None,
+            },
+            lifetime_ms_max: self.long("delegation.token.max.lifetime.ms"),
+            renew_period_ms_max: self.long("delegation.token.expiry.time.ms"),
+            expiry_check_interval_ms: self.long("delegation.token.expiry.check.interval.ms"),
         }
     }
 

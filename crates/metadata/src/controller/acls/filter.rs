@@ -61,7 +61,7 @@ filter_from!(DeleteAclsFilter, DescribeAclsRequest);
 impl Filter<'_> {
     /// Returns the matching ACLs with their ids.
     pub(super) fn find<'i>(&self, acls: &'i AclsImage) -> impl Iterator<Item = (Uuid, &'i StandardAcl)> {
-        acls.by_id.iter().map(|(id, acl)| (*id, &**acl)).filter(|(_, acl)| self.matches(acl))
+        acls.by_id().iter().map(|(id, acl)| (*id, &**acl)).filter(|(_, acl)| self.matches(acl))
     }
 
     /// Errors: `INVALID_REQUEST` if a field has an unknown code.

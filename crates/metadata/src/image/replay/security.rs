@@ -20,11 +20,11 @@ impl MetadataImage {
                     operation: record.operation,
                     permission_type: record.permission_type,
                 };
-                self.acls.by_id.insert(record.id, Arc::new(acl));
+                self.acls.insert(record.id, acl);
                 changes.acls = true;
             }
             MetadataRecord::RemoveAccessControlEntry(record) => {
-                self.acls.by_id.remove(&record.id);
+                self.acls.remove(record.id);
                 changes.acls = true;
             }
             MetadataRecord::UserScramCredential(record) => {

@@ -1,0 +1,170 @@
+//! Authorization decisions from the ACLs of a metadata image.
+//!
+//! The first rule that applies decides: a super user is allowed; any matching DENY denies; any matching ALLOW
+//! allows; `allow.everyone.if.no.acl.found` allows if no ACL of any principal covers the resource; everything
+//! else is denied.
+//!
+//! Source: KIP-801; Kafka `StandardAuthorizerData`.
+
+mod action;
+mod host;
+pub(crate) mod index;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::net::IpAddr;
+
+use ottla_protocol::types::Uuid;
+
+use crate::config::AuthorizerConfig;
+use crate::image::{AclsImage, StandardAcl};
+pub use action::{AclOperation, CLUSTER_NAME, ResourceType};
+use index::{ALL_OPERATIONS, Grantee, Pattern, Section};
+
+/// The only supported value of `authorizer.class.name`.
+pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+/// The sender of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct Requester<'a> {
+    /// The name of the principal, without `User:`.
+    pub user: &'a str,
+    /// The client's IP address.
+    pub address: IpAddr,
+}
+
+/// The rule that decides an authorization. Its `Display` form names it as Kafka's audit log does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rule<'a> {
+    /// Allowed: the principal is in `super.users`.
+    SuperUser,
+    /// Denied by this ACL.
+    Deny(&'a StandardAcl),
+    /// Allowed by this ACL.
+    Allow(&'a StandardAcl),
+    /// Allowed: no ACL covers the resource, and `allow.everyone.if.no.acl.found` is set.
+    DefaultAllow,
+    /// Denied: no ACL allows the operation.
+    DefaultDeny,
+}
+
+impl Rule<'_> {
+    /// Returns `true` if the rule allows the operation.
+    #[must_use]
+    pub fn is_allowed(self) -> bool {
+        matches!(self, Self::SuperUser | Self::Allow(_) | Self::DefaultAllow)
+    }
+}
+
+impl fmt::Display for Rule<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::SuperUser => f.write_str("SuperUser"),
+            Self::Deny(acl) | Self::Allow(acl) => write!(f, "MatchingAcl({acl})"),
+            Self::DefaultAllow => f.write_str("DefaultAllow"),
+            Self::DefaultDeny => f.write_str("DefaultDeny"),
+        }
+    }
+}
+
+impl AuthorizerConfig {
+    /// Returns `true` if `User:<user>` is in `super.users`.
+    #[must_use]
+    pub fn is_super_user(&self, user: &str) -> bool {
+        self.super_users.contains(user)
+    }
+}
+
+/// Returns the rule that decides an operation on the resource `name`, whether or not `config` enables the
+/// authorizer. The lookup reads a few index entries, however many ACLs there are.
+#[must_use]
+pub fn decide<'a>(
+    config: &AuthorizerConfig,
+    acls: &'a AclsImage,
+    requester: Requester<'_>,
+    operation: AclOperation,
+    resource_type: ResourceType,
+    name: &str,
+) -> Rule<'a> {
+    if config.is_super_user(requester.user) {
+        return Rule::SuperUser;
+    }
+    let (index, resource) = (acls.index(), Pattern::literal(name));
+    let mut allow = None;
+    for grantee in index.grantees(resource_type, requester) {
+        if let Some(acl) = denials(grantee, operation).find_map(|section| index.find(section, resource)) {
+            return Rule::Deny(acl);
+        }
+        let mut sections = grants(grantee, operation).chain(implied_grants(grantee, operation));
+        allow = allow.or_else(|| sections.find_map(|section| index.find(section, resource)));
+    }
+    let is_uncovered = || index.find(Section::every_acl(resource_type as i8), resource).is_none();
+    match allow {
+        Some(acl) => Rule::Allow(acl),
+        None if config.allows_if_no_acl_found && is_uncovered() => Rule::DefaultAllow,
+        None => Rule::DefaultDeny,
+    }
+}
+
+/// Returns the rule that decides whether the operation is allowed on at least one resource of a type: some
+/// ALLOW must not be entirely covered by a DENY.
+///
+/// Source: KIP-679; Kafka `Authorizer.authorizeByResourceType`.
+#[must_use]
+pub fn decide_any<'a>(
+    config: &AuthorizerConfig,
+    acls: &'a AclsImage,
+    requester: Requester<'_>,
+    operation: AclOperation,
+    resource_type: ResourceType,
+) -> Rule<'a> {
+    // Kafka tries this name first, which covers super users and `allow.everyone.if.no.acl.found`.
+    let first = decide(config, acls, requester, operation, resource_type, "hardcode");
+    if first.is_allowed() {
+        return first;
+    }
+    let index = acls.index();
+    let grantees: Vec<_> = index.grantees(resource_type, requester).collect();
+    let denied: Vec<_> = grantees.iter().flat_map(|grantee| denials(*grantee, operation)).collect();
+    let mut granted = grantees.iter().flat_map(|grantee| grants(*grantee, operation));
+    granted.find_map(|section| index.find_uncovered(section, &denied)).map_or(Rule::DefaultDeny, Rule::Allow)
+}
+
+fn denials(grantee: Grantee<'_>, operation: AclOperation) -> impl Iterator<Item = Section<'_>> {
+    [operation as i8, ALL_OPERATIONS].into_iter().map(move |code| grantee.denials(code))
+}
+
+fn grants(grantee: Grantee<'_>, operation: AclOperation) -> impl Iterator<Item = Section<'_>> {
+    [operation as i8, ALL_OPERATIONS].into_iter().map(move |code| grantee.grants(code))
+}
+
+fn implied_grants(grantee: Grantee<'_>, operation: AclOperation) -> impl Iterator<Item = Section<'_>> {
+    operation.implied_by().iter().map(move |implying| grantee.grants(*implying as i8))
+}
+
+impl FromIterator<StandardAcl> for AclsImage {
+    /// Creates an image from ACLs whose ids are unknown, such as those of a DescribeAcls response.
+    fn from_iter<I: IntoIterator<Item = StandardAcl>>(acls: I) -> Self {
+        let mut image = Self::default();
+        for (id, acl) in (1..).zip(acls) {
+            image.insert(Uuid::from_u128(id), acl);
+        }
+        image
+    }
+}
+
+impl fmt::Display for StandardAcl {
+    /// Writes, for example, `ALLOW User:alice from * READ on Topic:PREFIXED:orders`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let permission = if self.permission_type == index::ALLOW { "ALLOW" } else { "DENY" };
+        let pattern = if self.pattern_type == index::PREFIXED { "PREFIXED" } else { "LITERAL" };
+        let operation = match self.operation {
+            ALL_OPERATIONS => "ALL",
+            code => AclOperation::from_code(code).map_or("UNKNOWN", AclOperation::name),
+        };
+        let resource = ResourceType::from_code(self.resource_type).map_or("Unknown", ResourceType::name);
+        let Self { principal, host, resource_name, .. } = self;
+        write!(f, "{permission} {principal} from {host} {operation} on {resource}:{pattern}:{resource_name}")
+    }
+}
