@@ -7,6 +7,7 @@
 //! supervisor      listeners, watchdog, the control plane's connections to other nodes
 //! node thread     control plane: metadata log, controller, metadata image
 //! shard threads   data plane: connections, partitions, coordinators
+//! TLS threads     handshakes of each TLS listener; reloading of key stores
 //! job threads     syncs, cold reads, compaction; pools per log directory, shared by all other threads
 //! ```
 //!
@@ -14,7 +15,7 @@
 //! controller listeners from the start, while the data shards wait for the cluster metadata and recover their
 //! logs.
 //!
-//! The modules depend on each other in one direction: `runtime` → `inter_broker` → `network`.
+//! The modules depend on each other in one direction: `runtime` → `inter_broker` → `network` → `security`.
 
 mod config_providers;
 mod embedded;
@@ -24,6 +25,7 @@ mod network;
 mod options;
 mod process;
 mod runtime;
+mod security;
 mod seed;
 
 pub use embedded::EmbeddedBroker;

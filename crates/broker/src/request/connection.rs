@@ -24,6 +24,12 @@ impl ConnectionState {
         Self { id, remote_addr, listener, principal: Principal::Anonymous, client_id: None }
     }
 
+    /// Sets the principal that the TLS handshake has established.
+    #[must_use]
+    pub fn with_principal(self, principal: Principal) -> Self {
+        Self { principal, ..self }
+    }
+
     /// Returns the connection's id.
     #[must_use]
     pub fn id(&self) -> ConnectionId {
@@ -42,7 +48,7 @@ impl ConnectionState {
         &self.listener
     }
 
-    /// Returns the connection's principal. No listener authenticates, so it is always anonymous.
+    /// Returns the connection's principal.
     #[must_use]
     pub fn principal(&self) -> &Principal {
         &self.principal

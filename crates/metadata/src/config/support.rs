@@ -1,6 +1,7 @@
 //! Settings that Ottla cannot honor. Those that request protection or durability are rejected; all others
 //! produce a warning (docs/decisions/0033).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::listeners::parse_protocol_map;
@@ -49,8 +50,8 @@ pub(crate) fn check_dynamic(key: &str, value: &str) -> Result<(), String> {
         return Err(format!("{key} cannot be set: config providers work only in the configuration file"));
     }
     let plain = listener_scoped(key).unwrap_or(key);
-    if plain.starts_with("ssl.") || plain.starts_with("sasl.") {
-        return Err(format!("{key} cannot be set: Ottla does not support TLS and SASL yet"));
+    if plain.starts_with("sasl.") {
+        return Err(format!("{key} cannot be set: Ottla does not support SASL yet"));
     }
     Ok(())
 }
@@ -69,6 +70,7 @@ pub fn why_ignored(kind: ConfigResourceType, key: &str, value: &str) -> Option<&
             Some("the listener name in a key must be in lower case")
         }
         Status::Implemented if matches!(def.name, "max.connections" | "max.connection.creation.rate") => None,
+        Status::Implemented if def.name.starts_with("ssl.") => None,
         Status::Implemented => Some("the key cannot be set for one listener"),
         Status::Rejected(_) if is_default(def, value) => None,
         Status::NotYet(reason) | Status::NotApplicable(reason) | Status::Rejected(reason) => Some(reason),
@@ -95,25 +97,40 @@ fn is_default(def: &ConfigDef, value: &str) -> bool {
         || def.default_text().is_some_and(|default| def.parse(default) == def.parse(value))
 }
 
-/// Rejects TLS and SASL on the listeners that the node binds, and on the controller listener, which a broker
-/// without the controller role connects to but does not bind.
-fn check_listeners(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
+/// Returns the security protocol of each listener name (`listener.security.protocol.map`).
+///
+/// Errors: the map is malformed.
+pub fn listener_protocols(
+    layers: &ConfigLayers,
+) -> Result<BTreeMap<String, SecurityProtocol>, StaticConfigError> {
     const PROTOCOL_MAP: &str = "listener.security.protocol.map";
-    let value = |key| broker_def(key).and_then(|def| layers.value(def));
-    let list = |key| match value(key) {
+    let map = broker_def(PROTOCOL_MAP).and_then(|def| layers.value(def));
+    let map = map.map(|map| map.to_string()).unwrap_or_default();
+    let is_default = layers.set_in(PROTOCOL_MAP).next().is_none();
+    parse_protocol_map(&map, is_default, &list(layers, "controller.listener.names"))
+}
+
+fn list(layers: &ConfigLayers, key: &str) -> Vec<String> {
+    match broker_def(key).and_then(|def| layers.value(def)) {
         Some(ConfigValue::List(items)) => items,
         _ => Vec::new(),
-    };
-    let controllers = list("controller.listener.names");
-    let map = value(PROTOCOL_MAP).map(|map| map.to_string()).unwrap_or_default();
-    let protocols = parse_protocol_map(&map, layers.set_in(PROTOCOL_MAP).next().is_none(), &controllers)?;
-    let listeners = list("listeners");
+    }
+}
+
+/// Rejects SASL on the listeners that the node binds, and on the controller listener, which a broker without
+/// the controller role connects to but does not bind.
+fn check_listeners(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
+    let (listeners, controllers) = (list(layers, "listeners"), list(layers, "controller.listener.names"));
+    let protocols = listener_protocols(layers)?;
     let bound = listeners.iter().filter_map(|listener| Some(listener.split_once("://")?.0));
     for name in bound.chain(controllers.first().map(String::as_str)).map(str::to_uppercase) {
-        if let Some(protocol) = protocols.get(&name).filter(|it| **it != SecurityProtocol::PLAINTEXT) {
+        if let Some(protocol) = protocols
+            .get(&name)
+            .filter(|it| !matches!(**it, SecurityProtocol::PLAINTEXT | SecurityProtocol::SSL))
+        {
             return Err(StaticConfigError::Unsupported(format!(
-                "listener {name} uses {}, and Ottla supports only PLAINTEXT so far. Remove the listener, or \
-                 keep this node on Apache Kafka",
+                "listener {name} uses {}, and Ottla supports only PLAINTEXT and SSL so far. Remove the \
+                 listener, or keep this node on Apache Kafka",
                 protocol.name()
             )));
         }
@@ -139,7 +156,6 @@ mod tests {
             "client.quota.callback.class=a.Quota",
             "principal.builder.class=a.Builder",
             "listener.name.plaintext.principal.builder.class=a.Builder",
-            "ssl.client.auth=required",
             "group.share.persister.class.name=a.Persister",
             "group.streams.assignors=sticky,a.Assignor",
             "remote.log.storage.system.enable=TRUE",

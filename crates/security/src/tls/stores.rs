@@ -52,6 +52,12 @@ impl Stores {
         Ok(Self { keys, key_store_key, trust_store: trust_store.map(Arc::new), trust_store_key })
     }
 
+    /// Returns `false` if the public roots of the operating system are trusted instead.
+    #[must_use]
+    pub fn has_trust_store(&self) -> bool {
+        self.trust_store.is_some()
+    }
+
     /// Returns the configured trust store, or else the public roots of the operating system.
     pub(super) fn trust(&self) -> Arc<TrustStore> {
         static SYSTEM_ROOTS: OnceLock<Arc<TrustStore>> = OnceLock::new();

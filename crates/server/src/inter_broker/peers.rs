@@ -15,7 +15,7 @@ use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use ottla_broker::config::{BrokerConfig, InterNodeConfig};
 use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::peer::{PeerAddress, PeerChannel, PeerError, PeerRequest, PeerResponse, PeerResponseBody};
 use ottla_client::{
-    Address, ConnectError, ConnectFailure, ConnectionOptions, Pipeline, RequestError, Resolver,
+    Address, ConnectError, ConnectFailure, ConnectionOptions, Pipeline, RequestError, Resolver, connect_tcp,
 };
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::Monotonic;
@@ -32,6 +32,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::transport::configure_keepalive;
+use crate::security::NodeSecurity;
 
 /// Maximum number of unsent requests per channel.
 const QUEUE_MAX: usize = 1024;
@@ -60,22 +61,24 @@ pub(crate) struct PeerOptions {
     client_id: String,
     config: InterNodeConfig,
     resolver: Resolver,
+    security: Arc<NodeSecurity>,
 }
 
 impl PeerOptions {
-    pub(crate) fn new(config: &BrokerConfig) -> Self {
+    pub(crate) fn new(config: &BrokerConfig, security: Arc<NodeSecurity>) -> Self {
         let client_id = format!("ottla-{}", config.node.id);
-        Self { client_id, config: config.inter_node, resolver: Resolver::default() }
+        Self { client_id, config: config.inter_node, resolver: Resolver::default(), security }
     }
 
     /// Returns the options of a connection attempt that follows `failures` failed ones. The setup timeout
     /// doubles with each failure (KIP-601).
-    fn connection(&self, channel: PeerChannel, failures: u32) -> ConnectionOptions {
+    fn connection(&self, channel: PeerChannel, listener: &str, failures: u32) -> ConnectionOptions {
         let doubled = self.config.connection_setup_timeout.saturating_mul(1 << failures.min(16));
         let is_fetcher = matches!(channel, PeerChannel::Fetcher(_));
         ConnectionOptions {
             client_id: self.client_id.clone(),
             connect_timeout: doubled.min(self.config.connection_setup_timeout_max),
+            tls: self.security.tls.client(listener),
             resolver: self.resolver.clone(),
             receive_buffer_bytes: self.config.fetcher_receive_buffer_bytes.filter(|_| is_fetcher),
             configure_socket: Some(configure_keepalive),
@@ -167,6 +170,7 @@ struct InFlightRequest {
 struct Channel {
     kind: PeerChannel,
     address: Address,
+    listener: Arc<str>,
     options: PeerOptions,
     on_response: ResponseHandler,
     queue: Rc<Queue>,
@@ -184,6 +188,7 @@ impl Channel {
         Self {
             kind: first.channel,
             address: Address::new(&*first.to.host, first.to.port),
+            listener: Arc::clone(&first.to.listener),
             options,
             on_response,
             queue: Rc::default(),
@@ -297,19 +302,26 @@ impl Channel {
     }
 
     async fn connect(&mut self) -> Result<Pipeline, PeerError> {
-        let options = self.options.connection(self.kind, self.failures);
+        let options = self.options.connection(self.kind, &self.listener, self.failures);
         let attempt = async {
             if self.retry_at > Instant::now() {
                 sleep_until(self.retry_at).await;
             }
-            Pipeline::connect(&self.address, &options).await
+            if self.options.security.can_connect(&self.listener) {
+                Pipeline::connect(&self.address, &options).await.map(Some)
+            } else {
+                check_port(&self.address, &options).await.map(|()| None)
+            }
         };
         let connected = tokio::select! {
             biased;
             connected = attempt => connected,
             never = self.expire_queued() => match never {},
         };
-        connected.inspect(|_| self.failures = 0).map_err(|error| self.connect_failed(&error))
+        connected
+            .inspect(|_| self.failures = 0)
+            .map_err(|error| self.connect_failed(&error))?
+            .ok_or(PeerError::Disconnected)
     }
 
     /// Fails the queued requests that have waited too long for the connection. Runs until it is dropped.
@@ -366,6 +378,14 @@ impl Channel {
             _ => PeerError::Unreachable,
         }
     }
+}
+
+/// Opens a TCP connection and closes it. The failure detector probes every listener of a broker, also those
+/// for which this node has no credentials, and needs only to know whether the port is closed.
+async fn check_port(address: &Address, options: &ConnectionOptions) -> Result<(), ConnectError> {
+    let connected = tokio::time::timeout(options.connect_timeout, connect_tcp(address, options)).await;
+    let connected = connected.unwrap_or(Err(ConnectFailure::TimedOut(options.connect_timeout)));
+    connected.map(drop).map_err(|failure| ConnectError { address: address.clone(), failure })
 }
 
 fn to_peer_error(error: &RequestError) -> PeerError {

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_broker::image::SecurityProtocol;
 use ottla_broker::quota::connection_rate::ConnectionThrottle;
 use tokio::task::JoinSet;
 
 use super::admission::{Admission, Admitted};
+use super::handshake::{Established, Handshake, Handshakes};
 use super::listener::BoundListener;
+use crate::security::{NodeSecurity, uses_tls};
 
 /// Maximum number of rejected connections that one listening socket holds open. Further ones are closed at
 /// once.
@@ -15,8 +18,8 @@ const HELD_MAX: usize = 64;
 
 /// A notification from the listeners to a shard.
 pub(crate) enum ListenerEvent {
-    /// A newly accepted connection for the shard to serve.
-    Accepted(std::net::TcpStream, Admitted),
+    /// A newly accepted connection for the shard to serve, with its TLS session if the listener has one.
+    Accepted(std::net::TcpStream, Admitted, Option<Established>),
     /// The listener of this name was removed. Its connections close after their in-flight requests complete.
     Closed(String),
 }
@@ -25,12 +28,16 @@ pub(crate) enum ListenerEvent {
 pub(crate) type ShardSender = Arc<dyn Fn(ListenerEvent) + Send + Sync>;
 
 /// The tasks that accept connections on the controller listeners.
-#[derive(Default)]
 pub(crate) struct Acceptors {
     tasks: JoinSet<()>,
+    security: Arc<NodeSecurity>,
 }
 
 impl Acceptors {
+    pub(crate) fn new(security: &Arc<NodeSecurity>) -> Self {
+        Self { tasks: JoinSet::new(), security: Arc::clone(security) }
+    }
+
     /// Starts to accept the connections of `listener` for `shards`. Does nothing if it is already open.
     pub(crate) fn open(
         &mut self,
@@ -43,6 +50,8 @@ impl Acceptors {
             let socket = tokio::net::TcpListener::from_std(socket)?;
             let acceptor = Acceptor {
                 listener: Arc::clone(&listener.name),
+                protocol: listener.protocol,
+                security: Arc::clone(&self.security),
                 to_shards: shards.to_vec(),
                 admission: Arc::clone(admission),
             };
@@ -61,12 +70,25 @@ impl Acceptors {
 #[derive(Clone)]
 pub(super) struct Acceptor {
     pub listener: Arc<str>,
+    pub protocol: SecurityProtocol,
+    pub security: Arc<NodeSecurity>,
     pub to_shards: Vec<ShardSender>,
     pub admission: Arc<Admission>,
 }
 
 impl Acceptor {
+    /// Starts the handshake threads when the first client connects. Returns `None` if that fails.
+    fn start_threads<'a>(&self, handshakes: &'a mut Option<Handshakes>) -> Option<&'a mut Handshakes> {
+        if handshakes.is_none() {
+            *handshakes = Handshakes::start(self.to_shards.len())
+                .inspect_err(|error| tracing::warn!(%error, "failed to start the TLS handshake threads"))
+                .ok();
+        }
+        handshakes.as_mut()
+    }
+
     pub(super) async fn run(self, socket: tokio::net::TcpListener) {
+        let mut handshakes = None;
         let mut next = 0;
         let mut held = JoinSet::new();
         loop {
@@ -86,7 +108,18 @@ impl Acceptor {
                     };
                     let Ok(stream) = stream.into_std() else { continue };
                     next = (next + 1) % self.to_shards.len();
-                    self.to_shards[next](ListenerEvent::Accepted(stream, admitted));
+                    let to_shard = &self.to_shards[next];
+                    if !uses_tls(self.protocol) {
+                        to_shard(ListenerEvent::Accepted(stream, admitted, None));
+                    } else if let Some(tls) = self.security.tls.server(&self.listener)
+                        && let Some(handshakes) = self.start_threads(&mut handshakes)
+                    {
+                        let maps_principal = self.protocol == SecurityProtocol::SSL;
+                        let to_shard = Arc::clone(to_shard);
+                        let handshake =
+                            Handshake { stream, remote_addr, admitted, tls, maps_principal, to_shard };
+                        handshakes.spawn(handshake).await;
+                    }
                 }
                 Err(error) => {
                     // The likely cause is that file descriptors ran out. Back off until some are released.

@@ -16,6 +16,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::acceptor::{Acceptor, ListenerEvent, ShardSender};
 use super::admission::Admission;
 use super::listener::{self, BoundListener};
+use crate::security::NodeSecurity;
 
 /// Time between attempts to bind a listener that was added dynamically.
 const BIND_RETRY_BACKOFF: Duration = Duration::from_millis(500);
@@ -31,6 +32,7 @@ pub(crate) struct BrokerListeners {
     network: NetworkConfig,
     to_shards: Vec<ShardSender>,
     admission: Arc<Admission>,
+    security: Arc<NodeSecurity>,
 }
 
 impl BrokerListeners {
@@ -41,6 +43,7 @@ impl BrokerListeners {
         bound: &mut [BoundListener],
         to_shards: &[ShardSender],
         admission: &Arc<Admission>,
+        security: &Arc<NodeSecurity>,
     ) -> Self {
         let is_advertised = |name| config.node.advertised_listeners.iter().any(|it| it.name == name);
         let mut listeners = Self {
@@ -58,6 +61,7 @@ impl BrokerListeners {
             network: config.network,
             to_shards: to_shards.to_vec(),
             admission: Arc::clone(admission),
+            security: Arc::clone(security),
         };
         for listener in &config.node.listeners {
             if let Some(bound) = bound.iter_mut().find(|bound| *bound.name == *listener.name) {
@@ -89,7 +93,9 @@ impl BrokerListeners {
         // A change that was sent directly to a controller has not been validated by this broker.
         for listener in &self.advertised {
             let is_secured = |it: &Listener| {
-                it.name == listener.name && it.security_protocol != SecurityProtocol::PLAINTEXT
+                it.name == listener.name
+                    && listener.security_protocol == SecurityProtocol::PLAINTEXT
+                    && it.security_protocol != SecurityProtocol::PLAINTEXT
             };
             if !desired.contains(listener) && !desired.iter().any(is_secured) {
                 tracing::error!(
@@ -100,7 +106,9 @@ impl BrokerListeners {
                 desired.push(listener.clone());
             }
         }
-        for listener in desired.extract_if(.., |it| it.security_protocol != SecurityProtocol::PLAINTEXT) {
+        for listener in desired.extract_if(.., |it| {
+            !matches!(it.security_protocol, SecurityProtocol::PLAINTEXT | SecurityProtocol::SSL)
+        }) {
             let protocol = listener.security_protocol.name();
             tracing::error!(
                 listener = listener.name,
@@ -125,6 +133,8 @@ impl BrokerListeners {
     fn open(&mut self, listener: Listener, mut sockets: Vec<std::net::TcpListener>) {
         let acceptor = Acceptor {
             listener: listener.name.as_str().into(),
+            protocol: listener.security_protocol,
+            security: Arc::clone(&self.security),
             to_shards: self.to_shards.clone(),
             admission: Arc::clone(&self.admission),
         };

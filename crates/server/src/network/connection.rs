@@ -26,14 +26,15 @@ use ottla_broker::request::{ConnectionId, RequestId};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame::FRAME_LENGTH_SIZE;
 use ottla_protocol::time::Monotonic;
+use rustls::ServerConnection;
 use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::net::tcp::ReadHalf;
 
 use super::buffer_pool::BufferPool;
 use super::memory_budget::{Allocation, MemoryBudget, QueueKind, WaitingFor};
 use super::mute::Mute;
 use super::output::Output;
+use super::stream::Stream;
 
 /// The interface between a connection and the thread of its shard.
 pub(crate) trait ConnectionHost {
@@ -244,6 +245,7 @@ impl Mailbox {
 /// Serves one connection until either side closes it.
 pub(crate) async fn serve<H: ConnectionHost>(
     mut stream: TcpStream,
+    tls: Option<Box<ServerConnection>>,
     host: Rc<H>,
     state: ConnectionState,
     mailbox: Rc<Mailbox>,
@@ -253,7 +255,7 @@ pub(crate) async fn serve<H: ConnectionHost>(
     // so while requests that may not start yet are still in the socket.
     let mut half_closed = pin!(write_half.ready(Interest::PRIORITY));
     let mut connection = Connection {
-        stream,
+        stream: Stream::new(stream, tls),
         limits: host.limits(),
         unsent: RefCell::new(host.response_budget().reserve(0)),
         slice_end: Monotonic::NEVER,
@@ -279,10 +281,11 @@ pub(crate) async fn serve<H: ConnectionHost>(
     if let Err(reason) = served.await {
         tracing::debug!(peer = %connection.state.remote_addr(), %reason, "connection closed");
     }
+    connection.stream.notify_close();
 }
 
 struct Connection<'a, H> {
-    stream: ReadHalf<'a>,
+    stream: Stream<'a>,
     limits: Limits,
     host: Rc<H>,
     state: ConnectionState,
@@ -331,7 +334,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
             self.mailbox.mute.poll_end(|| self.host.monotonic(), cx);
             self.collect_responses();
             let sent_before = self.output.total_sent;
-            let flushed = self.output.poll_flush(self.stream.as_ref(), self.host.read_buffer(), cx)?;
+            let flushed = self.output.poll_flush(&mut self.stream, self.host.read_buffer(), cx)?;
             if self.output.total_sent != sent_before {
                 self.record_transfer(self.output.total_sent - sent_before);
             }
@@ -420,8 +423,10 @@ impl<H: ConnectionHost> Connection<'_, H> {
     fn poll_one_request(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         if self.partial.filled == 0 {
             // A connection over its share keeps its permit until its responses free the memory. Those
-            // responses wake it.
-            if !self.mailbox.allocation.borrow_mut().try_reserve_share(PARTIAL_MIN as u64) {
+            // responses wake it. If there are none, only reading can release the input of a TLS session.
+            let must_read =
+                self.stream.has_buffered_input() && self.mailbox.is_idle() && self.output.sink.is_empty();
+            if !self.mailbox.allocation.borrow_mut().try_reserve_share(PARTIAL_MIN as u64) && !must_read {
                 return Poll::Pending;
             }
             return self.poll_fill_shared(PARTIAL_MIN, cx);
@@ -443,7 +448,8 @@ impl<H: ConnectionHost> Connection<'_, H> {
     /// Reports the connection's memory to the budget.
     fn report_memory(&self) {
         let waiting = self.mailbox.slots.borrow().bytes;
-        let bytes = self.partial.buffer.len() + self.output.sink.memory_size() + waiting;
+        let bytes =
+            self.partial.buffer.len() + self.output.sink.memory_size() + self.stream.memory_size() + waiting;
         let would_read = self.partial.filled > 0 && !self.partial.is_full() && self.may_dispatch();
         let waiting_for = if would_read || !self.output.sink.is_empty() {
             WaitingFor::Client

@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use ottla_broker::config::{Listener, NetworkConfig};
+use ottla_broker::image::SecurityProtocol;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 /// A bound listener. `address` has the actual port, also if the configured port was 0.
 pub(crate) struct BoundListener {
     pub name: Arc<str>,
+    pub protocol: SecurityProtocol,
     pub address: SocketAddr,
     pub sockets: Vec<TcpListener>,
 }
@@ -81,7 +83,8 @@ fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
         return Err(failure.map_or_else(|| anyhow!("no address"), anyhow::Error::from))
             .with_context(|| format!("cannot listen on {shown}{hint}"));
     };
-    Ok(BoundListener { name: listener.name.as_str().into(), address: first.local_addr()?, sockets })
+    let (name, protocol) = (listener.name.as_str().into(), listener.security_protocol);
+    Ok(BoundListener { name, protocol, address: first.local_addr()?, sockets })
 }
 
 /// Binds the IPv6 wildcard address with `IPV6_V6ONLY`, so that IPv4 clients do not appear with IPv4-mapped
@@ -109,8 +112,6 @@ fn disable_pacing(listener: &TcpListener) {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use ottla_broker::image::SecurityProtocol;
-
     use super::*;
 
     #[test]

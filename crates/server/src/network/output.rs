@@ -3,6 +3,9 @@
 //! File regions are sent without a copy (`sendfile`). Small regions are instead copied between the
 //! surrounding bytes, so that the response needs only one system call. In measurements, copying saves a tenth
 //! of the cost of a fetch of up to 3 KB, and is slower from 14 KB on.
+//!
+//! With TLS every region is copied, one chunk at a time. The next chunk is encrypted only after the previous
+//! one has been sent, so a slow reader holds one chunk.
 
 use std::cell::RefCell;
 use std::io;
@@ -13,6 +16,8 @@ use rustix::net::SendFlags;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
+use super::stream::{Stream, TLS_CHUNK_SIZE, TlsSession};
+
 /// Maximum number of send calls before a connection yields, so that a fast reader cannot monopolize its
 /// shard.
 const SENDS_PER_POLL_MAX: usize = 8;
@@ -22,6 +27,15 @@ const RETAINED_CAPACITY_MAX: usize = 16 * 1024;
 const COPIED_MAX: u64 = 8 * 1024;
 /// Maximum number of bytes per `sendfile` call, so that a fast reader cannot monopolize its shard.
 const SENDFILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The file regions that [`Output::coalesce`] copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Copied {
+    /// Regions of up to [`COPIED_MAX`] bytes that fit completely.
+    SmallRegions,
+    /// Every region, the last one possibly in part.
+    AllRegions,
+}
 
 /// The unsent responses of a connection, and the position up to which they have been written.
 #[derive(Default)]
@@ -38,27 +52,29 @@ pub(crate) struct Output {
 impl Output {
     /// Sends as much as the socket accepts. `scratch` is temporary space for coalescing small file regions
     /// with the surrounding bytes; its contents are not preserved.
-    pub fn poll_flush(
+    pub(super) fn poll_flush(
         &mut self,
-        stream: &TcpStream,
+        stream: &mut Stream<'_>,
         scratch: &RefCell<Vec<u8>>,
         cx: &mut Context<'_>,
     ) -> io::Result<Poll<()>> {
+        let (socket, tls) = (stream.socket.as_ref(), &mut stream.tls);
         let mut sends = 0;
-        while self.sent < self.sink.bytes.len() || self.spliced < self.sink.splices.len() {
+        while self.has_more() || tls.as_ref().is_some_and(|tls| tls.has_unsent()) {
             if sends == SENDS_PER_POLL_MAX {
                 // The socket is still writable, but the shard's other connections run first.
                 cx.waker().wake_by_ref();
                 return Ok(Poll::Pending);
             }
             sends += 1;
-            match self.send_some(stream, &mut scratch.borrow_mut()) {
-                Ok(sent) => {
-                    self.total_sent += sent as u64;
-                    self.advance(sent);
-                }
+            let result = match tls {
+                None => self.send_some(socket, &mut scratch.borrow_mut()).inspect(|sent| self.advance(*sent)),
+                Some(tls) => self.send_encrypted(socket, tls, &mut scratch.borrow_mut()),
+            };
+            match result {
+                Ok(sent) => self.total_sent += sent as u64,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    match stream.poll_write_ready(cx) {
+                    match socket.poll_write_ready(cx) {
                         Poll::Ready(ready) => ready?,
                         Poll::Pending => return Ok(Poll::Pending),
                     }
@@ -76,6 +92,32 @@ impl Output {
         Ok(Poll::Ready(()))
     }
 
+    fn has_more(&self) -> bool {
+        self.sent < self.sink.bytes.len() || self.spliced < self.sink.splices.len()
+    }
+
+    /// Sends ciphertext with one system call, after encrypting the next chunk if the previous one has been
+    /// sent. Returns the number of bytes sent.
+    fn send_encrypted(
+        &mut self,
+        socket: &TcpStream,
+        tls: &mut TlsSession,
+        scratch: &mut [u8],
+    ) -> io::Result<usize> {
+        if !tls.has_unsent() {
+            let chunk = if self.spliced == self.sink.splices.len() {
+                &self.sink.bytes[self.sent..self.sink.bytes.len().min(self.sent + TLS_CHUNK_SIZE)]
+            } else {
+                let size_max = scratch.len().min(TLS_CHUNK_SIZE);
+                let (size, _) = self.coalesce(&mut scratch[..size_max], Copied::AllRegions)?;
+                &scratch[..size]
+            };
+            tls.encrypt(chunk)?;
+            self.advance(chunk.len());
+        }
+        tls.send(socket)
+    }
+
     /// Sends the next part of the output with one system call. Returns the number of bytes sent.
     fn send_some(&self, stream: &TcpStream, scratch: &mut [u8]) -> io::Result<usize> {
         let splices = &self.sink.splices[self.spliced..];
@@ -87,13 +129,13 @@ impl Output {
                 send(stream, &self.sink.bytes[self.sent..next.at], true)
             };
         }
-        let (size, has_more) = self.coalesce(scratch)?;
+        let (size, has_more) = self.coalesce(scratch, Copied::SmallRegions)?;
         send(stream, &scratch[..size], has_more)
     }
 
-    /// Copies the next part of the output into `scratch`, up to the first large file region. Returns the
-    /// number of bytes copied, and whether more output follows.
-    fn coalesce(&self, scratch: &mut [u8]) -> io::Result<(usize, bool)> {
+    /// Copies the next part of the output into `scratch`, up to the first file region that is not
+    /// `copied`. Returns the number of bytes copied, and whether more output follows.
+    fn coalesce(&self, scratch: &mut [u8], copied: Copied) -> io::Result<(usize, bool)> {
         let (mut size, mut from) = (0, self.sent);
         let mut splices = self.sink.splices[self.spliced..].iter();
         loop {
@@ -105,16 +147,19 @@ impl Output {
             from += count;
             let Some(splice) = splice else { return Ok((size, from < until)) };
             let remaining = (scratch.len() - size) as u64;
-            if from < until || splice.size > COPIED_MAX.min(remaining) {
+            if from < until || (copied == Copied::SmallRegions && splice.size > COPIED_MAX.min(remaining)) {
                 return Ok((size, true));
             }
-            let end = size + splice.size as usize;
+            let end = size + splice.size.min(remaining) as usize;
             if splice.file.read_at(&mut scratch[size..end], splice.position).map_err(io::Error::other)?
                 < end - size
             {
                 return Err(truncated_file_error());
             }
             size = end;
+            if splice.size > remaining {
+                return Ok((size, true));
+            }
         }
     }
 
@@ -199,10 +244,11 @@ mod tests {
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut reader = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (stream, _) = listener.accept().await.unwrap();
+        let (mut socket, _) = listener.accept().await.unwrap();
         let scratch = RefCell::new(vec![0; 20_000]);
         let send = async move {
-            poll_fn(|cx| match output.poll_flush(&stream, &scratch, cx) {
+            let mut stream = Stream::new(socket.split().0, None);
+            poll_fn(|cx| match output.poll_flush(&mut stream, &scratch, cx) {
                 Ok(poll) => poll.map(Ok),
                 Err(error) => Poll::Ready(Err(error)),
             })

@@ -16,6 +16,7 @@ use super::job_pools::JobPools;
 use super::shard_thread::ShardMessage;
 use crate::log_filter;
 use crate::network::admission::Admission;
+use crate::security::TlsReloader;
 
 /// Maximum number of queued inputs that are handled before the effects are performed, so that they share a
 /// sync.
@@ -43,6 +44,7 @@ pub(crate) struct NodeSetup {
     pub node: Node,
     pub clock: Clock,
     pub config_resolver: ConfigResolver,
+    pub tls_reloader: TlsReloader,
     pub admission: Arc<Admission>,
     pub pools: Arc<JobPools>,
     pub inbox: Receiver<NodeInput>,
@@ -63,6 +65,7 @@ pub(crate) fn run(setup: NodeSetup) {
     let mut host = NodeHost {
         node: setup.node,
         config_resolver: setup.config_resolver,
+        tls_reloader: setup.tls_reloader,
         admission: setup.admission,
         shards: setup.shards,
         shard_count: setup.shard_count,
@@ -94,6 +97,7 @@ pub(crate) fn run(setup: NodeSetup) {
 struct NodeHost {
     node: Node,
     config_resolver: ConfigResolver,
+    tls_reloader: TlsReloader,
     admission: Arc<Admission>,
     shards: Vec<UnboundedSender<ShardMessage>>,
     shard_count: usize,
@@ -125,6 +129,7 @@ impl NodeHost {
                     && let Ok(config) = self.config_resolver.broker(&image)
                 {
                     self.admission.configure(&config, &self.config_resolver.layers(&image));
+                    self.tls_reloader.configure(self.config_resolver.layers(&image));
                     self.report(NodeEvent::Configured(Box::new(config)));
                 }
                 if !changes.client_quotas.is_empty() {

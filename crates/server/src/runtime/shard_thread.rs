@@ -29,6 +29,7 @@ use crate::network::acceptor::ListenerEvent;
 use crate::network::admission::Admitted;
 use crate::network::buffer_pool::BufferPool;
 use crate::network::connection::{self, ConnectionHost, Limits, Mailbox};
+use crate::network::handshake::Established;
 use crate::network::memory_budget::{Allocation, MemoryBudget};
 
 /// Size in bytes of the shared buffer through which a shard reads small frames.
@@ -224,6 +225,7 @@ fn open(
     connections: &mut Connections,
     stream: std::net::TcpStream,
     admitted: Admitted,
+    established: Option<Established>,
 ) -> std::io::Result<()> {
     stream.set_nonblocking(true)?;
     stream.set_nodelay(true)?;
@@ -232,6 +234,10 @@ fn open(
     let id = ConnectionId::new(host.id, connections.opened);
     connections.opened += 1;
     let state = ConnectionState::new(id, remote_addr, Arc::clone(&admitted.listener));
+    let (state, tls) = match established {
+        Some(Established { session, principal }) => (state.with_principal(principal), Some(session)),
+        None => (state, None),
+    };
     host.close_excess(&admitted);
     let mailbox = Rc::new(Mailbox::new(
         Arc::clone(&admitted.listener),
@@ -249,7 +255,7 @@ fn open(
         };
         tokio::select! {
             biased;
-            () = connection::serve(stream, Rc::clone(&host), state, mailbox) => {}
+            () = connection::serve(stream, tls, Rc::clone(&host), state, mailbox) => {}
             () = displaced => {}
         }
         host.mailboxes.borrow_mut().remove(&id);
@@ -386,8 +392,8 @@ impl ShardHost {
                         .filter(|it| it.listener() == name)
                         .for_each(|mailbox| mailbox.finish());
                 }
-                ShardMessage::Listener(ListenerEvent::Accepted(stream, admitted)) => {
-                    if let Err(error) = open(self, connections, stream, admitted) {
+                ShardMessage::Listener(ListenerEvent::Accepted(stream, admitted, established)) => {
+                    if let Err(error) = open(self, connections, stream, admitted, established) {
                         tracing::debug!(%error, "failed to set up a connection");
                     }
                 }

@@ -29,6 +29,7 @@ use crate::network::acceptor::Acceptors;
 use crate::network::broker_listeners::BrokerListeners;
 use crate::network::endpoints::Listeners;
 use crate::options::Options;
+use crate::security::NodeSecurity;
 use crate::seed::random_seed;
 
 /// The report that a node is ready to serve.
@@ -61,7 +62,9 @@ impl Supervisor {
         let is_node_id_set = options.is_node_id_set();
         let mut static_config = options.into_config()?;
         check_config(&static_config)?;
-        let mut config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
+        let layers = ConfigLayers::of_static(Arc::new(static_config.clone()));
+        let mut config = BrokerConfig::resolve(&layers)?;
+        let security = NodeSecurity::new(&config, &layers)?;
         let listeners = Listeners::bind(&config)?;
         if let Some(seeds) = seeds {
             let local = join::LocalNode {
@@ -91,8 +94,16 @@ impl Supervisor {
         if let Some(level) = log_filter::level_at_start() {
             booted.log_levels.start_with(&level);
         }
-        let (threads, inboxes) =
-            Threads::start(booted, disk, static_config, config, clock, shard_count, descriptors.connections)?;
+        let (threads, inboxes) = Threads::start(
+            booted,
+            disk,
+            static_config,
+            config,
+            clock,
+            shard_count,
+            descriptors.connections,
+            security,
+        )?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self { runtime, threads, inboxes, listeners, clock })
     }
@@ -146,10 +157,15 @@ async fn supervise(
     mut stop_requested: impl AsyncFnMut(),
     mut on_ready: impl FnMut(Ready) -> std::io::Result<()>,
 ) -> anyhow::Result<Threads> {
-    let mut acceptors = Acceptors::default();
+    let mut acceptors = Acceptors::new(&threads.security);
     let Listeners { mut clients, mut controllers, .. } = listeners;
-    let mut broker_listeners =
-        BrokerListeners::new(&threads.config, &mut clients, &threads.client_shards(), &threads.admission);
+    let mut broker_listeners = BrokerListeners::new(
+        &threads.config,
+        &mut clients,
+        &threads.client_shards(),
+        &threads.admission,
+        &threads.security,
+    );
     let mut clients = Some(clients);
     let mut is_stopping = false;
     let to_node = threads.to_node.clone();

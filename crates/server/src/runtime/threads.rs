@@ -29,6 +29,7 @@ use crate::network::buffer_pool::BufferPool;
 use crate::network::connection::Limits;
 use crate::network::descriptor_pool::DescriptorPool;
 use crate::network::memory_budget::MemoryBudget;
+use crate::security::{NodeSecurity, TlsReloader};
 use crate::seed::{random_seed, secret_seed};
 
 /// Maximum number of in-flight requests per connection.
@@ -44,6 +45,7 @@ const RESPONSE_BYTES: u64 = 64 << 20;
 pub(crate) struct Threads {
     pub(crate) to_node: std::sync::mpsc::Sender<NodeInput>,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) security: Arc<NodeSecurity>,
     pub(crate) peers: PeerOptions,
     pub(crate) watchdog: Watchdog,
     pools: Arc<JobPools>,
@@ -83,6 +85,7 @@ impl Threads {
         clock: Clock,
         shard_count: u16,
         descriptors: DescriptorPool,
+        security: Arc<NodeSecurity>,
     ) -> anyhow::Result<(Self, Inboxes)> {
         let (to_node, node_inbox) = std::sync::mpsc::channel();
         let (to_supervisor, events) = mpsc::unbounded_channel();
@@ -99,6 +102,7 @@ impl Threads {
         let node = node_thread::NodeSetup {
             node: booted.node,
             clock,
+            tls_reloader: TlsReloader::start(Arc::clone(&security), &config_resolver.layers(&booted.image))?,
             config_resolver,
             admission: Arc::clone(&admission),
             pools: Arc::clone(&pools),
@@ -118,7 +122,8 @@ impl Threads {
             pools,
             to_node,
             admission,
-            peers: PeerOptions::new(&config),
+            peers: PeerOptions::new(&config, Arc::clone(&security)),
+            security,
             to_shards,
             to_supervisor,
             running: Vec::new(),

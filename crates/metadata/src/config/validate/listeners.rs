@@ -12,7 +12,7 @@ use crate::image::SecurityProtocol;
 
 /// Checks that a running node with the layers `current` can switch to the listeners of `new`.
 ///
-/// Errors: `INVALID_CONFIG` for a new listener with TLS or SASL, `INVALID_REQUEST` for everything else.
+/// Errors: `INVALID_CONFIG` for a new listener with SASL, `INVALID_REQUEST` for everything else.
 pub(super) fn check_change(current: &ConfigLayers, new: &NodeConfig) -> Result<(), ApiError> {
     let initial = ConfigLayers::of_static(Arc::clone(current.static_config()));
     let Ok(initial) = BrokerConfig::resolve(&initial).map(|config| config.node) else { return Ok(()) };
@@ -23,12 +23,14 @@ pub(super) fn check_change(current: &ConfigLayers, new: &NodeConfig) -> Result<(
     let reject = |reason: String| Err(ApiError::invalid_request(reason));
     for (index, listener) in new.listeners.iter().enumerate() {
         let name = &listener.name;
-        if listener.security_protocol != SecurityProtocol::PLAINTEXT {
-            if find(&running.listeners, name).is_some() {
-                return reject(format!("Security protocol cannot be updated for existing listener {name}"));
-            }
+        if find(&running.listeners, name)
+            .is_some_and(|old| old.security_protocol != listener.security_protocol)
+        {
+            return reject(format!("Security protocol cannot be updated for existing listener {name}"));
+        }
+        if !matches!(listener.security_protocol, SecurityProtocol::PLAINTEXT | SecurityProtocol::SSL) {
             let protocol = listener.security_protocol.name();
-            let reason = format!("Listener {name} uses {protocol}, and Ottla supports only PLAINTEXT so far");
+            let reason = format!("Listener {name} uses {protocol}, which cannot be added dynamically");
             return Err(ApiError::invalid_config(reason));
         }
         if new.listeners[..index].iter().any(|other| ports_conflict(listener, other)) {
@@ -81,14 +83,14 @@ mod tests {
     }
 
     #[test]
-    fn only_unadvertised_plaintext_listeners_can_change() {
+    fn only_unadvertised_listeners_can_change() {
         for (listeners, expected) in [
             ("PLAINTEXT://h:1,C://h:2,OLD://h:3,NEW://h:4", ErrorCode::NONE),
             ("PLAINTEXT://h:1,C://h:2", ErrorCode::NONE),
             ("PLAINTEXT://h:1,C://h:2,OLD://h:4", ErrorCode::NONE),
             ("PLAINTEXT://h:1,C://h:2,OLD://127.0.0.1:4,NEW://[::1]:4", ErrorCode::NONE),
             ("PLAINTEXT://h:1,C://h:2,OLD://h:3,NEW://h:3", ErrorCode::INVALID_REQUEST),
-            ("PLAINTEXT://h:1,C://h:2,TLS://h:4", ErrorCode::INVALID_CONFIG),
+            ("PLAINTEXT://h:1,C://h:2,TLS://h:4", ErrorCode::NONE),
             ("PLAINTEXT://h:1,C://h:2,UNMAPPED://h:4", ErrorCode::INVALID_REQUEST),
             ("PLAINTEXT://h:4,C://h:2", ErrorCode::INVALID_REQUEST),
             ("PLAINTEXT://h:1,C://h:4", ErrorCode::INVALID_REQUEST),

@@ -86,7 +86,12 @@ fn options() -> PeerOptions {
         connection_setup_timeout_max: Duration::from_secs(30),
         fetcher_receive_buffer_bytes: Some(1 << 20),
     };
-    PeerOptions { client_id: "ottla-1".into(), config, resolver: Resolver::default() }
+    PeerOptions {
+        client_id: "ottla-1".into(),
+        config,
+        resolver: Resolver::default(),
+        security: Default::default(),
+    }
 }
 
 fn peers() -> (Peers, mpsc::UnboundedReceiver<PeerResponse>) {
@@ -269,8 +274,10 @@ fn setup_timeout_closes_connection_to_unresponsive_peer() {
 
 #[test]
 fn setup_timeout_doubles_up_to_maximum_and_only_fetchers_set_receive_buffer() {
-    let timeout = |failures| options().connection(PeerChannel::Quorum, failures).connect_timeout.as_secs();
+    let timeout = |failures| {
+        options().connection(PeerChannel::Quorum, "CONTROLLER", failures).connect_timeout.as_secs()
+    };
     assert_eq!([0, 1, 2, u32::MAX].map(timeout), [10, 20, 30, 30]);
-    let buffer = |channel| options().connection(channel, 0).receive_buffer_bytes;
+    let buffer = |channel| options().connection(channel, "CONTROLLER", 0).receive_buffer_bytes;
     assert_eq!([PeerChannel::Fetcher(3), PeerChannel::Quorum].map(buffer), [Some(1 << 20), None]);
 }

@@ -1,0 +1,176 @@
+//! TLS handshakes of inbound connections.
+//!
+//! A handshake costs up to a millisecond of CPU time, and its client is not authenticated yet. Each listening
+//! socket therefore has threads of its own for them, so that a flood delays neither the shards nor the other
+//! listeners. The number, duration and size of the handshakes are bounded.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use ottla_broker::log_throttle::LogThrottle;
+use ottla_broker::security::Principal;
+use ottla_protocol::time::Monotonic;
+use ottla_security::tls::ServerTls;
+use rustls::ServerConnection;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_rustls::TlsAcceptor;
+
+use super::acceptor::{ListenerEvent, ShardSender};
+use super::admission::Admitted;
+
+/// Maximum duration of a handshake. It is the default of the clients' `socket.connection.setup.timeout.ms`.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of bytes that a client may send in a handshake. A chain of five certificates has 8 KiB.
+pub(crate) const HANDSHAKE_BYTES_MAX: u64 = 32 << 10;
+/// Maximum number of concurrent handshakes on one listening socket.
+const HANDSHAKES_MAX: usize = 512;
+/// Age from which a handshake is aborted to admit a new one. Stalled handshakes then cannot block the
+/// listener, and a burst of honest clients waits in the accept queue instead of aborting each other.
+const EVICTION_AGE: Duration = Duration::from_secs(1);
+/// Maximum time that a rejected connection stays open. Closing it at once could reset it before the client
+/// has read the alert.
+const LINGER_TIMEOUT: Duration = Duration::from_millis(200);
+/// Number of shards for which one handshake thread is started.
+const SHARDS_PER_THREAD: usize = 4;
+
+/// The result of a successful handshake.
+pub(crate) struct Established {
+    pub session: Box<ServerConnection>,
+    pub principal: Principal,
+}
+
+/// An accepted connection that awaits its handshake.
+pub(super) struct Handshake {
+    pub stream: std::net::TcpStream,
+    pub remote_addr: SocketAddr,
+    pub admitted: Admitted,
+    pub tls: ServerTls,
+    /// `false` on SASL_SSL, where the login decides the principal.
+    pub maps_principal: bool,
+    pub to_shard: ShardSender,
+}
+
+/// The handshakes of one listening socket. Dropping it aborts them and ends their threads.
+pub(super) struct Handshakes {
+    tasks: JoinSet<()>,
+    /// The start time of each task, oldest first. Some may have finished.
+    started: VecDeque<(Instant, AbortHandle)>,
+    /// The runtime of each thread, and the sender whose drop ends the thread.
+    threads: Vec<(Handle, oneshot::Sender<()>)>,
+    next_thread: usize,
+    failures: Arc<FailureLog>,
+}
+
+impl Handshakes {
+    /// Starts the threads for a listener that serves `shard_count` shards.
+    pub fn start(shard_count: usize) -> io::Result<Self> {
+        let mut threads = Vec::new();
+        for _ in 0..shard_count.div_ceil(SHARDS_PER_THREAD) {
+            let (stop, stopped) = oneshot::channel::<()>();
+            let (to_caller, started) = std::sync::mpsc::channel();
+            // A runtime must not be dropped inside another one, so the thread creates its own.
+            thread::Builder::new().name("tls-handshake".to_owned()).spawn(move || {
+                match Builder::new_current_thread().enable_all().build() {
+                    Ok(runtime) => {
+                        let _ = to_caller.send(Ok(runtime.handle().clone()));
+                        let _ = runtime.block_on(stopped);
+                    }
+                    Err(error) => drop(to_caller.send(Err(error))),
+                }
+            })?;
+            threads.push((started.recv().map_err(io::Error::other)??, stop));
+        }
+        let failures = Arc::new(FailureLog { origin: Instant::now(), throttle: Mutex::default() });
+        Ok(Self { tasks: JoinSet::new(), started: VecDeque::new(), threads, next_thread: 0, failures })
+    }
+
+    /// Starts `handshake`, which passes the connection to its shard if it succeeds. Waits while the maximum
+    /// number of handshakes is in progress.
+    pub async fn spawn(&mut self, handshake: Handshake) {
+        while self.tasks.try_join_next().is_some() {}
+        self.started.retain(|(_, task)| !task.is_finished());
+        if let Some((since, oldest)) = self.started.front().filter(|_| self.tasks.len() >= HANDSHAKES_MAX)
+            && timeout_at(*since + EVICTION_AGE, self.tasks.join_next()).await.is_err()
+        {
+            oldest.abort();
+            self.tasks.join_next().await;
+        }
+        self.next_thread = (self.next_thread + 1) % self.threads.len();
+        let running = handshake.run(Arc::clone(&self.failures));
+        let task = self.tasks.spawn_on(running, &self.threads[self.next_thread].0);
+        self.started.push_back((Instant::now(), task));
+    }
+}
+
+impl Handshake {
+    async fn run(self, failures: Arc<FailureLog>) {
+        let Self { stream, remote_addr, admitted, tls, maps_principal, to_shard } = self;
+        let Ok(mut stream) = stream.set_nodelay(true).and_then(|()| TcpStream::from_std(stream)) else {
+            return;
+        };
+        let result = tokio::select! {
+            result = timeout(HANDSHAKE_TIMEOUT, establish(&mut stream, &tls, maps_principal)) => result,
+            () = admitted.descriptor.contended() => return,
+        };
+        match result.unwrap_or_else(|_| Err(io::Error::other("the handshake timed out"))) {
+            Ok(established) => {
+                if let Ok(stream) = stream.into_std() {
+                    to_shard(ListenerEvent::Accepted(stream, admitted, Some(established)));
+                }
+            }
+            // Health checks connect and disconnect without a handshake.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+            Err(error) => {
+                failures.log(&admitted.listener, remote_addr, &error);
+                let _ = stream.shutdown().await;
+                let (mut rest, mut sink) = (stream.take(HANDSHAKE_BYTES_MAX), tokio::io::sink());
+                let _ = timeout(LINGER_TIMEOUT, tokio::io::copy(&mut rest, &mut sink)).await;
+            }
+        }
+    }
+}
+
+async fn establish(stream: &mut TcpStream, tls: &ServerTls, maps_principal: bool) -> io::Result<Established> {
+    let (reader, writer) = stream.split();
+    let mut limited = tokio::io::join(reader.take(HANDSHAKE_BYTES_MAX), writer);
+    let accepted = TlsAcceptor::from(tls.config()).accept(&mut limited).await;
+    let session = match accepted.map(|stream| stream.into_inner().1) {
+        Err(_) if limited.reader().limit() == 0 => {
+            return Err(io::Error::other("the handshake is too large"));
+        }
+        result => result?,
+    };
+    let principal = match session.peer_certificates().and_then(<[_]>::first).filter(|_| maps_principal) {
+        Some(leaf) => Principal::User(tls.principal_name(leaf).map_err(io::Error::other)?.into()),
+        None => Principal::Anonymous,
+    };
+    Ok(Established { session: Box::new(session), principal })
+}
+
+/// The rate-limited log of failed handshakes.
+struct FailureLog {
+    origin: Instant,
+    throttle: Mutex<LogThrottle>,
+}
+
+impl FailureLog {
+    fn log(&self, listener: &str, remote_addr: SocketAddr, error: &io::Error) {
+        let now = Monotonic(0) + self.origin.elapsed();
+        let allowed = self.throttle.lock().unwrap_or_else(PoisonError::into_inner).allow(now);
+        match allowed {
+            Some(suppressed) => {
+                tracing::info!(listener, %remote_addr, %error, suppressed, "TLS authentication failed");
+            }
+            None => tracing::debug!(listener, %remote_addr, %error, "TLS authentication failed"),
+        }
+    }
+}

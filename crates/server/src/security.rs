@@ -1,0 +1,60 @@
+//! The security state of a node: the protocol and the credentials of each listener, for inbound and outbound
+//! connections.
+
+mod tls;
+mod tls_reload;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_broker::config::{BrokerConfig, ConfigLayers, support};
+use ottla_broker::image::SecurityProtocol;
+
+pub(crate) use tls::NodeTls;
+pub(crate) use tls_reload::TlsReloader;
+
+/// The security state of a node, shared by all its threads.
+#[derive(Debug, Default)]
+pub(crate) struct NodeSecurity {
+    /// `listener.security.protocol.map` of the static configuration.
+    protocols: BTreeMap<String, SecurityProtocol>,
+    /// The listeners through which this node connects to others.
+    outbound: Vec<String>,
+    pub(crate) tls: NodeTls,
+}
+
+impl NodeSecurity {
+    /// Loads the credentials of all listeners.
+    ///
+    /// Errors: a security config is invalid, or a file that it names cannot be loaded.
+    pub(crate) fn new(config: &BrokerConfig, layers: &ConfigLayers) -> anyhow::Result<Arc<Self>> {
+        Ok(Arc::new(Self {
+            protocols: support::listener_protocols(layers)?,
+            outbound: outbound_listeners(config).cloned().collect(),
+            tls: NodeTls::load(layers)?,
+        }))
+    }
+
+    /// Returns the protocol of the listener with this upper-case name, or `None` if it is not configured.
+    pub(crate) fn protocol(&self, listener: &str) -> Option<SecurityProtocol> {
+        self.protocols.get(listener).copied()
+    }
+
+    /// Returns `true` if this node has what it needs to send requests to `listener` of another node.
+    pub(crate) fn can_connect(&self, listener: &str) -> bool {
+        self.outbound.is_empty()
+            || self.outbound.iter().any(|name| name == listener)
+            || self.protocol(listener) == Some(SecurityProtocol::PLAINTEXT)
+    }
+}
+
+/// Returns `true` for SSL and SASL_SSL.
+pub(crate) fn uses_tls(protocol: SecurityProtocol) -> bool {
+    matches!(protocol, SecurityProtocol::SSL | SecurityProtocol::SASL_SSL)
+}
+
+/// Returns the listeners through which a node connects to brokers and to controllers.
+fn outbound_listeners(config: &BrokerConfig) -> impl Iterator<Item = &String> {
+    let inter_broker = Some(&config.node.inter_broker_listener).filter(|_| config.node.roles.broker);
+    inter_broker.into_iter().chain(config.node.controller_listener_names.first())
+}

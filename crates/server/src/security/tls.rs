@@ -1,0 +1,184 @@
+//! The TLS settings of a node's listeners, which can be replaced while it runs (docs/decisions/0039).
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use ottla_broker::config::{BrokerConfig, ConfigLayers, broker_defs, support};
+use ottla_broker::image::SecurityProtocol;
+use ottla_security::tls::{
+    ClientAuth, ClientTls, STORE_FILE_KEYS, ServerTls, Stores, TlsConfigError, check_handshake,
+    check_replacement,
+};
+use ottla_security::{Config, Configs};
+
+use super::{outbound_listeners, uses_tls};
+
+const CLIENT_AUTH: &str = "ssl.client.auth";
+
+/// The loaded TLS settings by listener name. Connections keep the settings that they were opened with.
+#[derive(Debug, Default)]
+pub(crate) struct NodeTls {
+    listeners: RwLock<BTreeMap<String, Arc<ListenerTls>>>,
+}
+
+/// The loaded TLS settings of one listener.
+#[derive(Debug)]
+pub(super) struct ListenerTls {
+    pub source: Source,
+    stores: Stores,
+    server: Option<ServerTls>,
+    client: Option<ClientTls>,
+}
+
+/// The inputs from which a [`ListenerTls`] is loaded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Source {
+    pub configs: ListenerConfigs,
+    /// Inode, size and change time of each store file. Kubernetes replaces a symbolic link's target.
+    files: [Option<(u64, u64, i64, i64)>; 2],
+}
+
+/// The `ssl.*` configs that apply to one listener, and the node's use of that listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ListenerConfigs {
+    values: BTreeMap<&'static str, Config>,
+    is_bound: bool,
+    is_outbound: bool,
+    is_inter_broker: bool,
+}
+
+impl NodeTls {
+    /// Loads the stores of every listener that uses TLS.
+    ///
+    /// Errors: a config is invalid, a store cannot be loaded, or brokers could not connect to each other.
+    pub(super) fn load(layers: &ConfigLayers) -> anyhow::Result<Self> {
+        let tls = Self::default();
+        for (name, configs) in ListenerConfigs::of_node(layers)? {
+            let loaded = ListenerTls::load(Source::new(configs), None)
+                .map_err(|error| anyhow::anyhow!("cannot set up TLS for listener {name}: {error}"))?;
+            loaded.warn_about_weak_settings(&name, layers);
+            tls.set(&name, loaded);
+        }
+        Ok(tls)
+    }
+
+    /// Returns the settings for a connection that `listener` has accepted.
+    pub(crate) fn server(&self, listener: &str) -> Option<ServerTls> {
+        self.get(listener)?.server.clone()
+    }
+
+    /// Returns the settings for a connection to `listener` of another node, or `None` if it is not encrypted.
+    pub(crate) fn client(&self, listener: &str) -> Option<ClientTls> {
+        self.get(listener)?.client.clone()
+    }
+
+    pub(super) fn get(&self, listener: &str) -> Option<Arc<ListenerTls>> {
+        self.listeners.read().unwrap_or_else(PoisonError::into_inner).get(listener).cloned()
+    }
+
+    pub(super) fn set(&self, listener: &str, tls: ListenerTls) {
+        let mut listeners = self.listeners.write().unwrap_or_else(PoisonError::into_inner);
+        listeners.insert(listener.to_owned(), Arc::new(tls));
+    }
+
+    pub(super) fn retain(&self, is_kept: impl Fn(&str) -> bool) {
+        self.listeners.write().unwrap_or_else(PoisonError::into_inner).retain(|name, _| is_kept(name));
+    }
+}
+
+impl ListenerTls {
+    /// Loads the stores of `source`, and checks that they may replace those of `running`.
+    pub fn load(source: Source, running: Option<&Self>) -> Result<Self, TlsConfigError> {
+        let configs = &source.configs;
+        let stores = Stores::load(configs)?;
+        let server = configs.is_bound.then(|| ServerTls::new(configs, &stores)).transpose()?;
+        // Requests to other nodes must not fall back to plaintext, whatever the dynamic configs are.
+        let is_outbound = configs.is_outbound || running.is_some_and(|running| running.client.is_some());
+        let client = is_outbound.then(|| ClientTls::new(configs, &stores)).transpose()?;
+        if let Some(running) = running {
+            check_replacement(configs, &running.stores, &stores)?;
+        }
+        if configs.is_inter_broker && configs.is_bound {
+            check_handshake(configs, &stores, &stores)?;
+            // The other brokers still use stores like the old ones, unless those have expired.
+            if let Some(Self { stores: old, .. }) = running
+                && check_handshake(configs, old, old).is_ok()
+            {
+                check_handshake(configs, old, &stores)?;
+                check_handshake(configs, &stores, old)?;
+            }
+        }
+        Ok(Self { source, stores, server, client })
+    }
+
+    fn warn_about_weak_settings(&self, listener: &str, layers: &ConfigLayers) {
+        let Some(server) = &self.server else { return };
+        let configs = &self.source.configs;
+        if server.client_auth() != ClientAuth::None && !self.stores.has_trust_store() {
+            tracing::warn!(listener, "no trust store is set; client certificates of public CAs are accepted");
+        }
+        let common = layers.set_in(CLIENT_AUTH).next();
+        if configs.get(CLIENT_AUTH).is_none() && common.is_some_and(|(_, value)| value.trim() != "none") {
+            tracing::warn!(
+                listener,
+                "ssl.client.auth has no effect on a SASL_SSL listener; set it with the listener's prefix"
+            );
+        }
+    }
+}
+
+impl Source {
+    /// Records the state of the files. Call this before they are read, so that no change is missed.
+    pub fn new(configs: ListenerConfigs) -> Self {
+        let files = STORE_FILE_KEYS.map(|key| {
+            let file = fs::metadata(configs.get(key)?.value.trim()).ok()?;
+            Some((file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
+        });
+        Self { configs, files }
+    }
+}
+
+impl ListenerConfigs {
+    /// Returns the configs of the TLS listeners that the node binds or connects to.
+    pub fn of_node(layers: &ConfigLayers) -> anyhow::Result<BTreeMap<String, Self>> {
+        let config = BrokerConfig::resolve(layers)?;
+        let mut listeners = BTreeMap::new();
+        for (name, protocol) in support::listener_protocols(layers)? {
+            let is_bound = config.node.listeners.iter().any(|listener| listener.name == name);
+            let is_outbound = outbound_listeners(&config).any(|outbound| *outbound == name);
+            if uses_tls(protocol) && (is_bound || is_outbound) {
+                let is_inter_broker = config.node.roles.broker && name == config.node.inter_broker_listener;
+                let values = listener_values(layers, &name, protocol);
+                listeners.insert(name, Self { values, is_bound, is_outbound, is_inter_broker });
+            }
+        }
+        Ok(listeners)
+    }
+}
+
+impl Configs for ListenerConfigs {
+    fn get(&self, key: &str) -> Option<Config> {
+        self.values.get(key).cloned()
+    }
+}
+
+/// Looks up each `ssl.*` key with the listener's prefix, and then without it.
+fn listener_values(
+    layers: &ConfigLayers,
+    listener: &str,
+    protocol: SecurityProtocol,
+) -> BTreeMap<&'static str, Config> {
+    let lookup = |key: &str| {
+        let (_, value) = layers.set_in(key).next()?;
+        Some(Config { key: key.to_owned(), value: value.to_owned() })
+    };
+    let value = |key: &'static str| {
+        let own = lookup(&format!("listener.name.{}.{key}", listener.to_lowercase()));
+        // The common value was always ignored on SASL_SSL, and KIP-684 kept that.
+        let inherits = key != CLIENT_AUTH || protocol != SecurityProtocol::SASL_SSL;
+        Some((key, own.or_else(|| lookup(key).filter(|_| inherits))?))
+    };
+    broker_defs().map(|def| def.name).filter(|key| key.starts_with("ssl.")).filter_map(value).collect()
+}
