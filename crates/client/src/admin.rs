@@ -1,5 +1,6 @@
-//! The admin client: typed operations on topics, configs, offsets, records, groups and the cluster.
+//! The admin client: typed operations on topics, configs, offsets, records, groups, security and the cluster.
 
+mod acls;
 mod by_leader;
 mod cluster;
 mod configs;
@@ -9,13 +10,19 @@ mod groups;
 mod offsets;
 mod placement;
 mod quorum;
+mod quotas;
 mod share_groups;
 mod streams_groups;
+mod tokens;
 mod topics;
 mod transactions;
+mod users;
 
 use std::time::Duration;
 
+use ottla_protocol::messages::Request;
+
+pub use self::acls::{Acl, AclFilter, AclOperation, AclPermission, PatternType, ResourceType};
 pub use self::cluster::{BrokerDescription, ClusterDescription, LogDir, LogDirReplica};
 pub use self::configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource};
 pub use self::features::FeatureDescription;
@@ -24,12 +31,16 @@ pub use self::groups::{CommittedOffset, GroupDescription, GroupListing, GroupMem
 pub use self::offsets::{IsolationLevel, ListedOffset, OffsetSpec};
 pub use self::placement::Reassignment;
 pub use self::quorum::{QuorumDescription, QuorumReplica};
+pub use self::quotas::QuotaEntity;
 pub use self::share_groups::ShareGroupOffset;
+pub use self::tokens::{DelegationToken, NewDelegationToken};
 pub use self::topics::{CreatedTopic, NewTopic};
 pub use self::transactions::{
     HangingTransaction, ProducerState, TransactionDescription, TransactionFilter, TransactionListing,
 };
+pub use self::users::ScramCredential;
 use crate::client::Client;
+use crate::error::{ApiError, Error};
 
 /// The admin client of a cluster, created by [`Client::admin`].
 ///
@@ -53,7 +64,7 @@ pub struct Admin {
 }
 
 /// Per-item results of a batch operation, in request order.
-pub type EachResult<K, V> = Vec<(K, Result<V, crate::error::Error>)>;
+pub type EachResult<K, V> = Vec<(K, Result<V, Error>)>;
 
 impl Admin {
     pub(crate) fn new(client: Client) -> Self {
@@ -64,6 +75,20 @@ impl Admin {
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// Sends `request` to any broker until `read` accepts the response, or returns an error that is not
+    /// retriable. `what` names the operation in errors.
+    async fn call<R: Request, T>(
+        &self,
+        what: &str,
+        request: &R,
+        read: impl Fn(R::Response) -> Result<T, ApiError>,
+    ) -> Result<T, Error> {
+        let attempt = || async {
+            read(self.client.send_to_any(request).await?).map_err(|error| Error::api(what, error))
+        };
+        self.client.retry(what, attempt).await
     }
 
     /// Returns the `timeout_ms` to put into requests. It is slightly shorter than the client's request

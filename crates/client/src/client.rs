@@ -6,9 +6,11 @@ mod retry;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use ottla_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use ottla_protocol::types::BrokerId;
 use tokio::sync::Semaphore;
 
@@ -19,7 +21,7 @@ use crate::admin::Admin;
 use crate::cluster::{Broker, Cluster, Topic};
 use crate::connection::Connection;
 use crate::dial::first_success;
-use crate::error::{ApiError, Error};
+use crate::error::{ApiError, AuthenticationError, ConnectError, Error};
 use ottla_protocol::messages::Request;
 
 /// A handle to a cluster. Cheap to clone; all clones share connections and metadata.
@@ -43,6 +45,8 @@ pub struct Client {
 /// `KeyType` of FindCoordinator.
 const KEY_TYPE_GROUP: i8 = 0;
 const KEY_TYPE_TRANSACTION: i8 = 1;
+/// Maximum time to spend on finding out whether a listener requires SASL.
+const LOGIN_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// State shared by all clones of a client, including those with their own connection pool.
 #[derive(Debug)]
@@ -92,8 +96,30 @@ impl Client {
         let shared =
             Shared { bootstrap, options, metadata: Mutex::default(), refresh_lock: Semaphore::new(1) };
         let client = Self { shared: Arc::new(shared), connections: Arc::default() };
-        client.refresh(&[], AutoCreate::Forbidden).await?;
-        Ok(client)
+        match client.refresh(&[], AutoCreate::Forbidden).await {
+            Ok(_) => Ok(client),
+            Err(error) => Err(client.detect_missing_login(&error).await.map_or(error, Error::from)),
+        }
+    }
+
+    /// Returns a more precise error if `error` is caused by a listener that requires SASL. Such a listener
+    /// closes the connection without a reason, but lists its mechanisms in response to a handshake.
+    async fn detect_missing_login(&self, error: &Error) -> Option<ConnectError> {
+        let options = &self.shared.options.connection;
+        let is_closed = matches!(error, Error::NoBroker { last, .. } if !matches!(**last, Error::Connect(_)));
+        if options.sasl.is_some() || !is_closed && self.shared.bootstrap.len() == 1 {
+            return None;
+        }
+        let probe = |address: Address| async move {
+            let connection = Connection::connect(&address, options.clone()).await.map_err(drop)?;
+            let response = connection.send(&SaslHandshakeRequest::default()).await.map_err(drop)?;
+            if response.mechanisms.is_empty() {
+                return Err(());
+            }
+            Ok(ConnectError { address, failure: AuthenticationError::Required(response.mechanisms).into() })
+        };
+        let probes = first_success(self.shared.bootstrap.clone(), probe);
+        tokio::time::timeout(LOGIN_PROBE_TIMEOUT, probes).await.ok()?.ok()
     }
 
     /// Returns a client that shares the metadata cache but has its own connections. Brokers respond in order
@@ -226,6 +252,9 @@ impl Client {
             let (address, connection) = match first_success(candidates, connect).await {
                 Ok(connected) => connected,
                 Err(mut failures) => {
+                    if let Some(fatal) = failures.iter().find(|error| !error.failure.is_retriable()) {
+                        return Err(fatal.clone().into());
+                    }
                     last = failures.pop().map_or(last, Error::from);
                     break;
                 }

@@ -6,7 +6,10 @@
 mod frame;
 mod in_flight;
 mod io;
+#[cfg(test)]
+mod login_tests;
 mod pipeline;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod throttle;
@@ -26,24 +29,26 @@ use crate::address::Address;
 use crate::dial::dial;
 use crate::error::{CloseReason, ConnectError, ConnectFailure, RequestError};
 use crate::resolver::Resolver;
+use crate::sasl::Sasl;
 use crate::task::Task;
 use crate::transport::{BoxReader, BoxWriter, Transport};
-use crate::versions::{ApiVersions, Negotiation};
+use crate::versions::ApiVersions;
 use ottla_protocol::api::ApiKey;
-use ottla_protocol::messages::{Message, Request};
+use ottla_protocol::messages::Request;
 use ottla_protocol::wire::Writer;
 use ottla_security::tls::ClientTls;
 use throttle::Throttle;
 
 pub use in_flight::{InFlight, InFlightFrame, OneWay};
 pub use pipeline::Pipeline;
+use stream::Stream;
 
 /// Options of a [`Connection`]. The defaults match Kafka's Java clients where an equivalent config exists.
 #[derive(Clone, Debug)]
 pub struct ConnectionOptions {
     /// The name that identifies this client in broker logs, metrics and quotas (`client.id`).
     pub client_id: String,
-    /// Total timeout for name resolution, TCP connect, the TLS handshake and version negotiation (10 s).
+    /// Total timeout for name resolution, TCP connect, the TLS handshake, version negotiation and login (10 s).
     pub connect_timeout: Duration,
     /// Maximum time to wait for a response (`request.timeout.ms`, 30 s), after any throttle time.
     pub request_timeout: Duration,
@@ -55,6 +60,8 @@ pub struct ConnectionOptions {
     pub tls: Option<ClientTls>,
     /// A custom transport (`None`: plain TCP).
     pub transport: Option<Arc<dyn Transport>>,
+    /// The credentials of the SASL login (`None`: no login). The session is renewed before it expires.
+    pub sasl: Option<Sasl>,
     /// The resolver of host names for plain TCP.
     pub resolver: Resolver,
     /// `SO_RCVBUF` for plain TCP, in bytes (`None`: the kernel tunes it).
@@ -73,6 +80,7 @@ impl Default for ConnectionOptions {
             response_size_max: 256 << 20,
             tls: None,
             transport: None,
+            sasl: None,
             resolver: Resolver::default(),
             receive_buffer_bytes: None,
             configure_socket: None,
@@ -160,15 +168,18 @@ impl Connection {
         establish(address, &options, |reader, writer| Self::over(reader, writer, options.clone())).await
     }
 
-    /// Negotiates versions over an established byte stream, such as TLS, a Unix socket or an in-memory pipe.
+    /// Negotiates versions and logs in over an established byte stream, such as a Unix socket or a pipe.
     pub async fn over(
         reader: impl AsyncRead + Unpin + Send + 'static,
         writer: impl AsyncWrite + Unpin + Send + 'static,
         options: ConnectionOptions,
     ) -> Result<Self, ConnectFailure> {
+        let opening = Stream::open(Box::new(reader), Box::new(writer), &options);
+        let opened = tokio::time::timeout(options.request_timeout, opening).await;
+        let (stream, versions) = opened.unwrap_or(Err(ConnectFailure::TimedOut(options.request_timeout)))?;
         let shared = Arc::new(Shared {
             closed: OnceLock::new(),
-            next_correlation_id: AtomicI32::new(0),
+            next_correlation_id: AtomicI32::new(stream.correlation_id),
             in_flight: Arc::new(Semaphore::new(options.in_flight_max)),
             fail: Notify::new(),
             finish: Notify::new(),
@@ -176,26 +187,8 @@ impl Connection {
         });
         // The semaphore bounds the queue, so the channel needs no more capacity than that.
         let (outgoing, frames) = mpsc::channel(options.in_flight_max.max(1));
-        let task =
-            Task::spawn(io::run(reader, writer, frames, Arc::clone(&shared), options.response_size_max));
-        let mut connection = Self { outgoing, shared, options, versions: ApiVersions::default(), task };
-        let mut negotiation = Negotiation::new();
-        loop {
-            let body = connection.request_versions(&negotiation).await;
-            if let Some(versions) = negotiation.on_response(body)? {
-                connection.versions = versions;
-                return Ok(connection);
-            }
-        }
-    }
-
-    async fn request_versions(&self, negotiation: &Negotiation) -> Result<Bytes, RequestError> {
-        let (request, version) = negotiation.next_request();
-        let write = |writer: &mut Writer| request.encode(writer, version);
-        self.enqueue_body(ApiKey::ApiVersions, version, write, self.options.request_timeout)
-            .await?
-            .body()
-            .await
+        let task = Task::spawn(io::run(stream, frames, Arc::clone(&shared)));
+        Ok(Self { outgoing, shared, options, versions, task })
     }
 
     /// Returns the API versions and features that the broker reported.
@@ -307,6 +300,17 @@ impl Connection {
     ) -> Result<Vec<u8>, RequestError> {
         frame::encode((api, version), correlation_id, &self.options.client_id, write)
     }
+}
+
+/// Connects like [`Connection::connect`], and returns the byte stream, for a caller that writes its own
+/// frames. A SASL session is not renewed.
+pub async fn connect_stream(
+    address: &Address,
+    options: &ConnectionOptions,
+) -> Result<(BoxReader, BoxWriter), ConnectError> {
+    let (stream, _) =
+        establish(address, options, |reader, writer| Stream::open(reader, writer, options)).await?;
+    Ok((stream.reader, stream.writer))
 }
 
 /// Opens a byte stream to `address` and runs `negotiate` on it, both within `options.connect_timeout`.

@@ -55,7 +55,11 @@ pub(crate) async fn dial<T, F: Future<Output = Result<T, ConnectFailure>>>(
     };
     tokio::select! {
         result = first_success(known.clone(), attempt) => {
-            result.map_err(|mut failures| failures.pop().expect("a resolved name has an address"))
+            // An address without a listener must not hide a rejected login at another one.
+            let most_relevant = |failures: Vec<ConnectFailure>| {
+                failures.into_iter().max_by_key(|failure| !matches!(failure, ConnectFailure::Socket(_)))
+            };
+            result.map_err(|failures| most_relevant(failures).expect("a resolved name has an address"))
         }
         connection = moved => Ok(connection),
     }

@@ -10,7 +10,7 @@ use ottla_protocol::wire::DecodeError;
 
 use crate::address::{Address, ParseAddressError};
 
-/// A failure to connect to a broker or to negotiate versions with it.
+/// A failure to connect to a broker, to negotiate versions with it or to authenticate.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("could not connect to {address}: {failure}")]
 pub struct ConnectError {
@@ -39,6 +39,67 @@ pub enum ConnectFailure {
     /// The broker returned an error to the ApiVersions request.
     #[error("the broker rejected the ApiVersions request: {0}")]
     Rejected(ErrorCode),
+    /// The SASL login failed.
+    #[error(transparent)]
+    Authentication(#[from] AuthenticationError),
+}
+
+impl ConnectFailure {
+    /// Returns `true` if another attempt with the same options may succeed.
+    #[must_use]
+    pub fn is_retriable(&self) -> bool {
+        match self {
+            Self::Authentication(error) => error.is_retriable(),
+            Self::Tls(_) => false,
+            _ => true,
+        }
+    }
+}
+
+/// The failure of a SASL login.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum AuthenticationError {
+    /// The broker rejected the credentials, with this message.
+    #[error("the broker rejected the login: {0}")]
+    Rejected(String),
+    /// The listener does not have the client's mechanism.
+    #[error("the listener does not support the SASL mechanism {mechanism}; use {}", .enabled.join(" or "))]
+    UnsupportedMechanism {
+        /// The client's mechanism.
+        mechanism: &'static str,
+        /// The listener's mechanisms.
+        enabled: Vec<String>,
+    },
+    /// The client has SASL credentials, but the listener does not use SASL.
+    #[error("the listener does not use SASL; check the port, and security.protocol")]
+    NotEnabled,
+    /// The listener requires one of these SASL mechanisms, but the client has no credentials.
+    #[error("the listener requires a SASL login with {}", .0.join(" or "))]
+    Required(Vec<String>),
+    /// The broker failed to authenticate itself to the client.
+    #[error("the broker cannot be trusted: {0}")]
+    UntrustedBroker(String),
+    /// The client's own credentials are unusable.
+    #[error("{0}")]
+    Credentials(String),
+    /// The source of the credentials failed, possibly only for a moment.
+    #[error("failed to get the credentials: {0}")]
+    Unavailable(String),
+    /// A request of the login received no usable response.
+    #[error("the login did not complete: {0}")]
+    Request(#[from] RequestError),
+}
+
+impl AuthenticationError {
+    /// Returns `true` if another login with the same credentials may succeed.
+    #[must_use]
+    pub fn is_retriable(&self) -> bool {
+        match self {
+            Self::Unavailable(_) => true,
+            Self::Request(error) => error.is_retriable(),
+            _ => false,
+        }
+    }
 }
 
 /// The reason that a connection was closed.
@@ -64,6 +125,9 @@ pub enum CloseReason {
     /// The broker sent an invalid frame, or a response that matches no request.
     #[error("the broker sent {0}")]
     BadResponse(String),
+    /// The SASL session could not be renewed.
+    #[error("re-authentication failed: {0}")]
+    Reauthentication(Box<AuthenticationError>),
 }
 
 /// The failure of one request on one connection.
@@ -224,7 +288,8 @@ impl Error {
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
-            Self::Connect(_) | Self::NoBroker { .. } | Self::NoLeader { .. } | Self::UnknownBroker(_) => true,
+            Self::Connect(error) => error.failure.is_retriable(),
+            Self::NoBroker { .. } | Self::NoLeader { .. } | Self::UnknownBroker(_) => true,
             Self::NoResponse => true,
             Self::Request(error) => error.is_retriable(),
             Self::Api { error, .. } => error.code.is_retriable(),

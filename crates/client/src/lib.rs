@@ -11,7 +11,7 @@
 //! | produce records and commit consumed offsets atomically (exactly once) | [`TransactionalProducer`] |
 //! | read records, alone or in a group | [`Consumer`] |
 //! | share the records of a queue among workers, and acknowledge each | [`ShareConsumer`] |
-//! | manage topics, configs, offsets and groups | [`Admin`] |
+//! | manage topics, configs, offsets, groups, users, ACLs and quotas | [`Admin`] |
 //! | send any request to one broker | [`Connection`] and the messages of `ottla_protocol` |
 //!
 //! ```no_run
@@ -55,6 +55,7 @@ mod producer;
 mod random;
 mod record;
 mod resolver;
+mod sasl;
 mod share_consumer;
 mod task;
 #[cfg(test)]
@@ -64,22 +65,28 @@ mod versions;
 
 pub use address::{Address, ParseAddressError};
 pub use admin::{
-    Admin, BrokerDescription, ClusterDescription, CommittedOffset, ConfigChange, ConfigEntry, ConfigResource,
-    ConfigSource, CreatedTopic, EachResult, FeatureDescription, GroupDescription, GroupListing, GroupMember,
-    HangingTransaction, IsolationLevel, ListedOffset, LogDir, LogDirReplica, NewTopic, OffsetSpec,
-    ProducerState, QuorumDescription, QuorumReplica, Reassignment, ShareGroupOffset, TransactionDescription,
-    TransactionFilter, TransactionListing,
+    Acl, AclFilter, AclOperation, AclPermission, Admin, BrokerDescription, ClusterDescription,
+    CommittedOffset, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, CreatedTopic, DelegationToken,
+    EachResult, FeatureDescription, GroupDescription, GroupListing, GroupMember, HangingTransaction,
+    IsolationLevel, ListedOffset, LogDir, LogDirReplica, NewDelegationToken, NewTopic, OffsetSpec,
+    PatternType, ProducerState, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ResourceType,
+    ScramCredential, ShareGroupOffset, TransactionDescription, TransactionFilter, TransactionListing,
 };
 pub use client::{AutoCreate, Client, ClientBuilder, ClientOptions};
 pub use cluster::{Broker, Cluster, Partition, Topic};
-pub use connection::{Connection, ConnectionOptions, InFlight, InFlightFrame, OneWay, Pipeline};
+pub use connection::{
+    Connection, ConnectionOptions, InFlight, InFlightFrame, OneWay, Pipeline, connect_stream,
+};
 pub use consumer::{
     BatchFault, ConsumeError, Consumer, ConsumerBuilder, ConsumerOptions, GroupOptions, OffsetReset,
     StartOffset,
 };
 pub use dial::connect_tcp;
-pub use error::{ApiError, CloseReason, ConnectError, ConnectFailure, Error, RequestError};
+pub use error::{
+    ApiError, AuthenticationError, CloseReason, ConnectError, ConnectFailure, Error, RequestError,
+};
 pub use ottla_protocol::record::{Compression, TimestampType};
+pub use ottla_protocol::scram::ScramMechanism;
 pub use ottla_protocol::time::Timestamp;
 pub use ottla_protocol::types::Offset;
 pub use ottla_security::tls::{ClientTls, TlsConfigError};
@@ -91,6 +98,7 @@ pub use producer::{
 };
 pub use record::{ConsumerRecord, Header, Record};
 pub use resolver::Resolver;
+pub use sasl::{Sasl, SecurityConfigError};
 pub use share_consumer::{
     AcknowledgeType, ShareConsumer, ShareConsumerBuilder, ShareConsumerOptions, ShareRecord,
 };

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use ottla_security::tls::ClientTls;
+
 use super::Client;
 use crate::address::Address;
 use crate::connection::ConnectionOptions;
 use crate::error::Error;
+use crate::sasl::Sasl;
 
 /// Options of a [`Client`]. The defaults match Kafka's Java clients.
 #[derive(Clone, Debug)]
@@ -73,6 +76,18 @@ impl ClientBuilder {
         self
     }
 
+    /// Encrypts every connection.
+    pub fn tls(mut self, tls: ClientTls) -> Self {
+        self.options.connection.tls = Some(tls);
+        self
+    }
+
+    /// Sets the credentials with which every connection logs in.
+    pub fn sasl(mut self, sasl: Sasl) -> Self {
+        self.options.connection.sasl = Some(sasl);
+        self
+    }
+
     /// Sets the timeout for connecting and negotiating versions.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.options.connection.connect_timeout = timeout;
@@ -99,7 +114,8 @@ impl ClientBuilder {
 
     /// Connects to the first bootstrap address that responds and fetches the broker list from it.
     ///
-    /// Errors: [`Error::Address`] if the list is malformed, [`Error::NoBroker`] if no address responds.
+    /// Errors: [`Error::Address`] if the list is malformed, [`Error::NoBroker`] if no address responds,
+    /// [`Error::Connect`] if the authentication fails.
     pub async fn connect(self) -> Result<Client, Error> {
         Client::start(Address::parse_list(&self.bootstrap)?, self.options).await
     }

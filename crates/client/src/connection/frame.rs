@@ -20,6 +20,8 @@ const READ_SIZE: usize = 64 << 10;
 /// Maximum of the adaptive read size, in bytes. It grows after a large frame, because the next is probably
 /// similar.
 const READ_SIZE_MAX: usize = 1 << 20;
+/// The first bytes of a TLS alert record: its content type and major version.
+const TLS_ALERT: &[u8] = &[21, 3];
 
 /// Encodes a request frame whose body `write` writes. Errors: the size overflows the length prefix.
 pub(super) fn encode(
@@ -85,6 +87,9 @@ impl FrameDecoder {
         };
         match usize::try_from(length) {
             Ok(size) if (4..=self.size_max).contains(&size) => Ok(Some(FRAME_LENGTH_SIZE + size)),
+            _ if self.buffer.starts_with(TLS_ALERT) => {
+                Err(CloseReason::BadResponse("a TLS alert, so the port requires TLS".to_owned()))
+            }
             _ => Err(CloseReason::BadResponse(format!(
                 "a frame of {length} bytes (at least 4 and at most {} are expected)",
                 self.size_max

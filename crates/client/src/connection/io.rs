@@ -8,8 +8,10 @@ use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::frame::{self, FrameDecoder};
+use super::stream::Stream;
 use super::{Expects, Outgoing, Shared};
 use crate::error::CloseReason;
 
@@ -52,17 +54,26 @@ impl PendingRequests {
 }
 
 /// Runs the connection until either side closes it. Pending callers then observe their dropped reply senders.
-pub(super) async fn run(
-    reader: impl AsyncRead + Unpin,
-    writer: impl AsyncWrite + Unpin,
-    frames: mpsc::Receiver<Outgoing>,
-    shared: Arc<Shared>,
-    response_size_max: usize,
-) {
+pub(super) async fn run(mut stream: Stream, mut frames: mpsc::Receiver<Outgoing>, shared: Arc<Shared>) {
     let pending = PendingRequests::default();
+    let mut held = None;
+    let serve = async {
+        loop {
+            let Stream { reader, writer, responses, renew_at, .. } = &mut stream;
+            let result = tokio::select! {
+                reason = read(reader, responses, &pending, &shared) => Err(reason),
+                result = write(writer, &mut frames, &mut held, *renew_at, &pending, &shared) => result,
+            };
+            if let Err(reason) = result {
+                return reason;
+            }
+            if let Err(reason) = stream.reauthenticate().await {
+                return reason;
+            }
+        }
+    };
     let reason = tokio::select! {
-        reason = read(reader, &pending, &shared, response_size_max) => reason,
-        reason = write(writer, frames, &pending, &shared) => reason,
+        reason = serve => reason,
         () = shared.fail.notified() => CloseReason::Local,
     };
     // Set the reason before `pending` is dropped, because the callers woken by the drop read it.
@@ -70,43 +81,54 @@ pub(super) async fn run(
     shared.in_flight.close();
 }
 
-/// Writes frames until the channel closes or the socket fails. After `finish`, waits for the outstanding
-/// responses.
+/// Writes `held` and then `frames`, until a frame arrives after `renew_at`. That frame is left in `held`, and
+/// the function returns once no request is in flight, so that the session can be renewed.
+///
+/// Errors: the channel has closed or the socket has failed. After `finish`, the outstanding responses are
+/// awaited first.
 async fn write(
-    mut writer: impl AsyncWrite + Unpin,
-    mut frames: mpsc::Receiver<Outgoing>,
+    writer: &mut (impl AsyncWrite + Unpin),
+    frames: &mut mpsc::Receiver<Outgoing>,
+    held: &mut Option<Outgoing>,
+    renew_at: Option<Instant>,
     pending: &PendingRequests,
     shared: &Shared,
-) -> CloseReason {
+) -> Result<(), CloseReason> {
     let mut buffer = WriteBuffer::default();
-    let mut finishing = false;
     loop {
-        let first = tokio::select! {
+        if let Some(first) = held.take() {
+            buffer.add(first, pending);
+            while buffer.bytes.len() < COALESCE_SIZE {
+                let Ok(next) = frames.try_recv() else { break };
+                buffer.add(next, pending);
+            }
+            buffer.write_to(writer).await.map_err(|error| CloseReason::Socket(Arc::new(error)))?;
+        }
+        *held = tokio::select! {
             biased;
             frame = frames.recv() => frame,
-            () = shared.finish.notified(), if !finishing => {
-                finishing = true;
+            () = shared.finish.notified() => {
                 frames.close();
                 continue;
             }
         };
-        let Some(first) = first else { break };
-        shared.throttle.wait().await;
-        buffer.add(first, pending);
-        while buffer.bytes.len() < COALESCE_SIZE {
-            let Ok(next) = frames.try_recv() else { break };
-            buffer.add(next, pending);
+        if held.is_none() {
+            break;
         }
-        if let Err(error) = buffer.write_to(&mut writer).await {
-            return CloseReason::Socket(Arc::new(error));
+        shared.throttle.wait().await;
+        if renew_at.is_some_and(|at| at <= Instant::now()) {
+            break;
         }
     }
     while !pending.is_empty() {
         pending.drained.notified().await;
     }
+    if held.is_some() {
+        return Ok(());
+    }
     // An error here is harmless: the peer may have closed already.
     let _ = writer.shutdown().await;
-    CloseReason::Local
+    Err(CloseReason::Local)
 }
 
 /// Frames coalesced into one write.
@@ -151,14 +173,13 @@ impl WriteBuffer {
 
 /// Reads responses until the socket closes or the peer violates the protocol.
 async fn read(
-    mut reader: impl AsyncRead + Unpin,
+    reader: &mut (impl AsyncRead + Unpin),
+    responses: &mut FrameDecoder,
     pending: &PendingRequests,
     shared: &Shared,
-    size_max: usize,
 ) -> CloseReason {
-    let mut responses = FrameDecoder::new(size_max);
     loop {
-        let frame = poll_fn(|cx| responses.poll_next(&mut reader, cx)).await;
+        let frame = poll_fn(|cx| responses.poll_next(reader, cx)).await;
         if let Err(reason) = frame.and_then(|frame| deliver(frame, pending, shared)) {
             return reason;
         }

@@ -1,7 +1,6 @@
 //! A single-owner connection without a background task.
 
 use std::collections::VecDeque;
-use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,66 +8,53 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
-use ottla_protocol::messages::Message;
 use ottla_protocol::wire::Writer;
 use tokio::io::AsyncWrite;
 
-use super::frame::{self, FrameDecoder};
-use super::{ConnectionOptions, establish};
+use super::stream::Stream;
+use super::{ConnectionOptions, establish, frame};
 use crate::address::Address;
 use crate::error::{CloseReason, ConnectError, RequestError};
-use crate::transport::{BoxReader, BoxWriter};
-use crate::versions::{ApiVersions, Negotiation};
+use crate::versions::ApiVersions;
+
+/// A re-authentication in progress, which owns the stream.
+type Renewal = Pin<Box<dyn Future<Output = Result<Stream, CloseReason>> + Send>>;
 
 /// A pipelined connection to one broker that returns responses in request order. I/O happens only while the
 /// owner [polls](Self::poll_response), which avoids the task handoff of a [`Connection`](super::Connection).
 /// The owner must enforce timeouts and the in-flight limit.
 pub struct Pipeline {
-    reader: BoxReader,
-    writer: BoxWriter,
+    /// `None` during a re-authentication, and after one has failed.
+    stream: Option<Stream>,
+    renewal: Option<Renewal>,
     client_id: String,
     versions: ApiVersions,
-    responses: FrameDecoder,
     /// Frames that are not completely written. `sent` counts the written bytes of the first.
     unsent: VecDeque<Vec<u8>>,
     sent: usize,
-    /// Correlation id, API and version of the requests without a response, oldest first.
+    /// Correlation id, API and version of the requests without a response, oldest first. It includes the
+    /// unsent ones.
     in_flight: VecDeque<(i32, ApiKey, i16)>,
     correlation_id: i32,
 }
 
 impl Pipeline {
-    /// Connects to `address` and negotiates versions, within `options.connect_timeout`.
+    /// Connects to `address`, negotiates versions and authenticates, within `options.connect_timeout`.
     ///
     /// Errors: as for [`Connection::connect`](super::Connection::connect).
     pub async fn connect(address: &Address, options: &ConnectionOptions) -> Result<Self, ConnectError> {
-        establish(address, options, |reader, writer| async move {
-            let mut pipeline = Self {
-                reader,
-                writer,
-                client_id: options.client_id.clone(),
-                versions: ApiVersions::default(),
-                responses: FrameDecoder::new(options.response_size_max),
-                unsent: VecDeque::new(),
-                sent: 0,
-                in_flight: VecDeque::new(),
-                correlation_id: 0,
-            };
-            let mut negotiation = Negotiation::new();
-            loop {
-                let body = pipeline.request_versions(&negotiation).await;
-                if let Some(versions) = negotiation.on_response(body)? {
-                    return Ok(Self { versions, ..pipeline });
-                }
-            }
+        let open = |reader, writer| Stream::open(reader, writer, options);
+        let (stream, versions) = establish(address, options, open).await?;
+        Ok(Self {
+            correlation_id: stream.correlation_id,
+            stream: Some(stream),
+            renewal: None,
+            client_id: options.client_id.clone(),
+            versions,
+            unsent: VecDeque::new(),
+            sent: 0,
+            in_flight: VecDeque::new(),
         })
-        .await
-    }
-
-    async fn request_versions(&mut self, negotiation: &Negotiation) -> Result<Bytes, RequestError> {
-        let (request, version) = negotiation.next_request();
-        self.push(ApiKey::ApiVersions, version, |writer| request.encode(writer, version))?;
-        poll_fn(|cx| self.poll_response(cx)).await
     }
 
     /// Returns the API versions and features that the broker reported.
@@ -97,19 +83,46 @@ impl Pipeline {
     ///
     /// Errors: the connection closed, or the broker violated the protocol. The pipeline is then unusable.
     pub fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, RequestError>> {
-        // Read even if the write is pending: a broker may stop reading until its responses are consumed.
-        if let Poll::Ready(Err(error)) = self.poll_send(cx) {
-            return Poll::Ready(Err(RequestError::Closed(CloseReason::Socket(Arc::new(error)))));
+        loop {
+            if let Some(renewal) = &mut self.renewal {
+                let renewed = ready!(renewal.as_mut().poll(cx));
+                self.renewal = None;
+                self.stream = Some(renewed.map_err(RequestError::Closed)?);
+            }
+            // Read even if the write is pending: a broker may stop reading until its responses are consumed.
+            if let Poll::Ready(Err(error)) = self.poll_send(cx) {
+                return Poll::Ready(Err(RequestError::Closed(CloseReason::Socket(Arc::new(error)))));
+            }
+            if !self.maybe_start_renewal() {
+                break;
+            }
         }
-        let frame = ready!(self.responses.poll_next(&mut self.reader, cx)).map_err(RequestError::Closed)?;
+        let stream = self.stream.as_mut().ok_or(RequestError::Closed(CloseReason::Local))?;
+        let frame =
+            ready!(stream.responses.poll_next(&mut stream.reader, cx)).map_err(RequestError::Closed)?;
         let oldest = frame::match_request(&frame, self.in_flight.pop_front(), |request| request.0);
         let (_, api, version) = oldest.map_err(RequestError::Closed)?;
         Poll::Ready(frame::response_body(frame, api, version))
     }
 
+    /// Starts a re-authentication if a request waits for it, and every written request has its response.
+    fn maybe_start_renewal(&mut self) -> bool {
+        let is_drained =
+            !self.unsent.is_empty() && self.sent == 0 && self.unsent.len() == self.in_flight.len();
+        let Some(mut stream) = self.stream.take_if(|stream| is_drained && stream.is_renewal_due()) else {
+            return false;
+        };
+        self.renewal = Some(Box::pin(async move { stream.reauthenticate().await.map(|()| stream) }));
+        true
+    }
+
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let stream = self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         while let Some(frame) = self.unsent.front() {
-            match ready!(Pin::new(&mut self.writer).poll_write(cx, &frame[self.sent..]))? {
+            if self.sent == 0 && stream.is_renewal_due() {
+                break;
+            }
+            match ready!(Pin::new(&mut stream.writer).poll_write(cx, &frame[self.sent..]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 count => self.sent += count,
             }
@@ -118,6 +131,6 @@ impl Pipeline {
                 self.sent = 0;
             }
         }
-        Pin::new(&mut self.writer).poll_flush(cx)
+        Pin::new(&mut stream.writer).poll_flush(cx)
     }
 }

@@ -302,7 +302,12 @@ impl Sender {
                 }
                 let broker = self.brokers.entry(id).or_default();
                 broker.connecting.end(retry_at);
-                broker.connection = result.ok();
+                match result {
+                    Ok(connection) => broker.connection = Some(connection),
+                    // The broker has rejected the credentials, which no retry changes.
+                    Err(error @ Error::Connect(_)) if !error.is_retriable() => self.fail_permanently(error),
+                    Err(_) => broker.connection = None,
+                }
             }
             Event::Produced(id, batches, result) => {
                 let broker = self.brokers.entry(id).or_default();
@@ -322,11 +327,9 @@ impl Sender {
     }
 
     fn on_producer_id(&mut self, result: Result<ProducerIdentity, Error>) {
-        let mut state = self.shared.accumulator.lock();
-        let state = &mut *state;
-        let mut finished = Vec::new();
         match result {
             Ok(identity) => {
+                let mut state = self.shared.accumulator.lock();
                 for queue in state.queues.values_mut().filter(|queue| queue.needs_identity()) {
                     queue.set_identity(identity);
                 }
@@ -337,14 +340,20 @@ impl Sender {
                 self.identity.end(Some(Instant::now() + self.backoff.next_wait()));
             }
             Err(error) => {
-                let fatal = ProduceError::Cluster(Box::new(error));
-                for queue in state.queues.values_mut() {
-                    queue.fail_all(&fatal, Instant::now(), &mut finished);
-                }
-                state.fatal = Some(fatal);
+                self.fail_permanently(error);
                 self.identity.end(None);
             }
         }
+    }
+
+    /// Fails the queued records, and every record that is sent later.
+    fn fail_permanently(&self, error: Error) {
+        let mut state = self.shared.accumulator.lock();
+        let (fatal, mut finished) = (ProduceError::Cluster(Box::new(error)), Vec::new());
+        for queue in state.queues.values_mut() {
+            queue.fail_all(&fatal, Instant::now(), &mut finished);
+        }
+        state.fatal = Some(fatal);
         complete_deliveries(finished, None, &self.shared);
     }
 

@@ -1,0 +1,58 @@
+//! Admin operations on client quotas (KIP-546).
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::messages::alter_client_quotas_request::{
+    AlterClientQuotasRequest, EntityData, EntryData, OpData,
+};
+use ottla_protocol::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
+
+use super::Admin;
+use crate::error::{ApiError, Error};
+
+/// The clients to which quotas apply: a name for each entity type, which is `user`, `client-id` or `ip`.
+/// `None` is the default entity of its type. Source: Kafka `ClientQuotaEntity`.
+pub type QuotaEntity = BTreeMap<String, Option<String>>;
+
+impl Admin {
+    /// Returns the quotas of every entity that has any, by key, such as `producer_byte_rate`.
+    pub async fn describe_client_quotas(
+        &self,
+    ) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, Error> {
+        let request = DescribeClientQuotasRequest { components: Vec::new(), strict: false };
+        self.call("describe the quotas", &request, |response| {
+            ApiError::check(response.error_code, response.error_message)?;
+            let entries = response.entries.into_iter().flatten().map(|entry| {
+                let entity = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name));
+                (entity.collect(), entry.values.into_iter().map(|it| (it.key, it.value)).collect())
+            });
+            Ok(entries.collect())
+        })
+        .await
+    }
+
+    /// Sets quotas of `entity`, and removes those whose value is `None`. Its other quotas are kept.
+    ///
+    /// Errors: `INVALID_REQUEST` if a key does not apply to the entity, or a value is out of range.
+    pub async fn alter_client_quotas(
+        &self,
+        entity: &QuotaEntity,
+        changes: &[(&str, Option<f64>)],
+    ) -> Result<(), Error> {
+        let parts = entity.clone().into_iter();
+        let ops = changes.iter().map(|&(key, value)| OpData {
+            key: key.to_owned(),
+            value: value.unwrap_or_default(),
+            remove: value.is_none(),
+        });
+        let entry = EntryData {
+            entity: parts.map(|(entity_type, entity_name)| EntityData { entity_type, entity_name }).collect(),
+            ops: ops.collect(),
+        };
+        let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
+        self.call("alter the quotas", &request, |response| {
+            response.entries.into_iter().try_for_each(|it| ApiError::check(it.error_code, it.error_message))
+        })
+        .await
+    }
+}
