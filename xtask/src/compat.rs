@@ -29,6 +29,12 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/mixed -m compat"],
     ),
     Suite::new(
+        "security",
+        15,
+        "TLS, SASL, ACLs, delegation tokens and quotas; attacks on them",
+        &["pytest compat/ottla_compat/security -m compat"],
+    ),
+    Suite::new(
         "directories",
         15,
         "log directories of Apache Kafka, handed over in both directions",
@@ -172,7 +178,10 @@ impl BrokerOptions {
             command.env("PATH", &search_path).env("OTTLA_BIN", &binary);
             command.env("OTTLA_SHARDS", self.shards.to_string());
             if line.starts_with("pytest ") {
-                command.args(["--kind", &self.kind, "--quiet", "--capture=no"]);
+                command.args(["--quiet", "--capture=no"]);
+                if !line.contains(" --kind ") {
+                    command.args(["--kind", &self.kind]);
+                }
             }
         };
         suite::run(suites, jobs, &configure)

@@ -73,6 +73,14 @@ pub const SUITES: &[Suite] = &[
     long("metadata", "metadata logs of Kafka 4.3 and 4.4", &["pytest compat/ottla_compat/metadata -m full"]),
     long("acls", "ACL requests in mixed clusters", &["pytest compat/ottla_compat/acls -m full"]),
     long(
+        "security",
+        "the same security cases and config files on Apache Kafka and on Ottla",
+        &[
+            "pytest compat/ottla_compat/security -m full --kind kafka",
+            "pytest compat/ottla_compat/security -m full --kind ottla",
+        ],
+    ),
+    long(
         "quorum",
         "controller quorums of Ottla and Apache Kafka",
         &["pytest compat/ottla_compat/quorum -m full"],

@@ -25,6 +25,10 @@ func main() {
 		fail(member(os.Args[2], os.Args[3], os.Args[4], os.Args[5:]))
 		return
 	}
+	if os.Args[1] == "security" {
+		fail(security())
+		return
+	}
 	flags := flag.NewFlagSet(os.Args[1], flag.ExitOnError)
 	broker := flags.String("broker", "", "HOST:PORT")
 	topic := flags.String("topic", "", "topic")

@@ -1,7 +1,7 @@
 """CreateAcls, DescribeAcls and DeleteAcls, compared with Apache Kafka's responses in `expected.json`.
 
 The broker and the controller are separate nodes. Every request is sent to a cluster with an authorizer and to
-one without. Ottla does not enforce ACLs yet, so the client is a super user.
+one without. The client is a super user; the `security` suite tests enforcement.
 """
 
 import json
@@ -19,7 +19,6 @@ DESCRIBE, CREATE, DELETE = 29, 30, 31
 AUTHORIZER = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
-    "ottla.allow.unenforced.security": "true",
 }
 UNKNOWN, ANY = 0, 1
 TOPIC, GROUP, CLUSTER, USER = 2, 3, 4, 7

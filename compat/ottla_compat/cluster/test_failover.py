@@ -6,13 +6,15 @@ it restarts immediately.
 Kafka's Java producer writes with its default config (idempotent, acks=all) to a topic with three replicas. On
 Ottla, acknowledgements may pause for at most one second after a kill. Every acknowledged record must be read
 back once and in order.
+
+Both tests also run with mutual TLS on every listener, and with a producer that depends on its ACLs.
 """
 
 import time
 
 import pytest
 
-from ottla_compat.lib import cluster, history
+from ottla_compat.lib import cluster, history, secured
 from ottla_compat.tiers import compat_tier, full_tier
 
 TOPIC, PARTITIONS = "steady", 6
@@ -54,13 +56,19 @@ class Run:
         self.check(what, "too long" if self.kind == "ottla" and gap > GAP_MAX_S else None)
 
 
+@pytest.mark.parametrize("security", [None, secured.MUTUAL_TLS], ids=["plaintext", secured.MUTUAL_TLS])
 @pytest.mark.parametrize("quick", [compat_tier(True, id="quick"), full_tier(False, id="full")])
-def test_failover_is_fast_and_loses_no_record(quick, options, checks, work_dir):
+def test_failover_is_fast_and_loses_no_record(quick, security, options, checks, work_dir):
     configs = {"min.insync.replicas": "2"}
-    with cluster.Cluster(work_dir, [(options.kind, cluster.BOTH_ROLES)] * 3, configs) as members:
+    with secured.cluster_with(
+        security, work_dir, [(options.kind, cluster.BOTH_ROLES)] * 3, configs
+    ) as members:
         members.start()
         history.create_topic(members.nodes[1].address, TOPIC, PARTITIONS, 3)
-        producer = history.JavaProducer(members.addresses, TOPIC, PARTITIONS, RECORDS_PER_SECOND, work_dir)
+        login = [f"{name}={value}" for name, value in members.client_configs.items()]
+        producer = history.JavaProducer(
+            members.addresses, TOPIC, PARTITIONS, RECORDS_PER_SECOND, work_dir, configs=login
+        )
         producer.wait_for_first()
         run = Run(options.kind, members, producer, checks)
         # Let the producer's JVM warm up.
@@ -74,6 +82,8 @@ def test_failover_is_fast_and_loses_no_record(quick, options, checks, work_dir):
                     run.kill_node(victim, restarts_at_once)
         problem = producer.end()
         cluster.wait(run.is_in_sync, 60)
+        if security:
+            members.check_denials(checks, TOPIC)
         total, problems = history.check(members.nodes, TOPIC, PARTITIONS, [producer])
         problems += [problem] if problem else []
         run.check(f"{total} acknowledged records are present once and in order", "; ".join(problems[:5]))

@@ -88,7 +88,8 @@ def python_environment():
 def go_client():
     source = os.path.join(SOURCES, "go")
     files = [
-        os.path.join(source, name) for name in ("main.go", "member.go", "transactions.go", "go.mod", "go.sum")
+        os.path.join(source, name)
+        for name in ("main.go", "member.go", "transactions.go", "security.go", "go.mod", "go.sum")
     ]
 
     def build(directory):

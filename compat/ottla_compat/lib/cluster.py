@@ -21,7 +21,7 @@ class Node(broker.Broker):
 
     `quorum` holds the configs that name the controllers, `roles` is the value of `process.roles`, and
     `first_voters` holds the options for formatting the directory. Set `version` and `release` (see `Broker`)
-    before the first start.
+    before the first start. `environment` is added to that of the process; both kinds read `KAFKA_OPTS`.
     """
 
     def __init__(
@@ -32,6 +32,8 @@ class Node(broker.Broker):
         self.configs = dict(configs or {})
         self.node_id, self.quorum, self.roles, self.first_voters = node_id, quorum, roles, first_voters
         self.host = "127.0.0.1"
+        self.client_listener, self.more_listeners = "PLAINTEXT", []
+        self.format_options, self.environment = [], {}
 
     @property
     def is_controller(self):
@@ -46,7 +48,9 @@ class Node(broker.Broker):
         return f"{self.host}:{self.port + 1}"
 
     def _write_properties(self):
-        listeners = [f"PLAINTEXT://{self.address}"] if self.is_broker else []
+        listeners = (
+            [f"{self.client_listener}://{self.address}", *self.more_listeners] if self.is_broker else []
+        )
         listeners += [f"CONTROLLER://{self.controller_address}"] if self.is_controller else []
         values = {
             "process.roles": self.roles,
@@ -69,7 +73,11 @@ class Node(broker.Broker):
         if os.path.exists(os.path.join(self.data, "meta.properties")):
             return
         options = [*self.first_voters, *(["--release-version", self.release] if self.release else [])]
-        done = subprocess.run([*command, properties, *options], capture_output=True, text=True)
+        options += self.format_options
+        environment = os.environ | self.environment
+        done = subprocess.run(
+            [*command, properties, *options], capture_output=True, text=True, env=environment
+        )
         if done.returncode:
             raise broker.StartFailed(f"{self.kind} could not format {self.data}:\n{done.stdout}{done.stderr}")
 
@@ -78,7 +86,7 @@ class Node(broker.Broker):
         self._format(
             [program, "storage", "format", "--cluster-id", broker.CLUSTER_ID, "--config"], properties
         )
-        return [program, "serve", "--config", properties], dict(os.environ)
+        return [program, "serve", "--config", properties], os.environ | self.environment
 
     def _kafka_command(self):
         properties, libs = self._write_properties(), paths.kafka_libs(self.version)
@@ -90,13 +98,14 @@ class Node(broker.Broker):
             paths.java(),
             *heap,
             *broker.KAFKA_JVM,
+            *self.environment.get("KAFKA_OPTS", "").split(),
             f"-Dkafka.logs.dir={self.directory}",
             f"-Dlog4j2.configurationFile={broker.log_configuration('broker')}",
             "-cp",
             f"{libs}/*",
             "kafka.Kafka",
             properties,
-        ], dict(os.environ)
+        ], os.environ | self.environment
 
     def format(self):
         """Formats the directory with the storage tool of this node's kind, without starting the node."""
@@ -123,6 +132,8 @@ class Cluster:
     ):
         """`members` has `(kind, roles)` per node. Each uses two ports, from `first_port` or free ones."""
         self.directory, self.is_dynamic = directory, is_dynamic
+        # The configs that a Java client needs to connect.
+        self.client_configs = {}
         ports = [
             first_port + 2 * index if first_port else broker.free_port() for index in range(len(members))
         ]
@@ -155,6 +166,10 @@ class Cluster:
     @property
     def addresses(self):
         return ",".join(node.address for node in self.brokers)
+
+    def tool_options(self):
+        """Returns the options that Kafka's tools need to connect, besides the addresses."""
+        return []
 
     def launch(self):
         for node in self.nodes.values():

@@ -20,6 +20,8 @@ HINTS = {
     "node": "Node.js, 18 or newer (Debian: apt-get install nodejs npm)",
     "npm": "npm (Debian: apt-get install npm)",
     "kcat": "kcat (Debian: apt-get install kcat)",
+    "keytool": "a Java runtime, 17 or newer (Debian: apt-get install openjdk-17-jdk-headless)",
+    "openssl": "OpenSSL 3 (Debian: apt-get install openssl)",
     "cargo": "the Rust toolchain (https://rustup.rs)",
 }
 

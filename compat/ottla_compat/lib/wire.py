@@ -5,6 +5,7 @@ It encodes only non-flexible versions. For flexible versions, the caller builds 
 
 import gzip
 import socket
+import ssl
 import struct
 import time
 
@@ -15,6 +16,9 @@ EARLIEST, LATEST = -2, -1
 PRODUCE, FETCH, LIST_OFFSETS, METADATA = 0, 1, 2, 3
 API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS, DELETE_RECORDS, INIT_PRODUCER_ID = 18, 19, 20, 21, 22
 DESCRIBE_QUORUM = 55
+
+# The default TLS context of each address that needs one. Secured clusters register their listeners here.
+TLS_CONTEXTS = {}
 
 
 def _crc32c_table():
@@ -225,11 +229,13 @@ class Closed(Exception):
 
 
 class Connection:
-    def __init__(self, address, timeout=10.0):
+    def __init__(self, address, timeout=10.0, tls=None, tls_session=None, client_id=CLIENT_ID):
         host, port = address.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)), timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.correlation = 0
+        if tls := tls or TLS_CONTEXTS.get(address):
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host, session=tls_session)
+        self.correlation, self.client_id = 0, client_id
 
     def __enter__(self):
         return self
@@ -243,7 +249,7 @@ class Connection:
     def send(self, data):
         try:
             self.socket.sendall(data)
-        except (BrokenPipeError, ConnectionResetError) as error:
+        except (BrokenPipeError, ConnectionResetError, ssl.SSLError) as error:
             raise Closed() from error
 
     def _exactly(self, count):
@@ -251,7 +257,7 @@ class Connection:
         while len(out) < count:
             try:
                 part = self.socket.recv(min(count - len(out), 1 << 20))
-            except ConnectionResetError as error:
+            except (ConnectionResetError, ssl.SSLError) as error:
                 raise Closed() from error
             if not part:
                 raise Closed()
@@ -265,7 +271,7 @@ class Connection:
     def call(self, key, version, body, flexible=False):
         """Sends a request. Returns a `Reader` of the response body."""
         self.correlation += 1
-        self.send(request(key, version, body, self.correlation, flexible=flexible))
+        self.send(request(key, version, body, self.correlation, self.client_id, flexible))
         reader = Reader(self.receive())
         correlation = reader.i32()
         if correlation != self.correlation:

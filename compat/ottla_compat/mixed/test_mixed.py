@@ -7,6 +7,8 @@ coordinator. Transactions commit across both kinds.
 
 Under load, one broker of each kind hands its log directory to the other kind and gets it back.
 kafka-reassign-partitions moves partitions between brokers. At the end, all replicas must be identical.
+
+The secured cases have TLS on every listener, SASL between the nodes, and clients that depend on their ACLs.
 """
 
 import collections
@@ -17,7 +19,7 @@ import time
 
 import pytest
 
-from ottla_compat.lib import cluster, javatools
+from ottla_compat.lib import cluster, javatools, secured
 from ottla_compat.tiers import compat_tier, full_tier
 
 TOOLS = {
@@ -62,13 +64,14 @@ class Case:
     def __init__(self, tools, checks, members, load, is_quick):
         self.tools, self.check, self.members, self.load = tools, checks.expect, members, load
         self.brokers = members.brokers
-        self.is_quick = is_quick
+        self.checks, self.is_quick = checks, is_quick
         self.ids = [node.node_id for node in self.brokers]
         self.sent, self.read, self.loads = set(), [], 0
 
     def tool(self, name, *arguments, at=None, timeout=60):
         """Runs a tool against broker `at`, or all brokers. Returns its output."""
         server = ["--bootstrap-server", at.address if at else self.members.addresses]
+        server += self.members.tool_options()
         outcome = self.tools.call(TOOLS[name], *server, *arguments, timeout_ms=timeout * 1000)
         return outcome["stdout"] + outcome["stderr"]
 
@@ -102,6 +105,8 @@ class Case:
             for node in self.brokers[:2]:
                 self.exchange(node)
         self.move()
+        if isinstance(self.members, secured.Cluster):
+            self.members.check_denials(self.checks, LOAD)
         self.compare()
 
     def create(self):
@@ -143,6 +148,7 @@ class Case:
         line = [
             "--bootstrap-server",
             self.members.addresses,
+            *self.members.tool_options(),
             "--topic",
             topic,
             "--timeout-ms",
@@ -158,6 +164,7 @@ class Case:
         with open(retries, "w") as file:
             # By default, the tool does not retry.
             file.write("retries=2147483647\n")
+            file.writelines(f"{name}={value}\n" for name, value in self.members.client_configs.items())
         producer = subprocess.Popen(
             [
                 *javatools.jvm("-Xmx128m"),
@@ -308,9 +315,16 @@ def log_of(node, partition):
 
 
 @pytest.mark.parametrize(
-    ("name", "quick"),
-    [compat_tier("kafka-controller", True, id="quick"), *(full_tier(name, False, id=name) for name in CASES)],
+    ("name", "quick", "security"),
+    [
+        compat_tier("kafka-controller", True, None, id="quick"),
+        *(full_tier(name, False, None, id=name) for name in CASES),
+        *(
+            full_tier(name, True, secured.SASL, id=f"{name}-secured")
+            for name in ("kafka-controller", "ottla-controllers")
+        ),
+    ],
 )
-def test_mixed_cluster_loses_no_record(name, quick, options, tools, checks, work_dir):
-    with cluster.Cluster(work_dir, CASES[name], BROKER_CONFIGS, options.port) as members:
+def test_mixed_cluster_loses_no_record(name, quick, security, options, tools, checks, work_dir):
+    with secured.cluster_with(security, work_dir, CASES[name], BROKER_CONFIGS, options.port) as members:
         Case(tools, checks, members, LOAD_RECORDS, quick).run()

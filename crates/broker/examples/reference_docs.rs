@@ -53,6 +53,7 @@ compared. `cargo xtask compat` runs all suites, and `cargo xtask compat SUITE` r
 | transactions of five clients in four languages | `transactions` |
 | Kafka Streams (exactly-once) and Kafka Connect under kill -9 | `streams`, `connect` |
 | malformed requests: error codes, closed connections, memory use | `bad-input` |
+| TLS, SASL, ACLs, delegation tokens and quotas, with Kafka's config files | `security` |
 | log files after kill -9, read by Kafka's DumpLogSegments | `kill9` |
 | the records that compaction retains | `compaction` |
 | data directories handed from Kafka to Ottla and back | `directories`, `metadata` |
