@@ -47,7 +47,7 @@ pub struct Options {
     /// Resume today's run of this name, keeping its results of other suites.
     #[arg(long)]
     resume: bool,
-    /// First port to use. A single broker takes up to two ports, and the cluster suite twelve.
+    /// First port to use. A single broker takes up to three ports, and the cluster suite twelve.
     #[arg(long, default_value_t = 25292)]
     port: u16,
     /// Skip the build, and use $OTTLA_BIN or target/release/ottla.
@@ -64,6 +64,8 @@ enum Suite {
     Produce,
     /// Fetch of the produced data.
     Fetch,
+    /// Produce and fetch over TLS 1.3.
+    Tls,
     /// One record per request over 1 to 1,000 connections; ApiVersions.
     Requests,
     /// Latency at a constant rate.
@@ -128,6 +130,7 @@ impl Bench<'_> {
             Suite::Start => each_kind(Self::start),
             Suite::Produce => each_kind(wire::produce),
             Suite::Fetch => each_kind(wire::fetch),
+            Suite::Tls => each_kind(wire::tls),
             Suite::Requests => each_kind(wire::requests),
             Suite::Rate => each_kind(wire::rate),
             Suite::Latency => each_kind(java::latency),
@@ -162,6 +165,11 @@ impl Bench<'_> {
     /// Like [`Self::broker`], with extra `key=value` configs.
     fn broker_with(&self, kind: Kind, configs: &[&str]) -> anyhow::Result<Broker> {
         Broker::start(kind, &self.dir.join(kind.to_string()), self.options.port, configs)
+    }
+
+    /// Like [`Self::broker_with`], with a TLS listener that carries the load.
+    fn broker_with_tls(&self, kind: Kind, configs: &[&str]) -> anyhow::Result<Broker> {
+        Broker::start_with_tls(kind, &self.dir.join(kind.to_string()), self.options.port, configs)
     }
 
     /// Runs the load generator and returns its JSON output.

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
 use std::time::Instant;
+
+use crate::stream::Stream;
 
 /// Maximum number of bytes per read.
 const READ_BYTES: usize = 1 << 20;
@@ -11,7 +12,7 @@ const READ_BYTES: usize = 1 << 20;
 /// A connection and its requests in flight.
 pub struct Connection {
     /// The socket.
-    pub stream: TcpStream,
+    pub stream: Stream,
     /// The partition that it writes to or reads from.
     pub partition: i32,
     /// The complete frame of the request to send.
@@ -32,12 +33,9 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects with `TCP_NODELAY`.
-    pub fn open(broker: &str, partition: i32) -> io::Result<Self> {
-        let stream = TcpStream::connect(broker)?;
-        stream.set_nodelay(true)?;
-        stream.set_nonblocking(true)?;
-        Ok(Self {
+    /// Creates a connection without requests.
+    pub fn new(stream: Stream, partition: i32) -> Self {
+        Self {
             stream,
             partition,
             request: Vec::new(),
@@ -49,7 +47,7 @@ impl Connection {
             filled: 0,
             done: false,
             next_offset: 0,
-        })
+        }
     }
 
     /// Returns the number of requests in flight, including one that is being written.
@@ -73,16 +71,19 @@ impl Connection {
     pub fn continue_write(&mut self) -> io::Result<u64> {
         let mut sent = 0;
         loop {
-            match self.stream.write(&self.request[self.written..]) {
+            let rest = &self.request[self.written..];
+            let is_written = rest.is_empty();
+            let result = if is_written { self.stream.flush().map(|()| 0) } else { self.stream.write(rest) };
+            match result {
+                Ok(_) if is_written => {
+                    self.written = 0;
+                    self.sending = false;
+                    self.in_flight.push_back(self.due);
+                    return Ok(sent);
+                }
                 Ok(count) => {
                     sent += count as u64;
                     self.written += count;
-                    if self.written == self.request.len() {
-                        self.written = 0;
-                        self.sending = false;
-                        self.in_flight.push_back(self.due);
-                        return Ok(sent);
-                    }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(sent),
                 Err(error) => return Err(error),

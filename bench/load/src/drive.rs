@@ -13,6 +13,7 @@ use crate::Outcome;
 use crate::arguments::Arguments;
 use crate::connection::Connection;
 use crate::report::Report;
+use crate::stream::{self, Stream};
 use crate::wire;
 
 /// Maximum time without any response.
@@ -73,10 +74,12 @@ pub fn run(command: &str, arguments: &Arguments) -> Outcome {
     if acks == 0 {
         return Err("acks=0 has no responses to measure".into());
     }
+    let tls = arguments.text("tls-ca").ok().map(stream::tls_config).transpose()?;
     let mut open = Vec::with_capacity(connections);
     for index in 0..connections as i32 {
         let first = index * each % partitions;
-        let mut connection = Connection::open(arguments.text("broker")?, index % partitions)?;
+        let stream = Stream::connect(arguments.text("broker")?, tls.as_ref())?;
+        let mut connection = Connection::new(stream, index % partitions);
         connection.request = match mode {
             Mode::Api => wire::api_versions(),
             Mode::Fetch => wire::fetch(&run.topic, connection.partition, 0, run.bytes_max),
@@ -102,7 +105,12 @@ impl Run {
         let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         for (index, connection) in connections.iter().enumerate() {
             let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT | epoll::EventFlags::ET;
-            epoll::add(&poll, connection.stream.as_fd(), epoll::EventData::new_u64(index as u64), flags)?;
+            epoll::add(
+                &poll,
+                connection.stream.socket.as_fd(),
+                epoll::EventData::new_u64(index as u64),
+                flags,
+            )?;
         }
         self.idle = (0..connections.len()).collect();
         for connection in connections.iter_mut() {

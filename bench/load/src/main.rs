@@ -9,6 +9,7 @@ mod drive;
 mod exchange;
 mod limits;
 mod report;
+mod stream;
 mod topic;
 mod wire;
 
@@ -24,6 +25,7 @@ ottla-load produce  --broker HOST:PORT --topic T --partitions P --connections C 
                     --size BYTES --acks A [--each K partitions per request] [--rate REQUESTS/S] [--pid BROKER]
 ottla-load fetch    --broker HOST:PORT --topic T --partitions P --connections C --max-bytes B [--rate FETCHES/S] [--pid BROKER]
 ottla-load api      --broker HOST:PORT --connections C --depth D --requests N [--rate REQUESTS/S] [--pid BROKER]
+                    these three also take [--tls-ca PEM_FILE], to connect with TLS
 ottla-load create   --broker HOST:PORT --topic T --partitions P
                     create a topic, and wait until every partition accepts a record
 ottla-load writable --broker HOST:PORT --topic T --partitions P

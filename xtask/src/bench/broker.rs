@@ -44,6 +44,8 @@ pub struct Broker {
     dir: PathBuf,
     port: u16,
     configs: Vec<String>,
+    /// The address of the TLS listener and the path of its CA certificate, if there is one.
+    tls: Option<(String, String)>,
     /// The process id.
     pub pid: u32,
     /// The address of the client listener.
@@ -63,12 +65,43 @@ impl Broker {
             dir: dir.to_owned(),
             port,
             configs: configs.iter().map(|config| (*config).to_owned()).collect(),
+            tls: None,
             pid: 0,
             address: String::new(),
             ready_seconds: 0.0,
         };
         broker.launch()?;
         Ok(broker)
+    }
+
+    /// Like [`Self::start`], with another listener for TLS at `port + 2`. Its key store is that of the
+    /// compatibility suites.
+    pub fn start_with_tls(kind: Kind, dir: &Path, port: u16, configs: &[&str]) -> anyhow::Result<Self> {
+        let output =
+            python().args(["-c", "from ottla_compat.lib import pki; print(pki.directory())"]).output()?;
+        ensure!(output.status.success(), "no certificates: {}", String::from_utf8_lossy(&output.stderr));
+        let pki = String::from_utf8(output.stdout)?.trim().to_owned();
+        let address = format!("127.0.0.1:{}", port + 2);
+        let listeners = format!("PLAINTEXT://127.0.0.1:{port},SSL://{address}");
+        let tls_configs = [
+            format!("listeners={listeners},CONTROLLER://127.0.0.1:{}", port + 1),
+            format!("advertised.listeners={listeners}"),
+            "ssl.keystore.type=PEM".to_owned(),
+            format!("ssl.keystore.location={pki}/node.pem"),
+        ];
+        let configs: Vec<&str> =
+            tls_configs.iter().map(String::as_str).chain(configs.iter().copied()).collect();
+        let mut broker = Self::start(kind, dir, port, &configs)?;
+        broker.tls = Some((address, format!("{pki}/ca.crt")));
+        Ok(broker)
+    }
+
+    /// Returns the load generator's options for connecting: to the TLS listener, if there is one.
+    pub fn load_target(&self) -> Vec<&str> {
+        match &self.tls {
+            Some((address, ca)) => vec!["--broker", address, "--tls-ca", ca],
+            None => vec!["--broker", &self.address],
+        }
     }
 
     fn launch(&mut self) -> anyhow::Result<()> {

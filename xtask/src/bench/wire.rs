@@ -211,7 +211,8 @@ fn send(
     .map(|number| number.to_string());
     let [partitions, connections, depth, requests, records, size, pid] = &numbers;
     let each = if case.partitions > 10 { PARTITIONS_PER_REQUEST } else { "1" };
-    let mut arguments = vec!["produce", "--broker", &broker.address, "--topic", topic, "--acks", case.acks];
+    let mut arguments = vec!["produce", "--topic", topic, "--acks", case.acks];
+    arguments.extend(broker.load_target());
     arguments.extend([
         "--partitions",
         partitions,
@@ -230,12 +231,31 @@ fn send(
 /// Measures reading all produced data, with one consumer per partition.
 pub fn fetch(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
     let broker = bench.broker(kind)?;
+    fetch_cases(bench, "fetch", &mut Topics { bench, broker: &broker, created: 0 }, results)
+}
+
+/// Measures the produce cases with acks=1 and all fetch cases over TLS.
+pub fn tls(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
+    let broker = bench.broker_with_tls(kind, &["log.segment.delete.delay.ms=500"])?;
     let mut topics = Topics { bench, broker: &broker, created: 0 };
-    let pid = broker.pid.to_string();
+    for case in PRODUCE.iter().filter(|case| case.acks == "1" && bench.is_selected(case.name)) {
+        repeat(bench, "tls", case, &mut topics, results, &COSTS)?;
+    }
+    fetch_cases(bench, "tls", &mut topics, results)
+}
+
+fn fetch_cases(
+    bench: &Bench<'_>,
+    suite: &str,
+    topics: &mut Topics<'_>,
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    let broker = topics.broker;
+    let (kind, pid) = (broker.kind(), broker.pid.to_string());
     bench.quiesce()?;
     for written in PRODUCE.iter().filter(|case| FETCHED.contains(&case.name)) {
         let topic = topics.create(written.partitions)?;
-        send(bench, written, &broker, &topic, written.requests, &[])?;
+        send(bench, written, broker, &topic, written.requests, &[])?;
         for (at_a_time, bytes_max) in [("1 MiB per fetch", "1048576"), ("64 KiB per fetch", "65536")] {
             let name = format!("{at_a_time}, of {}", written.name.split(", ").next().unwrap_or_default());
             for round in 0..=bench.options.repetitions {
@@ -244,25 +264,14 @@ pub fn fetch(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Re
                 }
                 let partitions = written.partitions.to_string();
                 if round > 0 && kind == Kind::Ottla {
-                    machine::limit(bench, results, "fetch", &name)?;
+                    machine::limit(bench, results, suite, &name)?;
                 }
-                let printed = bench.load(&[
-                    "fetch",
-                    "--broker",
-                    &broker.address,
-                    "--topic",
-                    &topic,
-                    "--partitions",
-                    &partitions,
-                    "--connections",
-                    &partitions,
-                    "--max-bytes",
-                    bytes_max,
-                    "--pid",
-                    &pid,
-                ])?;
+                let mut arguments = vec!["fetch", "--topic", &topic, "--max-bytes", bytes_max, "--pid", &pid];
+                arguments.extend(["--partitions", &partitions, "--connections", &partitions]);
+                arguments.extend(broker.load_target());
+                let printed = bench.load(&arguments)?;
                 if round > 0 {
-                    results.measured("fetch", &name, kind, &printed, &COSTS);
+                    results.measured(suite, &name, kind, &printed, &COSTS);
                 }
             }
         }
