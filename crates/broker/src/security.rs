@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+pub(crate) mod access;
 pub(crate) mod authorizer;
 pub mod delegation_token;
 pub(crate) mod operations;

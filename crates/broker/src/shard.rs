@@ -305,6 +305,7 @@ impl Shard {
     pub fn poll_effect(&mut self) -> Option<ShardEffect> {
         let mut effect = self.cx.rpc.poll_effect()?;
         if let ShardEffect::Respond { request, ref mut response } = effect {
+            self.api.amendments.apply(&self.cx, request, response);
             self.api.metered.on_response(&self.cx, request, response, self.round_ended_at);
             api::pipeline::complete(&mut self.api, request, Dispatch::Deferred);
         }
@@ -538,6 +539,9 @@ impl Shard {
         self.api.on_metadata();
         self.replicas.apply_metadata(&mut self.cx, changes, now);
         self.dispatch_events(now);
+        if changes.acls && self.cx.authorizer.is_enabled() {
+            delayed::end_revoked_fetches(&mut self.apis(), now);
+        }
         self.share.on_metadata(&self.cx, changes, now);
         self.coordinators.on_metadata(&mut self.cx, &mut self.replicas, changes, now);
         self.run_coordinators(now);

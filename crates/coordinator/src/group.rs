@@ -27,8 +27,8 @@ pub use consumer::{RegexJob, ResolvedRegexes};
 pub use coordinator::{GroupCoordinator, LoadedBatch};
 pub(crate) use error::from_append;
 pub use interface::{
-    BatchContents, Effect, GroupRequest, GroupResponse, Input, OffsetFetch, RequestContext, StreamsHeartbeat,
-    TxnMarker, TxnResult,
+    BatchContents, Effect, GroupRequest, GroupResponse, Input, OffsetFetch, RequestContext, Requester,
+    StreamsHeartbeat, TxnMarker, TxnResult,
 };
 pub use records::LoadError;
 pub use share::{ShareJob, ShareJobToken, ShareOperation};

@@ -21,6 +21,10 @@ use ottla_protocol::messages::alter_partition_reassignments_request::AlterPartit
 use ottla_protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
+use ottla_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
+use ottla_protocol::messages::alter_replica_log_dirs_response::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
+};
 use ottla_protocol::messages::alter_user_scram_credentials_request::AlterUserScramCredentialsRequest;
 use ottla_protocol::messages::alter_user_scram_credentials_response::{
     AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
@@ -33,6 +37,11 @@ use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
 use ottla_protocol::messages::create_topics_response::{CreatableTopicResult, CreateTopicsResponse};
 use ottla_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use ottla_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
+use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
+use ottla_protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
+use ottla_protocol::messages::describe_user_scram_credentials_response::{
+    DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
+};
 use ottla_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use ottla_protocol::messages::elect_leaders_response::{
     ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
@@ -67,6 +76,8 @@ use ottla_protocol::wire::Reader;
 use crate::request::RequestContext;
 use crate::request::response::{Dispatch, FrameWriter, ResponseSink};
 
+/// First version of Fetch that has a top-level error code.
+const FETCH_ERROR_CODE_FROM: i16 = 7;
 /// First version of FindCoordinator that has a list of keys instead of a top-level error code.
 const BATCHED_FIND_COORDINATOR_FROM: i16 = 4;
 
@@ -108,11 +119,17 @@ fn build(api: ApiKey, version: i16, body: &[u8], code: ErrorCode) -> Option<Resp
         };
     }
     match api {
-        ApiKey::Fetch if code == ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+        ApiKey::Fetch if code == ErrorCode::TOPIC_AUTHORIZATION_FAILED || version < FETCH_ERROR_CODE_FROM => {
             per_item(body, version, code, fetch)
         }
         ApiKey::FindCoordinator if version >= BATCHED_FIND_COORDINATOR_FROM => {
             per_item(body, version, code, find_coordinator)
+        }
+        ApiKey::AlterReplicaLogDirs => per_item(body, version, code, alter_replica_log_dirs),
+        // Versions without an error code get an empty list.
+        ApiKey::DescribeLogDirs => Some(DescribeLogDirsResponse::from_error(code).into()),
+        ApiKey::DescribeUserScramCredentials => {
+            per_item(body, version, code, describe_user_scram_credentials)
         }
         ApiKey::WriteTxnMarkers => per_item(body, version, code, write_txn_markers),
         ApiKey::CreateTopics => per_item(body, version, code, create_topics),
@@ -223,6 +240,36 @@ fn write_txn_markers(request: WriteTxnMarkersRequest, code: ErrorCode) -> WriteT
         WritableTxnMarkerResult { producer_id: marker.producer_id, topics: topics.collect() }
     });
     WriteTxnMarkersResponse { markers: markers.collect() }
+}
+
+fn alter_replica_log_dirs(
+    request: AlterReplicaLogDirsRequest,
+    code: ErrorCode,
+) -> AlterReplicaLogDirsResponse {
+    let partition =
+        |partition_index| AlterReplicaLogDirPartitionResult { partition_index, error_code: code.into() };
+    let results =
+        request.dirs.into_iter().flat_map(|dir| dir.topics).map(|topic| AlterReplicaLogDirTopicResult {
+            topic_name: topic.name,
+            partitions: topic.partitions.into_iter().map(partition).collect(),
+        });
+    AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() }
+}
+
+fn describe_user_scram_credentials(
+    request: DescribeUserScramCredentialsRequest,
+    code: ErrorCode,
+) -> DescribeUserScramCredentialsResponse {
+    let results = request.users.into_iter().flatten().map(|_| DescribeUserScramCredentialsResult {
+        error_code: code.into(),
+        error_message: message(code),
+        ..Default::default()
+    });
+    DescribeUserScramCredentialsResponse {
+        error_message: message(code),
+        results: results.collect(),
+        ..DescribeUserScramCredentialsResponse::from_error(code)
+    }
 }
 
 fn find_coordinator(request: FindCoordinatorRequest, code: ErrorCode) -> FindCoordinatorResponse {

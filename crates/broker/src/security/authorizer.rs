@@ -26,12 +26,6 @@ pub(crate) struct Permission {
     pub resource_type: ResourceType,
 }
 
-impl Permission {
-    /// The permission that inter-broker requests need.
-    pub const CLUSTER_ACTION: Self =
-        Self { operation: AclOperation::ClusterAction, resource_type: ResourceType::Cluster };
-}
-
 /// The access control policy at one metadata image. A clone increments one reference count, and keeps its
 /// ACLs when the original is updated. The default allows everything, like a node without
 /// `authorizer.class.name`.

@@ -8,8 +8,6 @@ use ottla_metadata::authorizer::ResourceType;
 
 /// The value of the bit field if the client did not request it.
 pub const NOT_REQUESTED: i32 = i32::MIN;
-/// All operations on a topic.
-pub const TOPIC: i32 = bits(ResourceType::Topic.operations());
 /// All operations on a group.
 pub const GROUP: i32 = bits(ResourceType::Group.operations());
 /// All operations on the cluster.

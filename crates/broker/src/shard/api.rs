@@ -21,6 +21,7 @@ use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::share::Member;
 use crate::shard::share::SharePartitionManager;
 use api_versions::ApiVersionsCache;
+use authorization::resources::Amendments;
 use coordinators::CoordinatorFanOut;
 use delayed::DelayedOperation;
 use fetch_session::FetchSessions;
@@ -71,6 +72,7 @@ pub(crate) struct ApiState {
     coordinator_fan_outs: BTreeMap<u64, CoordinatorFanOut>,
     request_memory: RequestMemory,
     pub metered: MeteredRequests,
+    pub amendments: Amendments,
     validation_queue: ValidationQueue,
     /// Transactional writes that wait for verification.
     pending_verifications: PendingVerifications,
@@ -104,6 +106,7 @@ impl ApiState {
             coordinator_fan_outs: BTreeMap::new(),
             request_memory: RequestMemory::default(),
             metered: MeteredRequests::default(),
+            amendments: Amendments::default(),
             validation_queue: ValidationQueue::default(),
             pending_verifications: PendingVerifications::default(),
             sessions: FetchSessions::new(slots, session_bytes_max, &cx.budgets, seed),
@@ -162,6 +165,7 @@ pub(crate) fn on_half_closed(apis: &mut Apis<'_>, connection: ConnectionId, now:
 /// Drops the requests and sessions of a closed connection.
 pub(crate) fn on_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) {
     apis.state.purgatory.forget(connection);
+    apis.state.amendments.disconnected(connection);
     apis.state.request_memory.disconnected(connection);
     apis.state.metered.disconnected(connection);
     apis.state.traced_requests.extract_if(connection.requests(), |_, _| true).for_each(drop);

@@ -23,7 +23,8 @@ use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
 use crate::peer::{PeerAddress, PeerBody, PeerChannel};
 use crate::request::response::{self, ResponseSink};
-use crate::request::{RequestId, RequestOrigin, ShardId};
+use crate::request::{RequestContext, RequestId, RequestOrigin, ShardId};
+use crate::security::access::Access;
 use crate::security::authorizer::Authorizer;
 use crate::shard::rpc::Rpc;
 use crate::shard::rpc::fan_out::{CoordinatorRequest, SubResponse};
@@ -85,6 +86,11 @@ impl ShardContext {
         let first = FxBuildHasher.hash_one(&*topic.name) >> 32;
         let index = first + u64::from(id.partition.cast_unsigned());
         ShardId((index % u64::from(self.shard_count)) as u16)
+    }
+
+    /// Returns the rights of a request's client under the current ACLs.
+    pub fn access<'a>(&'a self, context: &'a RequestContext) -> Access<'a> {
+        Access::new(&self.authorizer, context)
     }
 
     /// Returns `true` if a local replica of the partition belongs to this shard.

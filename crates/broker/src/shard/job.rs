@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_coordinator::group::{RegexJob, ResolvedRegexes};
+use ottla_coordinator::group::ResolvedRegexes;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::compaction::{CleanError, Cleaning, CleaningStep};
 use ottla_storage::io::{Disk, StorageError};
@@ -16,6 +16,7 @@ use dead_letters::{CopyRecords, DeadLetterBatch};
 use describe_configs::DescribeConfigsJob;
 use list_transactions::TransactionListing;
 use load::LoadRead;
+use regexes::RegexResolution;
 use replica_copy::{Copied, CopyError, CopyTask};
 use validation::{Validated, ValidationJob};
 
@@ -23,6 +24,7 @@ pub(crate) mod dead_letters;
 pub(crate) mod describe_configs;
 pub(crate) mod list_transactions;
 pub(crate) mod load;
+pub(crate) mod regexes;
 pub(crate) mod replica_copy;
 pub(crate) mod validation;
 
@@ -118,7 +120,7 @@ pub enum Job {
         /// The coordinator's partition.
         partition: PartitionId,
         /// The expressions and the topics.
-        regexes: Box<RegexJob>,
+        regexes: Box<RegexResolution>,
     },
     /// Decompress and validate produced batches.
     Validate(ValidationJob),
@@ -309,7 +311,7 @@ impl Job {
             }
             // Without an authorizer, every topic is visible to every client.
             Self::ResolveRegexes { partition, regexes } => {
-                JobDone::RegexesResolved { partition, resolved: regexes.run(|_| true) }
+                JobDone::RegexesResolved { partition, resolved: regexes.run() }
             }
             Self::Validate(job) => JobDone::Validated(job.run()),
             Self::DescribeConfigs(job) => job.run(),

@@ -32,6 +32,7 @@ use crate::peer::PeerRequest;
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, ShardId};
+use crate::security::Principal;
 use crate::shard::job::{Job, JobDone};
 use crate::shard::{Identity, LogDirs, Shard, ShardEffect, ShardInput, ShardSetup};
 
@@ -551,6 +552,24 @@ impl BrokerHost {
     pub fn disconnect(&mut self, id: ConnectionId) {
         self.connections.remove(&id);
         self.handle_at(id.shard(), ShardInput::ConnectionClosed(id));
+    }
+
+    /// Like [`Self::connect_to`], for a client that has authenticated as `principal`.
+    pub fn connect_as(&mut self, listener: &str, principal: Principal) -> ConnectionId {
+        let id = self.connect_to(listener);
+        let (state, _) = self.connections.get_mut(&id).expect("the connection is open");
+        *state = state.clone().with_principal(principal);
+        id
+    }
+
+    /// Returns the connection that the `send` methods use.
+    pub fn current_connection(&self) -> ConnectionId {
+        self.current
+    }
+
+    /// Makes the `send` methods use an earlier connection again.
+    pub fn use_connection(&mut self, id: ConnectionId) {
+        self.current = id;
     }
 
     /// Passes a request frame to the shard of `connection` without ending the round.

@@ -1,6 +1,7 @@
 //! Inputs and effects of the group coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ottla_metadata::config::{ConsumerGroupConfig, ShareGroupConfig, StreamsGroupConfig};
@@ -36,6 +37,17 @@ pub struct RequestContext {
     pub client_host: String,
     /// Version of the request and of its response.
     pub api_version: i16,
+    /// The client, if ACLs may hide topics from it and the request can start a [`RegexJob`].
+    pub requester: Option<Requester>,
+}
+
+/// The identity by which ACLs match a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Requester {
+    /// The name of its principal, without `User:`.
+    pub user: String,
+    /// Its IP address.
+    pub address: IpAddr,
 }
 
 /// A decoded and authorized request.

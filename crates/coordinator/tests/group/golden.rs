@@ -110,6 +110,7 @@ impl Twin {
             client_id: client_id.to_owned(),
             client_host: "/127.0.0.1".to_owned(),
             api_version,
+            requester: None,
         };
         self.handle(Input::Request { token: RequestToken(0), context, request });
     }
@@ -299,8 +300,12 @@ fn loaded() -> GroupCoordinator {
 }
 
 fn send(coordinator: &mut GroupCoordinator, request: GroupRequest, api_version: i16) -> GroupResponse {
-    let context =
-        RequestContext { client_id: String::new(), client_host: "/127.0.0.1".to_owned(), api_version };
+    let context = RequestContext {
+        client_id: String::new(),
+        client_host: "/127.0.0.1".to_owned(),
+        api_version,
+        requester: None,
+    };
     let now = Now { wall: Timestamp(1_795_516_020_000), mono: Monotonic(1) };
     coordinator.handle(Input::Request { token: RequestToken(7), context, request }, now);
     match coordinator.poll_effect() {

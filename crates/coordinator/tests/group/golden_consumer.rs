@@ -256,6 +256,7 @@ impl Twin {
             client_id: "golden".to_owned(),
             client_host: "/127.0.0.1".to_owned(),
             api_version: version,
+            requester: None,
         };
         self.handle(Input::Request { token: RequestToken(0), context, request });
         self.handle(Input::Timer);
@@ -412,7 +413,12 @@ fn kafka_log_loads() {
         coordinator.load(Offset(offset), batch, &record.key, record.value.as_deref()).unwrap();
     }
     coordinator.loaded(Now::default());
-    let context = RequestContext { client_id: String::new(), client_host: String::new(), api_version: 5 };
+    let context = RequestContext {
+        client_id: String::new(),
+        client_host: String::new(),
+        api_version: 5,
+        requester: None,
+    };
     let request = GroupRequest::ListGroups(ListGroupsRequest::default());
     coordinator.handle(Input::Request { token: RequestToken(0), context, request }, Now::default());
     let Some(Effect::Respond { response: GroupResponse::ListGroups(response), .. }) =

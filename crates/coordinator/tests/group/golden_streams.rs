@@ -173,6 +173,7 @@ impl Twin {
             client_id: "golden".to_owned(),
             client_host: "/127.0.0.1".to_owned(),
             api_version: version,
+            requester: None,
         };
         self.handle(Input::Request { token: RequestToken(0), context, request })
             .expect("an immediate response")

@@ -45,7 +45,12 @@ impl Host {
     }
 
     fn send(&mut self, request: GroupRequest) {
-        let context = RequestContext { client_id: String::new(), client_host: String::new(), api_version: 1 };
+        let context = RequestContext {
+            client_id: String::new(),
+            client_host: String::new(),
+            api_version: 1,
+            requester: None,
+        };
         self.coordinator.handle(Input::Request { token: RequestToken(0), context, request }, Now::default());
     }
 
@@ -164,7 +169,12 @@ fn decision_above_the_size_limit_is_rejected_and_rolled_back() {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
-        let context = RequestContext { client_id: String::new(), client_host: String::new(), api_version: 1 };
+        let context = RequestContext {
+            client_id: String::new(),
+            client_host: String::new(),
+            api_version: 1,
+            requester: None,
+        };
         let request = GroupRequest::ConsumerGroupHeartbeat(Box::new(request));
         let now = Now { wall: ottla_protocol::time::Timestamp(ms), ..Now::default() };
         host.coordinator.handle(Input::Request { token: RequestToken(0), context, request }, now);

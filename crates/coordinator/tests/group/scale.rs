@@ -67,6 +67,7 @@ impl World {
             client_id: "client".to_owned(),
             client_host: "/127.0.0.1".to_owned(),
             api_version: 1,
+            requester: None,
         };
         let wall = Timestamp(1_800_000_000_000 + self.now_ms);
         let now = Now { wall, mono: Monotonic(u64::try_from(self.now_ms).unwrap() * 1_000_000) };

@@ -324,6 +324,7 @@ impl World {
             client_id: client.trim_end_matches(char::is_numeric).to_owned(),
             client_host: "/127.0.0.1".to_owned(),
             api_version: words.version(newest),
+            requester: None,
         };
         self.handle(Input::Request { token, context, request });
     }

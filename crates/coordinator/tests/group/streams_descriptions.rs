@@ -74,7 +74,12 @@ impl Host {
     }
 
     fn call(&mut self, api_version: i16, request: GroupRequest) -> GroupResponse {
-        let context = RequestContext { client_id: String::new(), client_host: String::new(), api_version };
+        let context = RequestContext {
+            client_id: String::new(),
+            client_host: String::new(),
+            api_version,
+            requester: None,
+        };
         self.coordinator.handle(Input::Request { token: RequestToken(0), context, request }, self.now);
         let end = |log: &[Record]| Offset(log.len().try_into().unwrap());
         loop {

@@ -1,12 +1,15 @@
 //! The authorize stage of the request pipeline.
 //!
-//! Clients are not authenticated, so inter-broker requests are accepted only on the inter-broker listener.
-//! Other listeners reject them with Kafka's errors for a missing `CLUSTER_ACTION` (docs/decisions/0028).
-//! Otherwise a client could fetch as a follower, and get records acknowledged that no follower has.
+//! [`authorize`] decides from the route alone, without decoding the request. A client that ACLs restrict then
+//! passes through [`resources`], once the request has the memory to be decoded.
+//!
+//! Without an authorizer, inter-broker requests are accepted only on the inter-broker listener. Other
+//! listeners reject them with Kafka's errors for a missing `CLUSTER_ACTION` (docs/decisions/0028). Otherwise
+//! a client could fetch as a follower, and get records acknowledged that no follower has.
 //!
 //! Source: Kafka `KafkaApis`, `AuthHelper`; CVE-2018-1288.
 
-use ottla_protocol::api::Listener;
+use ottla_protocol::api::{ApiKey, Listener};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::wire::DecodeError;
 
@@ -14,19 +17,30 @@ use super::{Apis, find_coordinator};
 use crate::request::route::{InterBroker, Route};
 use crate::request::{RequestBody, RequestContext};
 use crate::security::Principal;
-use crate::security::authorizer::Permission;
+use crate::security::authorizer::{Permission, ResourceType};
+use crate::security::operations::AclOperation;
+use crate::shard::context::ShardContext;
+
+mod groups;
+mod members;
+mod offsets;
+mod partitions;
+pub(super) mod resources;
+mod transactions;
 
 /// The decision of the authorize stage, which travels with the request to the handle stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Authorization {
     /// The request is allowed on every resource that it can name.
     Allowed,
+    /// The decision depends on the resources that the request names. [`resources`] checks them for a handler
+    /// of the data plane; the control plane checks its own.
+    PerResource,
     /// The whole request fails with this error.
     Denied(ErrorCode),
 }
 
-/// Checks the permissions of a request's route. It fails closed: a permission that the principal lacks on any
-/// resource of its type denies the whole request.
+/// Checks the permissions of a request's route, as far as they do not depend on the names in the request.
 ///
 /// Errors: the body of a Fetch is malformed.
 pub(super) fn authorize(
@@ -39,21 +53,34 @@ pub(super) fn authorize(
     if context.principal == Principal::Internal {
         return Ok(Authorization::Allowed);
     }
-    let authorizer = &apis.cx.authorizer;
     if listener == Listener::Broker && is_inter_broker(route.inter_broker, context.api_version, body)? {
-        let is_allowed = *context.listener == *apis.cx.config.node.inter_broker_listener
-            && authorizer.allows_all(context, Permission::CLUSTER_ACTION);
         return Ok(match route.inter_broker {
-            _ if is_allowed => Authorization::Allowed,
+            _ if may_act_as_broker(apis.cx, context) => Authorization::Allowed,
             // Kafka reports a denied follower with the error of a denied consumer.
             InterBroker::FollowerFetch => Authorization::Denied(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
             _ => Authorization::Denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
         });
     }
-    let missing = route.permissions(listener).iter().find(|needed| !authorizer.allows_all(context, **needed));
-    Ok(missing.map_or(Authorization::Allowed, |missing| {
-        Authorization::Denied(missing.resource_type.denied_error())
-    }))
+    let (access, permissions) = (apis.cx.access(context), route.permissions(listener));
+    Ok(match permissions {
+        _ if permissions.iter().all(|needed| access.allows_all(needed.operation, needed.resource_type)) => {
+            Authorization::Allowed
+        }
+        [Permission { operation, resource_type: ResourceType::Cluster }] => {
+            access.check_cluster(*operation).map_or_else(Authorization::Denied, |()| Authorization::Allowed)
+        }
+        _ => Authorization::PerResource,
+    })
+}
+
+fn may_act_as_broker(cx: &ShardContext, context: &RequestContext) -> bool {
+    if !cx.authorizer.is_enabled() {
+        return *context.listener == *cx.config.node.inter_broker_listener;
+    }
+    let access = cx.access(context);
+    // An operator aborts a hanging transaction with WriteTxnMarkers (KIP-1037).
+    (context.api_key == ApiKey::WriteTxnMarkers && access.allows_on_cluster(AclOperation::Alter))
+        || access.check_cluster(AclOperation::ClusterAction).is_ok()
 }
 
 pub(super) fn is_inter_broker(

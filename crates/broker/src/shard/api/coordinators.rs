@@ -9,6 +9,9 @@ use ottla_protocol::time::Now;
 
 use super::{Apis, groups, share, transactions};
 use crate::request::{RequestContext, RequestOrigin};
+use crate::security::authorizer::ResourceType;
+use crate::security::operations::AclOperation;
+use crate::shard::context::ShardContext;
 use crate::shard::rpc::fan_out::{CoordinatorRequest, FanOutPurpose, SubRequest, SubResponse};
 
 /// A request that waits for coordinators. It has no deadline: a coordinator always responds, also when it is
@@ -36,7 +39,7 @@ pub(super) fn send_to_groups(
     parts: Parts<GroupRequest>,
     now: Now,
 ) {
-    let context = group_context(&origin.context);
+    let context = group_context(apis.cx, &origin.context);
     let wrap = |request| CoordinatorRequest::Group(context.clone(), request);
     send(apis, CoordinatorFanOut { origin, merge: Merge::Group(kind) }, parts, wrap, now);
 }
@@ -121,9 +124,9 @@ pub(crate) fn finish(apis: &mut Apis<'_>, fan_out: u64, responses: Vec<SubRespon
     }
 }
 
-fn group_context(context: &RequestContext) -> group::RequestContext {
+fn group_context(cx: &ShardContext, context: &RequestContext) -> group::RequestContext {
     // The context is copied for each sub-request, and only these APIs, which have a single one, store the
-    // client id.
+    // client id or start a regex job.
     let stores_client_id = matches!(
         context.api_key,
         ApiKey::JoinGroup
@@ -135,5 +138,11 @@ fn group_context(context: &RequestContext) -> group::RequestContext {
         client_id: context.client_id.as_deref().filter(|_| stores_client_id).unwrap_or_default().to_owned(),
         client_host: format!("/{}", context.client_address),
         api_version: context.api_version,
+        requester: (stores_client_id
+            && !cx.access(context).allows_all(AclOperation::Describe, ResourceType::Topic))
+        .then(|| group::Requester {
+            user: context.principal.name().to_owned(),
+            address: context.client_address,
+        }),
     }
 }

@@ -100,6 +100,16 @@ pub(crate) fn shorten_long_polls(apis: &mut Apis<'_>, connection: ConnectionId, 
     }
 }
 
+/// Completes the long polls of clients that a change of ACLs has left without permission for them.
+pub(crate) fn end_revoked_fetches(apis: &mut Apis<'_>, now: Now) {
+    let is_fetch =
+        |it: &DelayedOperation| matches!(it, DelayedOperation::Fetch(_) | DelayedOperation::Share(_));
+    for waiter in apis.state.purgatory.ids_where(is_fetch) {
+        fetch::end_if_revoked(apis, waiter, now);
+        share::fetch::end_if_revoked(apis, waiter, now);
+    }
+}
+
 /// Completes the InitProducerId requests that waited for a block of ids.
 pub(crate) fn complete_producer_ids(apis: &mut Apis<'_>) {
     for id in apis.state.purgatory.ids_where(|operation| matches!(operation, DelayedOperation::ProducerId(_)))

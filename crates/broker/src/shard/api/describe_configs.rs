@@ -32,6 +32,7 @@ pub(crate) fn handle(
         request,
         source: apis.cx.source.clone(),
         image: Arc::clone(&apis.cx.image),
+        authorizer: apis.cx.authorizer.clone(),
         node_id: apis.cx.identity.node_id,
     };
     if elements <= INLINE_ELEMENTS_MAX {

@@ -18,7 +18,9 @@ use ottla_protocol::types::BrokerId;
 use super::metadata::{ids, offline_replicas};
 use crate::config::internal_topics;
 use crate::request::RequestContext;
-use crate::security::operations;
+use crate::security::access::Access;
+use crate::security::authorizer::ResourceType;
+use crate::security::operations::AclOperation;
 use crate::shard::context::ShardContext;
 
 /// Returns one page. An invalid request gets its error on every topic.
@@ -53,26 +55,33 @@ fn page(
         None => ("", 0),
     };
     let limit = request.response_partition_limit.min(cx.config.network.describe_partitions_max).max(1);
+    let access = cx.access(context);
     let mut page = Page {
         image: &cx.image,
-        listener: &context.listener,
+        access,
         remaining: usize::try_from(limit).unwrap_or(1),
         response: DescribeTopicPartitionsResponse::default(),
     };
     if named.is_empty() {
-        let topics = cx.image.topics.iter_from(first_topic).map(|topic| (&*topic.name, Some(&**topic)));
+        let topics = cx.image.topics.iter_from(first_topic).filter(|topic| access.sees_topic(&topic.name));
+        let topics = topics.map(|topic| (&*topic.name, Some(&**topic)));
         page.fill(topics, first_topic, first_partition);
     } else {
-        let topics =
-            named.range(first_topic..).map(|name| (*name, cx.image.topics.by_name(name).map(|t| &**t)));
+        let (allowed, denied): (Vec<&str>, Vec<&str>) = (named.range(first_topic..).copied())
+            .partition(|name| access.check_topic(AclOperation::Describe, name).is_ok());
+        let topics = allowed.into_iter().map(|name| (name, cx.image.topics.by_name(name).map(|t| &**t)));
         page.fill(topics, first_topic, first_partition);
+        page.response.topics.extend(denied.into_iter().map(|name| DescribeTopicPartitionsResponseTopic {
+            is_internal: false,
+            ..rejected(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+        }));
     }
     Ok(page.response)
 }
 
 struct Page<'a> {
     image: &'a MetadataImage,
-    listener: &'a str,
+    access: Access<'a>,
     /// Number of partitions that still fit into the page.
     remaining: usize,
     response: DescribeTopicPartitionsResponse,
@@ -92,7 +101,7 @@ impl Page<'_> {
                 return;
             }
             let Some(topic) = topic else {
-                self.response.topics.push(unknown(name));
+                self.response.topics.push(unknown(self.access, name));
                 continue;
             };
             let next = self.add(topic, from);
@@ -110,7 +119,7 @@ impl Page<'_> {
             name: Some(topic.name.to_string()),
             topic_id: topic.id.0,
             is_internal: internal_topics::is_internal(&topic.name),
-            topic_authorized_operations: operations::TOPIC,
+            topic_authorized_operations: self.access.operations(ResourceType::Topic, &topic.name),
             ..DescribeTopicPartitionsResponseTopic::default()
         };
         let mut next = None;
@@ -131,7 +140,7 @@ impl Page<'_> {
                 isr_nodes: ids(&partition.isr),
                 eligible_leader_replicas: Some(ids(&partition.elr)),
                 last_known_elr: Some(ids(&partition.last_known_elr)),
-                offline_replicas: offline_replicas(self.image, self.listener, partition),
+                offline_replicas: offline_replicas(self.image, &self.access.context.listener, partition),
             });
         }
         self.response.topics.push(entry);
@@ -144,13 +153,13 @@ impl Page<'_> {
     }
 }
 
-fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
+fn unknown(access: Access<'_>, name: &str) -> DescribeTopicPartitionsResponseTopic {
     let error = match topic_name::validate(name) {
         Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
     };
     DescribeTopicPartitionsResponseTopic {
-        topic_authorized_operations: operations::TOPIC,
+        topic_authorized_operations: access.operations(ResourceType::Topic, name),
         ..rejected(name, error)
     }
 }

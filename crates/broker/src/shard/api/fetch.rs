@@ -27,9 +27,11 @@ use crate::shard::rpc::{InterShardMessage, ShardEffect};
 use inter_shard::{ShardPart, read_again};
 use read::{Access, Read, Reader, failed, read_one};
 
+mod authorization;
 mod inter_shard;
 mod read;
 
+pub(crate) use authorization::end_if_revoked;
 pub(crate) use inter_shard::{Watch, changed, notify_watcher, on_read_done, read_for_shard, watch_for_shard};
 pub(crate) use read::resolve;
 
@@ -86,7 +88,7 @@ pub(crate) fn handle(
     now: Now,
 ) -> Dispatch {
     let connection = origin.request.connection;
-    let (mut params, session) = fetch_request::read(request, origin.context.api_version, connection);
+    let (mut params, session) = fetch_request::read(request, &origin);
     if params.reader() == ReaderKind::Follower {
         apis.replicas.track_follower_connection(connection);
     }
@@ -96,13 +98,16 @@ pub(crate) fn handle(
     if !apis.cx.config.replication.selects_replicas_by_rack {
         params.rack = None;
     }
-    let (context, targets) = match apis.state.sessions.begin(session, now.mono) {
+    let (context, mut targets) = match apis.state.sessions.begin(session, now.mono) {
         Ok(started) => started,
         Err(error) => {
             fetch_response::encode_error(&origin, error, sink);
             return Dispatch::Done;
         }
     };
+    if params.reader() == ReaderKind::Consumer {
+        authorization::mark_denied(apis.cx, &origin.context, &mut targets);
+    }
     // An incremental request is small, but it holds all partitions of its session while it waits.
     let delayed_bytes = targets.iter().map(|target| entry_bytes(&target.topic)).sum();
     if !request_memory::reserve(apis, &origin, delayed_bytes, now) {

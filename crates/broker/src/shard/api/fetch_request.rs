@@ -7,18 +7,15 @@ use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 
 use super::fetch_session::SessionRequest;
-use crate::request::ConnectionId;
+use crate::request::RequestOrigin;
 use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Isolation, TopicKey};
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
 
 /// Converts a decoded request.
-pub(super) fn read(
-    view: &FetchView<'_>,
-    version: i16,
-    connection: ConnectionId,
-) -> (FetchParams, SessionRequest) {
+pub(super) fn read(view: &FetchView<'_>, origin: &RequestOrigin) -> (FetchParams, SessionRequest) {
+    let (version, connection) = (origin.context.api_version, origin.request.connection);
     let params = FetchParams {
         version,
         replica_id: view.replica_id,
@@ -54,6 +51,7 @@ pub(super) fn read(
         epoch: view.session_epoch,
         uses_topic_ids,
         is_follower: params.replica_id >= 0,
+        principal: origin.context.principal.clone(),
         targets,
         forgotten,
     };
@@ -69,5 +67,6 @@ fn target(topic: TopicKey, partition: &FetchPartition) -> FetchTarget {
         current_leader_epoch: LeaderEpoch(partition.current_leader_epoch),
         last_fetched_epoch: LeaderEpoch(partition.last_fetched_epoch),
         follower_log_start_offset: Offset(partition.log_start_offset),
+        denial: None,
     }
 }

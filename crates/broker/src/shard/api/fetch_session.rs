@@ -13,6 +13,7 @@ use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 
 use crate::budget::{BrokerBudgets, Budget, Reservation};
+use crate::security::Principal;
 use crate::shard::rpc::fetch::{FetchTarget, TopicKey};
 
 /// `SessionId` of a request or response without a session.
@@ -52,6 +53,8 @@ pub struct SessionRequest {
     pub uses_topic_ids: bool,
     /// Set for a follower, whose session may evict a consumer's.
     pub is_follower: bool,
+    /// The sender. Another principal can neither close its session nor learn the topics in it.
+    pub principal: Principal,
     /// Partitions of the request, in its order.
     pub targets: Vec<FetchTarget>,
     /// `ForgottenTopicsData`.
@@ -90,6 +93,7 @@ struct Session {
     epoch: i32,
     uses_topic_ids: bool,
     is_follower: bool,
+    principal: Principal,
     created: Monotonic,
     last_used: Monotonic,
     /// Partitions by position in the fetch order.
@@ -140,6 +144,9 @@ impl FetchSessions {
         now: Monotonic,
     ) -> Result<(FetchContext, Vec<FetchTarget>), ErrorCode> {
         request.targets = distinct(request.targets);
+        if self.sessions.get(&request.session_id).is_some_and(|it| it.principal != request.principal) {
+            request.session_id = NO_SESSION;
+        }
         if request.epoch == INITIAL_EPOCH || request.epoch == FINAL_EPOCH {
             self.sessions.remove(&request.session_id);
             if request.epoch == FINAL_EPOCH {
@@ -223,6 +230,7 @@ impl FetchSessions {
             epoch: next_epoch(INITIAL_EPOCH),
             uses_topic_ids: request.uses_topic_ids,
             is_follower: request.is_follower,
+            principal: request.principal.clone(),
             created: now,
             last_used: now,
             order: BTreeMap::new(),
@@ -362,6 +370,7 @@ mod tests {
             current_leader_epoch: LeaderEpoch::UNKNOWN,
             last_fetched_epoch: LeaderEpoch::UNKNOWN,
             follower_log_start_offset: Offset::UNKNOWN,
+            denial: None,
         }
     }
 
@@ -371,6 +380,7 @@ mod tests {
             epoch,
             uses_topic_ids: false,
             is_follower: false,
+            principal: Principal::Anonymous,
             targets,
             forgotten: Vec::new(),
         }

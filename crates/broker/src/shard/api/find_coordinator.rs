@@ -12,11 +12,13 @@ use crate::request::RequestContext;
 use crate::shard::context::ShardContext;
 
 /// `KeyType` of groups.
-const GROUP: i8 = 0;
+pub(super) const GROUP: i8 = 0;
 /// `KeyType` of transactional ids.
-const TRANSACTION: i8 = 1;
+pub(super) const TRANSACTION: i8 = 1;
 /// `KeyType` of share partitions.
 const SHARE: i8 = 2;
+/// First version that has a list of keys.
+pub(super) const BATCHED_FROM: i16 = 4;
 /// First version that supports share partitions.
 const SHARE_FROM: i16 = 6;
 
@@ -30,7 +32,7 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let is_batched = context.api_version >= 4;
+    let is_batched = context.api_version >= BATCHED_FROM;
     let keys = if is_batched { request.coordinator_keys } else { vec![request.key] };
     let find = |key| find(cx, context, request.key_type, key);
     let mut coordinators: Vec<Coordinator> = keys.into_iter().map(find).collect();

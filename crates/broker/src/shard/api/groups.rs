@@ -34,11 +34,11 @@ use crate::shard::context::ShardContext;
 use crate::shard::purgatory::DelayedOperationId;
 use offsets::{RejectedCommits, RejectedDeletes, UnknownTopics};
 
-mod consumer;
+pub(super) mod consumer;
 mod describe;
-mod offsets;
+pub(super) mod offsets;
 mod share;
-mod streams;
+pub(super) mod streams;
 
 /// The state needed to merge the group coordinators' responses (the parts) into the client's response.
 pub(crate) enum MergeState {

@@ -15,6 +15,7 @@ use crate::message::{NodeMessage, NodeRequest};
 use crate::request::response::{Dispatch, ResponseSink, respond};
 use crate::request::route::ShardApi;
 use crate::request::{RequestBody, RequestOrigin, describe_cluster};
+use crate::security::operations::NOT_REQUESTED;
 use crate::shard::rpc::ShardEffect;
 
 /// Runs a handler of the data plane on this shard. Errors: the body is malformed.
@@ -69,7 +70,11 @@ pub(super) fn run(
         }
         ShardApi::DescribeCluster => {
             let (cluster_id, request) = (&apis.cx.identity.cluster_id, decode(bytes, version)?);
-            respond(sink, context, describe_cluster::brokers(cluster_id, &apis.cx.image, context, &request))
+            let mut response = describe_cluster::brokers(cluster_id, &apis.cx.image, context, &request);
+            if response.cluster_authorized_operations != NOT_REQUESTED {
+                response.cluster_authorized_operations = apis.cx.access(context).cluster_operations();
+            }
+            respond(sink, context, response)
         }
         ShardApi::DescribeUserScramCredentials => {
             let request = decode(bytes, version)?;

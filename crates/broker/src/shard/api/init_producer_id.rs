@@ -59,7 +59,7 @@ fn granted(id: ProducerId) -> InitProducerIdResponse {
     InitProducerIdResponse { producer_id: id.0, producer_epoch: 0, ..InitProducerIdResponse::default() }
 }
 
-fn failed(error: ErrorCode) -> InitProducerIdResponse {
+pub(super) fn failed(error: ErrorCode) -> InitProducerIdResponse {
     InitProducerIdResponse {
         error_code: error.into(),
         producer_id: -1,

@@ -16,7 +16,10 @@ use ottla_protocol::types::{BrokerId, TopicId};
 
 use crate::config::internal_topics;
 use crate::request::RequestContext;
-use crate::security::operations;
+use crate::security::access::Access;
+use crate::security::authorizer::ResourceType;
+use crate::security::operations::AclOperation::Describe;
+use crate::security::operations::NOT_REQUESTED;
 use crate::shard::context::ShardContext;
 
 /// Handles a Metadata request. A missing topic that may be auto-created is requested from the controller;
@@ -26,38 +29,30 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    let image = Arc::clone(&cx.image);
+    let (image, authorizer) = (Arc::clone(&cx.image), cx.authorizer.clone());
     let mut response = MetadataResponse {
         brokers: brokers(&image, &context.listener),
         cluster_id: Some(cx.identity.cluster_id.clone()),
         controller_id: image.cluster.unfenced_brokers().next().map_or(BrokerId::NONE, |broker| broker.id).0,
         ..MetadataResponse::default()
     };
+    let access = Access::new(&authorizer, context);
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = operations::CLUSTER;
+        response.cluster_authorized_operations = access.cluster_operations();
     }
-    let topic_operations = if request.include_topic_authorized_operations {
-        operations::TOPIC
-    } else {
-        operations::NOT_REQUESTED
-    };
-    let view = View { image: &image, context, topic_operations };
-    match requested_topics(context.api_version, request.topics) {
+    let includes_operations = request.include_topic_authorized_operations;
+    let view = View { image: &image, context, access, includes_operations };
+    response.topics = match requested_topics(context.api_version, request.topics) {
         RequestedTopics::All => {
-            response.topics = image.topics.iter().map(|topic| view.topic(topic)).collect()
+            let visible = image.topics.iter().filter(|topic| access.sees_topic(&topic.name));
+            visible.map(|topic| view.topic(topic)).collect()
         }
-        RequestedTopics::Ids(ids) => response.topics = view.by_id(&ids),
+        RequestedTopics::Ids(ids) => view.by_id(&ids),
         RequestedTopics::Names(names) => {
             let may_create = request.allow_auto_topic_creation && cx.config.topics.auto_create;
-            let (found, missing): (Vec<_>, Vec<_>) =
-                names.into_iter().partition(|name| image.topics.by_name(name).is_some());
-            response.topics =
-                found.iter().filter_map(|name| image.topics.by_name(name)).map(|t| view.topic(t)).collect();
-            for name in missing {
-                response.topics.push(missing_topic(cx, &name, may_create, topic_operations));
-            }
+            view.by_name(cx, names, may_create)
         }
-    }
+    };
     response
 }
 
@@ -115,25 +110,13 @@ pub(crate) fn brokers(image: &MetadataImage, listener: &str) -> Vec<MetadataResp
     image.cluster.unfenced_brokers().filter_map(with_listener).collect()
 }
 
-fn missing_topic(
-    cx: &mut ShardContext,
-    name: &str,
-    may_create: bool,
-    topic_operations: i32,
-) -> MetadataResponseTopic {
-    let error = if topic_name::validate(name).is_err() {
-        ErrorCode::INVALID_TOPIC_EXCEPTION
-    } else {
-        if may_create {
-            cx.create_missing_topic(name);
-        }
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
-    };
+/// Builds the entry of a topic that the client may not describe or create. It is the same whether or not the
+/// topic exists, and has only the name or the id that the client has sent.
+fn denied_topic(name: Option<String>, id: TopicId) -> MetadataResponseTopic {
     MetadataResponseTopic {
-        error_code: error.into(),
-        name: Some(name.to_owned()),
-        is_internal: internal_topics::is_internal(name),
-        topic_authorized_operations: topic_operations,
+        error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.into(),
+        name,
+        topic_id: id.0,
         ..MetadataResponseTopic::default()
     }
 }
@@ -141,11 +124,12 @@ fn missing_topic(
 struct View<'a> {
     image: &'a MetadataImage,
     context: &'a RequestContext,
-    topic_operations: i32,
+    access: Access<'a>,
+    includes_operations: bool,
 }
 
 impl View<'_> {
-    /// Describes topics by id. Unknown ids come first, as in Kafka.
+    /// Describes topics by id. Unknown ids come first and denied ones last, as in Kafka.
     fn by_id(&self, ids: &BTreeSet<TopicId>) -> Vec<MetadataResponseTopic> {
         let unknown = ids.iter().filter(|id| self.image.topics.by_id(**id).is_none());
         let unknown = unknown.map(|id| MetadataResponseTopic {
@@ -154,8 +138,58 @@ impl View<'_> {
             topic_id: id.0,
             ..MetadataResponseTopic::default()
         });
-        let found = ids.iter().filter_map(|id| self.image.topics.by_id(*id)).map(|topic| self.topic(topic));
-        unknown.chain(found).collect()
+        let found = ids.iter().filter_map(|id| self.image.topics.by_id(*id));
+        let (allowed, denied): (Vec<_>, Vec<_>) =
+            found.partition(|topic| self.access.check_topic(Describe, &topic.name).is_ok());
+        let allowed = allowed.into_iter().map(|topic| self.topic(topic));
+        unknown.chain(allowed).chain(denied.into_iter().map(|topic| denied_topic(None, topic.id))).collect()
+    }
+
+    /// Describes topics by name: existing ones, then missing ones, then denied ones, as in Kafka.
+    fn by_name(
+        &self,
+        cx: &mut ShardContext,
+        names: Vec<String>,
+        may_create: bool,
+    ) -> Vec<MetadataResponseTopic> {
+        let (mut found, mut missing, mut denied) = (Vec::new(), Vec::new(), Vec::new());
+        for name in names {
+            let may_describe = self.access.check_topic(Describe, &name).is_ok();
+            match self.image.topics.by_name(&name) {
+                Some(topic) if may_describe => found.push(self.topic(topic)),
+                None if may_describe && (!may_create || self.access.check_topic_creation(&name).is_ok()) => {
+                    missing.push(self.missing_topic(cx, name, may_create));
+                }
+                _ => denied.push(denied_topic(Some(name), TopicId::ZERO)),
+            }
+        }
+        found.extend(missing.into_iter().chain(denied));
+        found
+    }
+
+    fn missing_topic(&self, cx: &mut ShardContext, name: String, may_create: bool) -> MetadataResponseTopic {
+        let error = if topic_name::validate(&name).is_err() {
+            ErrorCode::INVALID_TOPIC_EXCEPTION
+        } else {
+            if may_create {
+                cx.create_missing_topic(&name);
+            }
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        };
+        MetadataResponseTopic {
+            error_code: error.into(),
+            is_internal: internal_topics::is_internal(&name),
+            topic_authorized_operations: self.operations(&name),
+            name: Some(name),
+            ..MetadataResponseTopic::default()
+        }
+    }
+
+    fn operations(&self, topic: &str) -> i32 {
+        match self.includes_operations {
+            true => self.access.operations(ResourceType::Topic, topic),
+            false => NOT_REQUESTED,
+        }
     }
 
     fn topic(&self, topic: &TopicImage) -> MetadataResponseTopic {
@@ -169,7 +203,7 @@ impl View<'_> {
                 .iter()
                 .map(|(index, partition)| self.partition(*index, partition))
                 .collect(),
-            topic_authorized_operations: self.topic_operations,
+            topic_authorized_operations: self.operations(&topic.name),
         }
     }
 

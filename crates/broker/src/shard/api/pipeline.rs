@@ -14,6 +14,7 @@ use ottla_protocol::frame::{self, RequestHeadError};
 use ottla_protocol::time::Now;
 use ottla_protocol::wire::DecodeError;
 
+use super::authorization::resources::{self, Guarded};
 use super::authorization::{Authorization, authorize, is_inter_broker};
 use super::request_memory::{self, Admission};
 use super::{ApiState, Apis, api_versions, handlers, listener_kind, split, throttling};
@@ -140,6 +141,17 @@ fn handle(
     if let Authorization::Denied(error) = authorization {
         return Ok(error_response::respond(sink, &origin.context, body.bytes, error));
     }
+    if let (Authorization::PerResource, Handler::Shard(api)) = (authorization, handler) {
+        match resources::guard(apis, api, &origin, body.bytes, sink)? {
+            Guarded::Unchanged => {}
+            Guarded::Rejected(dispatch) => return Ok(dispatch),
+            Guarded::Restricted(body) => {
+                let authorization = Authorization::Allowed;
+                let request = AuthorizedRequest { origin, handler, fan_out, authorization };
+                return handle_restricted(apis, request, &body, sink, now);
+            }
+        }
+    }
     if let FanOut::Split(api) = fan_out
         && split::begin(apis, api, &origin, body.bytes, now)?
     {
@@ -152,6 +164,27 @@ fn handle(
             Ok(Dispatch::Deferred)
         }
     }
+}
+
+/// Handles a request from which a guard has removed the denied items, and amends an immediate response. A
+/// deferred one is amended when it leaves the shard.
+fn handle_restricted(
+    apis: &mut Apis<'_>,
+    request: AuthorizedRequest,
+    body: &[u8],
+    sink: &mut ResponseSink,
+    now: Now,
+) -> Result<Dispatch, DecodeError> {
+    let (id, mut response) = (request.origin.request, ResponseSink::default());
+    let dispatch = handle(apis, request, &mut RequestBody::new(body), &mut response, now)?;
+    if dispatch == Dispatch::Done {
+        apis.state.amendments.apply(apis.cx, id, &mut response);
+        if response.is_broken {
+            return Ok(Dispatch::Close);
+        }
+        sink.append(response);
+    }
+    Ok(dispatch)
 }
 
 /// The complete stage, which every response to a client passes: immediate ones in [`process`], and deferred
@@ -195,7 +228,7 @@ pub(crate) fn handle_internal(apis: &mut Apis<'_>, origin: RequestOrigin, body: 
     match authorize(apis, route, Listener::Broker, &origin.context, &mut RequestBody::new(body)) {
         Ok(Authorization::Allowed) => handle_authorized(apis, origin, route.fan_out, body, now),
         // An empty response fails the request.
-        Ok(Authorization::Denied(_)) | Err(_) => apis.cx.respond(origin.request, ResponseSink::default()),
+        Ok(_) | Err(_) => apis.cx.respond(origin.request, ResponseSink::default()),
     }
 }
 

@@ -25,6 +25,8 @@ use super::verification::VerificationResult;
 use crate::config::internal_topics;
 use crate::request::response::{Dispatch, FrameWriter, ResponseSink};
 use crate::request::{RequestOrigin, ShardId};
+use crate::security::access::Access;
+use crate::security::operations::AclOperation;
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
@@ -111,10 +113,10 @@ pub(crate) fn handle(
 ) -> Result<Dispatch, DecodeError> {
     let version = origin.context.api_version;
     let request = ProduceView::new(body, 0, version)?;
-    let is_authorized = request.transactional_id.is_some() || !has_transactional_batch(&request);
+    let access = apis.cx.access(&origin.context);
     let topics: Vec<ResolvedTopic> =
-        request.topics().map(|topic| find_topic(apis.cx, &topic, version)).collect();
-    let writer = match Writer::of(&request, version) {
+        request.topics().map(|topic| find_topic(apis.cx, access, &topic)).collect();
+    let writer = match check_transaction(access, &request).and_then(|()| Writer::of(&request, version)) {
         Ok(writer) => writer,
         Err(error) => return Ok(reject_all(apis.cx, &origin, &request, &topics, error, sink)),
     };
@@ -134,10 +136,7 @@ pub(crate) fn handle(
         let topic_id = found.topic.as_ref().map_or(TopicId::ZERO, |(id, _)| *id);
         let id = PartitionId { topic_id, partition: partition.index };
         let records = partition.records.unwrap_or_default();
-        let allowed = match is_authorized {
-            true => may_append(apis.cx, apis.replicas, &origin, &request, found, id),
-            false => Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
-        };
+        let allowed = may_append(apis.cx, apis.replicas, &origin, &request, found, id);
         let (response, pending) = match allowed {
             Err(error) => (Rejection::Code(error).response(apis.cx, apis.replicas, id), Pending::Nothing),
             Ok(()) if !apis.cx.is_owner(id) => {
@@ -314,6 +313,16 @@ fn update_outcome(
     }
 }
 
+/// Checks that a request with transactional batches names a transactional id that the client may use.
+/// Source: CVE-2018-17196.
+fn check_transaction(access: Access<'_>, request: &ProduceView<'_>) -> Result<(), ErrorCode> {
+    match request.transactional_id.as_deref() {
+        _ if !has_transactional_batch(request) => Ok(()),
+        Some(id) => access.check_transaction(AclOperation::Write, id),
+        None => Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
+    }
+}
+
 /// Returns `true` if any batch has the transactional flag.
 fn has_transactional_batch(request: &ProduceView<'_>) -> bool {
     let mut batches =
@@ -360,23 +369,23 @@ struct ResolvedTopic {
     topic: Result<(TopicId, Arc<str>), ErrorCode>,
 }
 
-fn find_topic(cx: &ShardContext, topic: &ProduceTopic<'_>, version: i16) -> ResolvedTopic {
+/// Resolves and authorizes a topic. The error for a denied name does not reveal whether the topic exists.
+fn find_topic(cx: &ShardContext, access: Access<'_>, topic: &ProduceTopic<'_>) -> ResolvedTopic {
     let topics = &cx.image.topics;
-    if version >= TOPIC_IDS_FROM {
+    if access.context.api_version >= TOPIC_IDS_FROM {
         let id = TopicId(topic.topic_id);
-        let found = topics.by_id(id).map(|topic| (topic.id, Arc::clone(&topic.name)));
-        return ResolvedTopic { key: TopicKey::Id(id), topic: found.ok_or(ErrorCode::UNKNOWN_TOPIC_ID) };
+        let topic = topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID).and_then(|found| {
+            access.check_topic(AclOperation::Write, &found.name)?;
+            Ok((id, Arc::clone(&found.name)))
+        });
+        return ResolvedTopic { key: TopicKey::Id(id), topic };
     }
-    match topics.by_name(&topic.name) {
-        Some(found) => {
-            let name = Arc::clone(&found.name);
-            ResolvedTopic { key: TopicKey::Name(Arc::clone(&name)), topic: Ok((found.id, name)) }
-        }
-        None => ResolvedTopic {
-            key: TopicKey::Name(Arc::from(&*topic.name)),
-            topic: Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-        },
-    }
+    let found = topics.by_name(&topic.name);
+    let name = found.map_or_else(|| Arc::from(&*topic.name), |found| Arc::clone(&found.name));
+    let topic = access
+        .check_topic(AclOperation::Write, &name)
+        .and_then(|()| Ok((found.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.id, Arc::clone(&name))));
+    ResolvedTopic { key: TopicKey::Name(name), topic }
 }
 
 fn may_append(

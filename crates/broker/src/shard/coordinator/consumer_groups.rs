@@ -12,6 +12,7 @@ use ottla_protocol::types::{PartitionId, TopicId};
 use super::CoordinatorRuntime;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
+use crate::shard::job::regexes::RegexResolution;
 use crate::shard::rpc::ShardEffect;
 
 impl CoordinatorRuntime {
@@ -53,7 +54,8 @@ impl CoordinatorRuntime {
     }
 
     fn run_regex_job(cx: &mut ShardContext, partition: PartitionId, regexes: RegexJob) {
-        cx.rpc.push(ShardEffect::Run(Job::ResolveRegexes { partition, regexes: Box::new(regexes) }));
+        let regexes = Box::new(RegexResolution { job: regexes, authorizer: cx.authorizer.clone() });
+        cx.rpc.push(ShardEffect::Run(Job::ResolveRegexes { partition, regexes }));
     }
 
     /// Passes the result of a share state job to the group coordinator that started it.

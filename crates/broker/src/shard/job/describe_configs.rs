@@ -20,6 +20,9 @@ use crate::budget::Reservation;
 use crate::config::source::ConfigResolver;
 use crate::request::RequestOrigin;
 use crate::request::response::{FrameWriter, ResponseSink};
+use crate::security::access::Access;
+use crate::security::authorizer::Authorizer;
+use crate::security::operations::AclOperation::DescribeConfigs;
 
 /// `ConfigSource` of log levels.
 const DYNAMIC_BROKER_LOGGER_CONFIG: i8 = 6;
@@ -33,6 +36,7 @@ pub struct DescribeConfigsJob {
     pub(crate) request: DescribeConfigsRequest,
     pub(crate) source: ConfigResolver,
     pub(crate) image: Arc<MetadataImage>,
+    pub(crate) authorizer: Authorizer,
     pub(crate) node_id: BrokerId,
     pub(crate) _reservation: Option<Arc<Reservation>>,
 }
@@ -55,9 +59,12 @@ impl DescribeConfigsJob {
         // A resource that the request repeats gets one result.
         let mut seen = BTreeSet::new();
         let resources = request.resources.iter();
-        let distinct: Vec<_> = resources
+        let mut distinct: Vec<_> = resources
             .filter(|resource| seen.insert((resource.resource_type, &resource.resource_name)))
+            .map(|resource| (resource, self.authorize(resource)))
             .collect();
+        // Denied resources come last, as in Kafka.
+        distinct.sort_by_key(|(_, allowed)| allowed.is_err());
         let mut frame = FrameWriter::begin(sink, &self.origin.context);
         let writer = &mut frame.writer;
         let end = writer.len() + bytes_max;
@@ -69,9 +76,12 @@ impl DescribeConfigsJob {
         // result.
         let tail_size = usize::from(writer.is_flexible());
         let head_size = DescribeConfigsResponse::default().to_vec(version).len() - tail_size;
-        for resource in distinct {
-            let result = if writer.len() > end {
-                omitted(resource)
+        for (resource, allowed) in distinct {
+            let result = if let Err(error) = allowed {
+                failed(resource, error, error.message())
+            } else if writer.len() > end {
+                let message = "The response is too large. Request fewer resources.";
+                failed(resource, ErrorCode::POLICY_VIOLATION, message)
             } else if resource.resource_type == ConfigResourceType::BrokerLogger.id() {
                 loggers(&self.source, self.node_id, resource)
             } else {
@@ -83,12 +93,21 @@ impl DescribeConfigsJob {
         writer.no_tagged_fields();
         frame.end();
     }
+
+    fn authorize(&self, resource: &DescribeConfigsResource) -> Result<(), ErrorCode> {
+        let (access, name) = (Access::new(&self.authorizer, &self.origin.context), &resource.resource_name);
+        match resource.resource_type {
+            id if id == ConfigResourceType::Topic.id() => access.check_topic(DescribeConfigs, name),
+            id if id == ConfigResourceType::Group.id() => access.check_group(DescribeConfigs, name),
+            _ => access.check_cluster(DescribeConfigs),
+        }
+    }
 }
 
-fn omitted(resource: &DescribeConfigsResource) -> DescribeConfigsResult {
+fn failed(resource: &DescribeConfigsResource, error: ErrorCode, message: &str) -> DescribeConfigsResult {
     DescribeConfigsResult {
-        error_code: ErrorCode::POLICY_VIOLATION.into(),
-        error_message: Some("The response is too large. Request fewer resources.".to_owned()),
+        error_code: error.into(),
+        error_message: Some(message.to_owned()),
         resource_type: resource.resource_type,
         resource_name: resource.resource_name.clone(),
         configs: Vec::new(),
@@ -170,6 +189,7 @@ mod tests {
             request: DescribeConfigsRequest { resources: vec![group("a"), group("b")], ..Default::default() },
             source: ConfigResolver::new(Arc::new(StaticConfig::default()), BrokerId(1)),
             image: Arc::default(),
+            authorizer: Authorizer::default(),
             node_id: BrokerId(1),
             _reservation: None,
         };

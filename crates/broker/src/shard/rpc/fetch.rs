@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -63,6 +64,8 @@ pub(crate) struct FetchTarget {
     pub last_fetched_epoch: LeaderEpoch,
     /// A follower's own log start; -1 from consumers.
     pub follower_log_start_offset: Offset,
+    /// The error that replaces the read, if authorization has failed. A session never stores it.
+    pub denial: Option<ErrorCode>,
 }
 
 /// The isolation level of a fetch.

@@ -253,7 +253,8 @@ impl Join<'_> {
             let next = self.metadata(metadata);
             (next != *metadata).then_some(next)
         };
-        let subscription = decision.update_member(shared, topics, &member_id, &before, change)?;
+        let subscription =
+            decision.update_member(shared, topics, self.context, &member_id, &before, change)?;
         let owned = self.owned(topics);
         let has_changed = subscription.has_changed;
         if !replaces_last {

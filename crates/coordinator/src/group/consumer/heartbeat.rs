@@ -180,10 +180,14 @@ impl Heartbeat<'_> {
             member_id => member_id.into(),
         };
         let (member_id, before) = self.find_member(decision, member_id)?;
-        let subscription =
-            decision.update_member(self.shared, self.topics, &member_id, &before, |metadata| {
-                self.context.changes(request, metadata)
-            })?;
+        let subscription = decision.update_member(
+            self.shared,
+            self.topics,
+            self.context,
+            &member_id,
+            &before,
+            |metadata| self.context.changes(request, metadata),
+        )?;
         decision.update_target(self.shared, self.topics);
         decision.reconcile(
             self.shared,
@@ -302,6 +306,7 @@ impl Decision<'_> {
         &mut self,
         shared: &mut Shared,
         topics: &mut TopicsView,
+        context: &RequestContext,
         member_id: &Arc<str>,
         before: &Member,
         change: impl FnOnce(&MemberMetadata) -> Option<MemberMetadata>,
@@ -319,7 +324,8 @@ impl Decision<'_> {
             self.try_apply([change], &shared.memory, Growth::New)?;
         }
         let after = self.group.members.get(member_id).and_then(Member::regex).map(str::to_owned);
-        let regex = self.update_regex(shared, topics, refreshed, before.regex(), after.as_deref())?;
+        let regex =
+            self.update_regex(shared, topics, context, refreshed, before.regex(), after.as_deref())?;
         // An unresolved expression does not bump the epoch yet: its resolution will.
         let is_changed = have_names_changed || regex == RegexUpdate::Resolved;
         if is_changed || self.group.may_topics_have_changed(topics) {

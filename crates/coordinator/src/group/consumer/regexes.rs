@@ -9,7 +9,7 @@ use ottla_metadata::api_error::ApiError;
 use ottla_metadata::image::MetadataImage;
 
 use super::super::coordinator::{GroupCoordinator, Shared};
-use super::super::interface::Effect;
+use super::super::interface::{Effect, RequestContext, Requester};
 use super::super::topics::TopicsView;
 use super::change::ResolvedRegex;
 use super::{Change, ConsumerGroup, Decision};
@@ -28,6 +28,7 @@ pub struct RegexJob {
     regexes: Vec<Arc<str>>,
     image: Arc<MetadataImage>,
     started_ms: i64,
+    requester: Option<Requester>,
 }
 
 /// The result of a [`RegexJob`].
@@ -47,6 +48,12 @@ impl ResolvedRegexes {
 }
 
 impl RegexJob {
+    /// Returns the client whose request has started the job, or `None` if it may describe every topic.
+    #[must_use]
+    pub fn requester(&self) -> Option<&Requester> {
+        self.requester.as_ref()
+    }
+
     /// Runs the job in O(topics × expressions). `is_visible` returns `true` if the requester may describe a
     /// topic.
     ///
@@ -115,6 +122,7 @@ impl Decision<'_> {
         &mut self,
         shared: &mut Shared,
         topics: &TopicsView,
+        context: &RequestContext,
         last: LastRefresh,
         before: Option<&str>,
         after: Option<&str>,
@@ -155,6 +163,7 @@ impl Decision<'_> {
                 regexes: group.subscribed_regexes.keys().map(|regex| regex.as_str().into()).collect(),
                 image: Arc::clone(topics.image()),
                 started_ms: now_ms,
+                requester: context.requester.clone(),
             }));
         }
         Ok(update)

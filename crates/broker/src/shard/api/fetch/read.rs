@@ -22,12 +22,15 @@ use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, Isolation, Rea
 /// First version of consumers that may read from followers (KIP-392).
 const FOLLOWERS_SERVE_FROM: i16 = 11;
 
-/// Returns the partition of a target. Errors: the topic or the partition is unknown.
+/// Returns the partition of a target. Errors: the target is denied, or its topic or partition is unknown.
 pub(crate) fn resolve(
     cx: &ShardContext,
     replicas: &ReplicaManager,
     target: &FetchTarget,
 ) -> Result<PartitionId, ErrorCode> {
+    if let Some(error) = target.denial {
+        return Err(error);
+    }
     let (topic, missing) = match &target.topic {
         TopicKey::Name(name) => (cx.image.topics.by_name(name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         TopicKey::Id(id) => {
@@ -317,7 +320,8 @@ pub(super) fn failed(
         ErrorCode::KAFKA_STORAGE_ERROR if version <= 5 => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         other => other,
     };
-    let is_unknown = matches!(error, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID);
+    let is_unread = target.denial.is_some()
+        || matches!(error, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID);
     let names_leader = matches!(error, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH);
     let leader = resolve(cx, replicas, target).ok().and_then(|id| cx.image.topics.partition(id));
     let leader = leader.filter(|_| version >= 16 && names_leader);
@@ -333,7 +337,7 @@ pub(super) fn failed(
             leader_epoch: registration.leader_epoch.0,
         }),
         // Kafka returns null for a partition that it has tried to read.
-        aborted_transactions: is_unknown.then(Vec::new),
+        aborted_transactions: is_unread.then(Vec::new),
         ..PartitionData::default()
     };
     Fetched { partition, end: Offset::UNKNOWN, ..Fetched::default() }

@@ -18,7 +18,7 @@ use crate::shard::api::Apis;
 use crate::shard::context::ShardContext;
 
 /// Returns `true` if the broker's config and the cluster's feature level enable the consumer group protocol.
-fn is_enabled(cx: &ShardContext) -> bool {
+pub(crate) fn is_enabled(cx: &ShardContext) -> bool {
     cx.config.consumer_groups.enable && cx.image.features.level(GROUP_VERSION) >= 1
 }
 

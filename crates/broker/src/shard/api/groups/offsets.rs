@@ -21,7 +21,7 @@ use ottla_protocol::messages::offset_fetch_response::{
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use ottla_protocol::time::Now;
-use ottla_protocol::types::TopicId;
+use ottla_protocol::types::{TopicId, Uuid};
 
 use super::MergeState;
 use crate::request::RequestOrigin;
@@ -36,9 +36,9 @@ pub(crate) type RejectedDeletes = Vec<OffsetDeleteResponseTopic>;
 pub(crate) type UnknownTopics = Vec<OffsetFetchRequestTopics>;
 
 /// First version of OffsetCommit and OffsetFetch that names topics by id.
-const TOPIC_IDS_FROM: i16 = 10;
+pub(crate) const TOPIC_IDS_FROM: i16 = 10;
 /// First version of OffsetFetch that batches groups.
-const SEVERAL_GROUPS_FROM: i16 = 8;
+pub(crate) const SEVERAL_GROUPS_FROM: i16 = 8;
 
 pub(super) fn commit(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: OffsetCommitRequest, now: Now) {
     let by_id = origin.context.api_version >= TOPIC_IDS_FROM;
@@ -234,27 +234,31 @@ fn with_topic_ids(
         }
     }
     group.topics.retain(|topic| !topic.topic_id.is_zero());
-    group.topics.extend(unknown.iter().map(unknown_topic));
+    group.topics.extend(unknown.iter().map(|topic| {
+        failed_topic(String::new(), topic.topic_id, &topic.partition_indexes, ErrorCode::UNKNOWN_TOPIC_ID)
+    }));
     group
 }
 
-fn unknown_topic(topic: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
-    let partitions = topic.partition_indexes.iter().map(|index| OffsetFetchResponsePartitions {
+/// Builds the result of a topic in an OffsetFetch whose partitions all fail with `error`.
+pub(crate) fn failed_topic(
+    name: String,
+    topic_id: Uuid,
+    partitions: &[i32],
+    error: ErrorCode,
+) -> OffsetFetchResponseTopics {
+    let partitions = partitions.iter().map(|index| OffsetFetchResponsePartitions {
         partition_index: *index,
         committed_offset: -1,
         committed_leader_epoch: -1,
         metadata: Some(String::new()),
-        error_code: ErrorCode::UNKNOWN_TOPIC_ID.into(),
+        error_code: error.into(),
     });
-    OffsetFetchResponseTopics {
-        name: String::new(),
-        topic_id: topic.topic_id,
-        partitions: partitions.collect(),
-    }
+    OffsetFetchResponseTopics { name, topic_id, partitions: partitions.collect() }
 }
 
 /// Converts a topic to the format of versions before 8.
-fn old_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
+pub(crate) fn old_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|partition| OffsetFetchResponsePartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,

@@ -14,7 +14,7 @@ use ottla_protocol::messages::streams_group_describe_response::{
     DescribedGroup, StreamsGroupDescribeResponse,
 };
 use ottla_protocol::messages::streams_group_heartbeat_request::{StreamsGroupHeartbeatRequest, Topology};
-use ottla_protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
+use ottla_protocol::messages::streams_group_heartbeat_response::{Status, StreamsGroupHeartbeatResponse};
 use ottla_protocol::messages::{
     streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest,
     streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse,
@@ -32,7 +32,7 @@ const MISSING_INTERNAL_TOPICS: i8 = 3;
 const FAILURES_SHOWN: usize = 3;
 
 /// Returns `true` if the broker's config and the cluster's feature level enable streams groups.
-fn is_enabled(cx: &ShardContext) -> bool {
+pub(crate) fn is_enabled(cx: &ShardContext) -> bool {
     cx.config.streams_groups.enable && cx.image.features.level(STREAMS_VERSION) >= 1
 }
 
@@ -60,18 +60,19 @@ pub(super) fn heartbeat(
     send_to_group(apis, origin, &group, GroupRequest::StreamsGroupHeartbeat(Box::new(request)), now);
 }
 
+/// Returns the source, sink, repartition and changelog topics of a topology.
+pub(crate) fn topics_of(topology: &Topology) -> impl Iterator<Item = &str> {
+    topology.subtopologies.iter().flat_map(|subtopology| {
+        let named = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
+        let internal =
+            subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
+        named.chain(internal.map(|topic| &topic.name)).map(String::as_str)
+    })
+}
+
 /// Returns an error message if a topology uses internal or invalid topic names.
-fn forbidden_topics(topology: &Topology) -> Option<String> {
-    let names: BTreeSet<&str> = topology
-        .subtopologies
-        .iter()
-        .flat_map(|subtopology| {
-            let named = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
-            let internal =
-                subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
-            named.chain(internal.map(|topic| &topic.name)).map(String::as_str)
-        })
-        .collect();
+pub(crate) fn forbidden_topics(topology: &Topology) -> Option<String> {
+    let names: BTreeSet<&str> = topics_of(topology).collect();
     let those = |is_meant: fn(&str) -> bool| -> Vec<&str> {
         names.iter().copied().filter(|name| is_meant(name)).collect()
     };
@@ -87,10 +88,20 @@ fn forbidden_topics(topology: &Topology) -> Option<String> {
 }
 
 /// Sends the response, and creates missing internal topics. Members keep sending heartbeats until those
-/// exist.
-pub(super) fn finish_heartbeat(cx: &mut ShardContext, origin: &RequestOrigin, heartbeat: StreamsHeartbeat) {
+/// exist. No topic is created unless the client may create all of them.
+pub(crate) fn finish_heartbeat(cx: &mut ShardContext, origin: &RequestOrigin, heartbeat: StreamsHeartbeat) {
     let StreamsHeartbeat { mut response, missing_topics } = heartbeat;
-    if !missing_topics.is_empty() {
+    let access = cx.access(&origin.context);
+    let names = missing_topics.iter().map(|topic| topic.name.as_str());
+    let denied: Vec<&str> = names.filter(|name| access.check_topic_creation(name).is_err()).collect();
+    if !denied.is_empty() {
+        let detail = format!("Unauthorized to CREATE on topics {}.", denied.join(", "));
+        let statuses = response.status.get_or_insert_default();
+        match statuses.iter_mut().find(|status| status.status_code == MISSING_INTERNAL_TOPICS) {
+            Some(status) => status.status_detail += &format!("; {detail}"),
+            None => statuses.push(Status { status_code: MISSING_INTERNAL_TOPICS, status_detail: detail }),
+        }
+    } else if !missing_topics.is_empty() {
         let remembered =
             Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(0)) * 2;
         let mut failures = Vec::new();

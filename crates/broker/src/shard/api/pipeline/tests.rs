@@ -8,12 +8,8 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame::{self, FRAME_LENGTH_SIZE};
 use ottla_protocol::message::{Message, Request};
 use ottla_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
-use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
-use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
-use ottla_protocol::messages::heartbeat_request::HeartbeatRequest;
-use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::messages::read_share_group_state_request::{
     PartitionData, ReadShareGroupStateRequest, ReadStateData,
 };
@@ -29,15 +25,15 @@ use crate::message::BootedLogDir;
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
-use crate::security::authorizer::{Authorizer, ResourceType};
 use crate::shard::{Identity, LogDirs, Shard, ShardEffect, ShardSetup};
 
 const NOW: Now = Now { wall: Timestamp(1_700_000_000_000), mono: Monotonic(0) };
 
-const EVERYTHING: &[ResourceType] =
-    &[ResourceType::Topic, ResourceType::Group, ResourceType::Cluster, ResourceType::TransactionalId];
+/// Authorizer configs. No test has ACLs, so with an authorizer the client may do nothing.
+const OPEN: Option<&str> = None;
+const CLOSED: Option<&str> = Some("org.apache.kafka.metadata.authorizer.StandardAuthorizer");
 
-fn shard_denying(denied: &'static [ResourceType]) -> Shard {
+fn start(authorizer: Option<&str>) -> Shard {
     let (disk, path) = (SimulatedDisk::new(1), PathBuf::from("/data"));
     disk.create_dir_all(&path).unwrap();
     let dir = BootedLogDir {
@@ -60,6 +56,7 @@ fn shard_denying(denied: &'static [ResourceType]) -> Shard {
         ("controller.quorum.voters", "1@localhost:3"),
         ("log.dirs", "/data"),
     ];
+    let configs = configs.into_iter().chain(authorizer.map(|class| ("authorizer.class.name", class)));
     let setup = ShardSetup {
         id: ShardId(0),
         shard_count: 1,
@@ -77,10 +74,6 @@ fn shard_denying(denied: &'static [ResourceType]) -> Shard {
         secret_seed: [0; 32],
     };
     let mut shard = Shard::new(setup, NOW).unwrap();
-    // Any denied type makes the client an ordinary user without ACLs.
-    let mut config = (*shard.cx.config).clone();
-    config.authorizer.is_enabled = !denied.is_empty();
-    shard.cx.authorizer = Authorizer::new(&config, &shard.cx.image);
     while shard.poll_effect().is_some() {}
     shard
 }
@@ -119,53 +112,16 @@ fn fetch_error(shard: &mut Shard, listener: &str, replica_id: i32) -> ErrorCode 
 }
 
 #[test]
-fn denied_request_gets_error_of_its_resource_type() {
-    let shard = &mut shard_denying(&[ResourceType::Group]);
-    let response = call(shard, "CLIENT", &HeartbeatRequest::default()).unwrap();
-    assert_eq!(ErrorCode::from(response.error_code), ErrorCode::GROUP_AUTHORIZATION_FAILED);
-}
-
-#[test]
-fn denied_request_never_reaches_control_plane() {
-    let topics = vec![CreatableTopic { name: "orders".into(), ..Default::default() }];
-    let request = CreateTopicsRequest { topics, ..Default::default() };
-    for listener in ["CLIENT", "CONTROLLER"] {
-        assert_eq!(call(&mut shard_denying(&[]), listener, &request), Err(Dispatch::Deferred));
-        let shard = &mut shard_denying(EVERYTHING);
-        let response = call(shard, listener, &request).unwrap();
-        assert_eq!(ErrorCode::from(response.topics[0].error_code), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-        assert!(shard.poll_effect().is_none());
-    }
-}
-
-#[test]
-fn denied_request_without_error_response_closes_connection() {
-    let request = ProduceRequest { acks: 1, ..Default::default() };
-    assert!(call(&mut shard_denying(&[]), "CLIENT", &request).is_ok());
-    assert_eq!(call(&mut shard_denying(EVERYTHING), "CLIENT", &request), Err(Dispatch::Close));
-}
-
-#[test]
-fn api_without_permissions_is_always_allowed() {
-    let request = ApiVersionsRequest {
-        client_software_name: "test".into(),
-        client_software_version: "1".into(),
-        ..Default::default()
-    };
-    assert_eq!(call(&mut shard_denying(EVERYTHING), "CLIENT", &request).unwrap().error_code, 0);
-}
-
-#[test]
-fn follower_fetch_needs_inter_broker_listener_and_cluster_action() {
+fn follower_fetch_needs_inter_broker_listener_or_with_authorizer_cluster_action() {
     let (allowed, denied) = (ErrorCode::UNKNOWN_TOPIC_ID, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    assert_eq!(fetch_error(&mut shard_denying(&[]), "CLIENT", 2), denied);
-    assert_eq!(fetch_error(&mut shard_denying(&[]), "INTERNAL", 2), allowed);
-    assert_eq!(fetch_error(&mut shard_denying(EVERYTHING), "INTERNAL", 2), denied);
+    assert_eq!(fetch_error(&mut start(OPEN), "CLIENT", 2), denied);
+    assert_eq!(fetch_error(&mut start(OPEN), "INTERNAL", 2), allowed);
+    assert_eq!(fetch_error(&mut start(CLOSED), "INTERNAL", 2), denied);
 }
 
 #[test]
 fn inter_broker_requests_are_denied_on_client_listener() {
-    let shard = &mut shard_denying(&[]);
+    let shard = &mut start(OPEN);
     let denied = i16::from(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     assert_eq!(call(shard, "CLIENT", &AddPartitionsToTxnRequest::default()).unwrap().error_code, denied);
     let find =
@@ -179,7 +135,7 @@ fn inter_broker_requests_are_denied_on_client_listener() {
 
 #[test]
 fn internal_request_bypasses_authorizer_and_listener_rule() {
-    let mut shard = shard_denying(EVERYTHING);
+    let mut shard = start(CLOSED);
     let context = internal_context(AddPartitionsToTxnRequest::API_KEY);
     let version = context.api_version;
     let body = AddPartitionsToTxnRequest::default().to_vec(version);

@@ -18,7 +18,8 @@ use ottla_protocol::types::{PartitionId, TopicId};
 use super::request::{self, Batches};
 use super::response::{self, Outcomes};
 use super::sessions::{FINAL_EPOCH, INITIAL_EPOCH, SessionRequest};
-use crate::request::{RequestOrigin, ShardId};
+use crate::request::{RequestContext, RequestOrigin, ShardId};
+use crate::security::operations::AclOperation;
 use crate::shard::api::Apis;
 use crate::shard::api::delayed::DelayedOperation;
 use crate::shard::api::request_memory::{self, BYTES_PER_ELEMENT};
@@ -63,7 +64,7 @@ struct Fetch {
     is_visiting: bool,
     /// The results of this round's visits.
     results: Vec<AcquiredPartition>,
-    /// Errors of partitions that do not exist.
+    /// Errors of partitions that do not exist or are denied.
     missing: Vec<AcquiredPartition>,
     /// Set if this round only measures the available bytes, without acquiring records.
     is_probe: bool,
@@ -109,8 +110,8 @@ fn try_fetch(
     if !apis.cx.has_share_groups() {
         return Err(share_error(ErrorCode::UNSUPPORTED_VERSION));
     }
-    let version = origin.context.api_version;
-    let member = request::member(request.group_id.as_deref(), request.member_id.as_deref())?;
+    let (version, access) = (origin.context.api_version, apis.cx.access(&origin.context));
+    let member = request::member(access, request.group_id.as_deref(), request.member_id.as_deref())?;
     request::check_renewal(request, version)?;
     let batches_by_partition = request::of_fetch(request);
     let named = request.topics.iter().flat_map(|topic| {
@@ -158,7 +159,7 @@ fn try_fetch(
     let may_wait = is_covered || request_memory::reserve(apis, origin, delayed_bytes, now);
     let deadline = if may_wait { deadline } else { now.mono };
     let quota_bytes_max = apis.state.metered.fetch_bytes_max(apis.cx, origin.request);
-    let fetch = Fetch::new(apis.cx, request, quota_bytes_max, targets);
+    let fetch = Fetch::new(apis.cx, &origin.context, request, quota_bytes_max, targets);
     let delayed = DelayedShareFetch {
         origin: origin.clone(),
         member,
@@ -192,7 +193,8 @@ fn try_acknowledge(
     if !apis.cx.has_share_groups() {
         return Err(share_error(ErrorCode::UNSUPPORTED_VERSION));
     }
-    let member = request::member(request.group_id.as_deref(), request.member_id.as_deref())?;
+    let access = apis.cx.access(&origin.context);
+    let member = request::member(access, request.group_id.as_deref(), request.member_id.as_deref())?;
     let epoch = request.share_session_epoch;
     apis.state.share_sessions.acknowledge(&member, epoch).map_err(share_error)?;
     let delayed = DelayedShareFetch {
@@ -219,7 +221,7 @@ fn begin(
 ) {
     let mut acknowledged = Vec::new();
     for (id, batches) in batches_by_partition {
-        let read = match exists(apis.cx, *id) {
+        let read = match may_read(apis.cx, &delayed.origin.context, *id) {
             Ok(()) => request::read(batches, delayed.origin.context.api_version, is_renewal),
             Err(error) => Err(error),
         };
@@ -249,14 +251,17 @@ fn begin(
     advance(apis, waiter, now);
 }
 
-fn exists(cx: &ShardContext, id: PartitionId) -> Result<(), ErrorCode> {
+/// Errors: the partition does not exist, or the client may not read its topic.
+fn may_read(cx: &ShardContext, context: &RequestContext, id: PartitionId) -> Result<(), ErrorCode> {
     let topic = cx.image.topics.by_id(id.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+    cx.access(context).check_topic(AclOperation::Read, &topic.name)?;
     topic.partition(id.partition).map(drop).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
 impl Fetch {
     fn new(
         cx: &ShardContext,
+        context: &RequestContext,
         request: &ShareFetchRequest,
         quota_bytes_max: i32,
         mut targets: Vec<PartitionId>,
@@ -268,7 +273,7 @@ impl Fetch {
         }
         let (mut parts, mut missing) = (Vec::<(ShardId, Vec<PartitionId>)>::new(), Vec::new());
         for id in targets {
-            if let Err(error) = exists(cx, id) {
+            if let Err(error) = may_read(cx, context, id) {
                 let error = Some(share_error(error));
                 missing.push(AcquiredPartition {
                     partition: id,
@@ -460,6 +465,18 @@ pub(crate) fn end_wait(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now
     {
         delayed.deadline = now.mono;
         is_due(apis, waiter, now);
+    }
+}
+
+/// Ends the wait of a ShareFetch whose client may no longer read its group or one of its partitions.
+pub(crate) fn end_if_revoked(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
+    let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let context = &delayed.origin.context;
+    let mut partitions = delayed.fetch.iter().flat_map(|fetch| &fetch.parts).flat_map(|(_, ids)| ids);
+    if apis.cx.access(context).check_group(AclOperation::Read, &delayed.member.group).is_err()
+        || partitions.any(|id| may_read(apis.cx, context, *id).is_err())
+    {
+        end_wait(apis, waiter, now);
     }
 }
 

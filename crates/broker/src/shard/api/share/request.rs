@@ -9,7 +9,9 @@ use ottla_protocol::messages::share_acknowledge_request::ShareAcknowledgeRequest
 use ottla_protocol::messages::share_fetch_request::ShareFetchRequest;
 use ottla_protocol::types::{Offset, PartitionId, TopicId};
 
-use crate::shard::rpc::share::{Member, ShareError};
+use crate::security::access::Access;
+use crate::security::operations::AclOperation;
+use crate::shard::rpc::share::{Member, ShareError, share_error};
 
 /// First version that supports lock renewal.
 const RENEWALS_FROM: i16 = 2;
@@ -27,10 +29,17 @@ pub(crate) fn is_member_id(id: &str) -> bool {
     (1..=MEMBER_ID_LENGTH_MAX).contains(&id.encode_utf16().count())
 }
 
-/// Returns the member that sent a request. Errors: the group id is null, or the member id is invalid.
-pub(super) fn member(group: Option<&str>, id: Option<&str>) -> Result<Member, ShareError> {
+/// Returns the member that sent a request.
+///
+/// Errors: the group id is null, the client may not read the group, or the member id is invalid.
+pub(super) fn member(
+    access: Access<'_>,
+    group: Option<&str>,
+    id: Option<&str>,
+) -> Result<Member, ShareError> {
     let invalid = |text: &str| (ErrorCode::INVALID_REQUEST, text.to_owned());
     let group = group.ok_or_else(|| invalid("Invalid group id in the request."))?;
+    access.check_group(AclOperation::Read, group).map_err(share_error)?;
     let id = id.filter(|id| is_member_id(id)).ok_or_else(|| invalid("Invalid member id in the request."))?;
     Ok(Member { group: group.into(), id: id.into() })
 }

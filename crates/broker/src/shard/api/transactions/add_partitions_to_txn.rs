@@ -17,7 +17,10 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
 use super::MergeState;
+use crate::config::internal_topics::is_internal;
 use crate::request::RequestOrigin;
+use crate::security::access::Access;
+use crate::security::operations::AclOperation::Write;
 use crate::shard::api::{Apis, coordinators};
 use crate::shard::context::ShardContext;
 
@@ -58,7 +61,8 @@ pub(super) fn add_partitions(
     let mut entries = Vec::with_capacity(transactions.len());
     let mut requests = Vec::with_capacity(transactions.len());
     for transaction in transactions {
-        if let Some(rejected) = reject_missing(apis.cx, &transaction) {
+        let client = (!is_batched).then(|| apis.cx.access(&origin.context));
+        if let Some(rejected) = reject(apis.cx, client, &transaction) {
             entries.push(TransactionEntry::Rejected(rejected));
             continue;
         }
@@ -96,26 +100,33 @@ fn coordinator_request(
     }
 }
 
-/// Returns the error result of a transaction with an unknown partition. None of its partitions is added.
-fn reject_missing(
+/// Returns the error result of a transaction with a denied or unknown partition. None of its partitions is
+/// added. `client` is `None` for a broker's request, which its route has authorized.
+fn reject(
     cx: &ShardContext,
+    client: Option<Access<'_>>,
     transaction: &AddPartitionsToTxnTransaction,
 ) -> Option<AddPartitionsToTxnResult> {
-    let exists = |topic: &AddPartitionsToTxnTopic, index: i32| {
-        cx.image.topics.by_name(&topic.name).is_some_and(|topic| topic.partition(index).is_some())
-    };
-    let exist_all =
-        transaction.topics.iter().all(|topic| topic.partitions.iter().all(|index| exists(topic, *index)));
-    if exist_all {
-        return None;
-    }
-    Some(result(transaction, |topic, index| {
-        if exists(topic, index) {
-            ErrorCode::OPERATION_NOT_ATTEMPTED
-        } else {
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+    let mut denied = BTreeSet::new();
+    if let Some(access) = client {
+        if let Err(error) = access.check_transaction(Write, &transaction.transactional_id) {
+            return Some(result(transaction, |_, _| error));
         }
-    }))
+        let names = transaction.topics.iter().map(|topic| &topic.name);
+        denied.extend(names.filter(|name| is_internal(name) || access.check_topic(Write, name).is_err()));
+    }
+    let error = |topic: &AddPartitionsToTxnTopic, index: i32| {
+        if denied.contains(&topic.name) {
+            return Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        }
+        let partition = cx.image.topics.by_name(&topic.name).and_then(|topic| topic.partition(index));
+        partition.is_none().then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    };
+    let mut topics = transaction.topics.iter();
+    let has_error = topics.any(|topic| topic.partitions.iter().any(|index| error(topic, *index).is_some()));
+    has_error.then(|| {
+        result(transaction, |topic, index| error(topic, index).unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED))
+    })
 }
 
 fn result(

@@ -13,6 +13,8 @@ use ottla_protocol::time::Now;
 use super::MergeState;
 use crate::config::internal_topics::TRANSACTION_STATE;
 use crate::request::RequestOrigin;
+use crate::security::authorizer::ResourceType;
+use crate::security::operations::AclOperation;
 use crate::shard::api::{Apis, coordinators};
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
@@ -53,9 +55,11 @@ pub(super) fn finish(
     parts: Vec<TransactionResponse>,
 ) {
     let Filters { producer_ids, states, unknown_states, pattern } = filters;
+    let access = cx.access(&origin.context);
     let is_selected = |it: &TransactionState| {
         (producer_ids.is_empty() || producer_ids.contains(&it.producer_id))
             && (states.is_empty() || states.contains(&it.transaction_state))
+            && access.allows(AclOperation::Describe, ResourceType::TransactionalId, &it.transactional_id)
     };
     let mut response =
         ListTransactionsResponse { unknown_state_filters: unknown_states, ..Default::default() };

@@ -28,7 +28,7 @@ use crate::shard::context::ShardContext;
 use crate::shard::rpc::fan_out::SubRequest;
 
 /// First version that names topics by id.
-const TOPIC_IDS_FROM: i16 = 6;
+pub(crate) const TOPIC_IDS_FROM: i16 = 6;
 
 /// Partitions of a TxnOffsetCommit that do not exist, with their error.
 pub(crate) type RejectedTxnCommits = Vec<TxnOffsetCommitResponseTopic>;
