@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::marker::PhantomData;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
@@ -16,7 +17,7 @@ use ottla_protocol::wire::{Reader, Writer};
 
 use crate::history::ClientContext;
 use crate::kernel::{MS, SECOND, Sim};
-use crate::network::{Frame, LinkId, Pending, RequestError};
+use crate::network::{Frame, LinkId, Pending, RequestError, WORKLOAD_USER};
 
 /// Default request timeout, in nanoseconds.
 pub const TIMEOUT: u64 = 6 * SECOND;
@@ -45,6 +46,7 @@ pub struct Client {
     pub sim: Sim,
     /// The client id.
     pub name: String,
+    user: Arc<str>,
     links: BTreeMap<usize, LinkId>,
     topics: BTreeMap<String, Topic>,
     /// Highest leader epoch seen for each partition, and its leader. An isolated node can report an older
@@ -76,12 +78,19 @@ impl<R: Request> PendingResponse<R> {
 }
 
 impl Client {
-    /// Creates a client without connections.
+    /// Creates a client of the workload without connections.
     #[must_use]
     pub fn new(context: &ClientContext, name: impl Into<String>) -> Self {
+        Self::with_user(context, name, WORKLOAD_USER)
+    }
+
+    /// Creates a client that authenticates as `user` in a run with an authorizer.
+    #[must_use]
+    pub fn with_user(context: &ClientContext, name: impl Into<String>, user: &str) -> Self {
         Self {
             sim: Rc::clone(&context.sim),
             name: name.into(),
+            user: user.into(),
             links: BTreeMap::new(),
             topics: BTreeMap::new(),
             leaders: BTreeMap::new(),
@@ -111,7 +120,7 @@ impl Client {
 
     fn link(&mut self, machine: usize) -> LinkId {
         let known = self.links.get(&machine).copied().filter(|link| self.sim.is_open(*link));
-        let link = known.unwrap_or_else(|| self.sim.connect(machine));
+        let link = known.unwrap_or_else(|| self.sim.connect(machine, Arc::clone(&self.user)));
         self.links.insert(machine, link);
         link
     }

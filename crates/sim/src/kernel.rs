@@ -27,6 +27,10 @@ pub const SECOND: u64 = 1_000_000_000;
 /// Limit up to which the think time factor extends one think time.
 const THINK_TIME_MAX: u64 = 20 * SECOND;
 
+/// Selects the generator that decides whether a seed has an authorizer. It is not the kernel's, so that the
+/// decision does not shift the draws of the other seeds.
+const AUTHORIZER_STREAM: u64 = 0xac1 << 32;
+
 /// Index of a task.
 pub type TaskId = usize;
 /// Shared handle to the kernel.
@@ -64,6 +68,8 @@ pub struct Kernel {
     is_verbose: bool,
     think_time_factor: u64,
     only: Parts,
+    /// Whether the nodes enforce ACLs.
+    pub has_authorizer: bool,
     /// The faults and client kinds that have started, each with its log line.
     pub parts: RefCell<Vec<(Part, String)>>,
     /// The simulated network.
@@ -88,6 +94,7 @@ impl Kernel {
             network: RefCell::new(Network::new(options.nodes)),
             think_time_factor: options.think_time_factor,
             only: options.only,
+            has_authorizer: Random::new(seed ^ AUTHORIZER_STREAM).range(0, 100) < options.authorizer_percent,
             parts: RefCell::default(),
         })
     }

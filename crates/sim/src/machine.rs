@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_broker::authorizer::STANDARD_AUTHORIZER;
 use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::log_levels::LogLevels;
 use ottla_broker::config::source::ConfigResolver;
@@ -21,11 +22,11 @@ use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use crate::event::Event;
 use crate::feature_change::ELR_FEATURE;
 use crate::kernel::{MS, Sim};
-use crate::network::ListenerId;
+use crate::network::{ADMIN_USER, ListenerId, NODE_USER};
 use crate::process::{Message, Process};
 
 /// Wall-clock time at the start of every run, in milliseconds.
-const EPOCH: i64 = 1_700_000_000_000;
+pub const EPOCH: i64 = 1_700_000_000_000;
 /// Maximum number of open log files of a broker. It is low, so that files are evicted and reopened.
 const FILES_MAX: usize = 24;
 
@@ -326,6 +327,10 @@ impl Machine {
             ("metadata.log.max.record.bytes.between.snapshots", text("20000")),
         ];
         configs.extend(self.quorum_configs(sim));
+        if sim.has_authorizer {
+            configs.push(("authorizer.class.name", text(STANDARD_AUTHORIZER)));
+            configs.push(("super.users", format!("User:{NODE_USER};User:{ADMIN_USER}")));
+        }
         configs
     }
 

@@ -27,6 +27,9 @@ struct Arguments {
     /// faults.
     #[arg(long, default_value_t = 1)]
     think_time_factor: u64,
+    /// Percentage of the seeds that run with an authorizer and changing ACLs.
+    #[arg(long, default_value_t = RunOptions::NODE.authorizer_percent)]
+    authorizer_percent: u64,
     /// Run one seed and print its trace.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -66,6 +69,7 @@ impl Arguments {
             nodes: self.nodes,
             has_faults: !self.no_faults,
             think_time_factor: self.think_time_factor,
+            authorizer_percent: self.authorizer_percent,
             only: self.only,
         }
     }
@@ -186,17 +190,17 @@ impl Totals {
     }
 }
 
-/// Returns the seeds that once failed, each with its think time factor. They are the first word of each line
-/// of a file in `seeds/`.
-fn regressions(nodes: usize) -> impl Iterator<Item = (u64, u64)> {
+/// Returns the seeds that once failed, each with its think time factor and its authorizer percentage. They are
+/// the first word of each line of a file in `seeds/`.
+fn regressions(nodes: usize) -> impl Iterator<Item = (u64, u64, u64)> {
     let file = match nodes {
         1 => include_str!("../seeds/regressions.txt"),
         _ => include_str!("../seeds/cluster-regressions.txt"),
     };
     let lines = file.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| {
-        let (seed, think_time_factor) = line.split_whitespace().next()?.split_once('/')?;
-        Some((seed.parse().ok()?, think_time_factor.parse().ok()?))
+        let mut numbers = line.split_whitespace().next()?.split('/').map_while(|number| number.parse().ok());
+        Some((numbers.next()?, numbers.next()?, numbers.next().unwrap_or(0)))
     })
 }
 
@@ -241,12 +245,15 @@ fn run_all(arguments: &Arguments) -> bool {
 fn run_in_parallel(arguments: &Arguments, mut report: impl FnMut(SeedResult)) {
     /// The stack size of a main thread.
     const STACK: usize = 8 << 20;
-    let range = (arguments.seeds.0..arguments.seeds.1).map(|seed| (seed, arguments.think_time_factor));
-    let seeds: Vec<(u64, u64)> = regressions(arguments.nodes).chain(range).collect();
+    let range = (arguments.seeds.0..arguments.seeds.1)
+        .map(|seed| (seed, arguments.think_time_factor, arguments.authorizer_percent));
+    let seeds: Vec<_> = regressions(arguments.nodes).chain(range).collect();
     let next = AtomicUsize::new(0);
     let run_seeds = |sender: &mpsc::Sender<SeedResult>| {
-        while let Some(&(seed, think_time_factor)) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let options = RunOptions { think_time_factor, ..arguments.options() };
+        while let Some(&(seed, think_time_factor, authorizer_percent)) =
+            seeds.get(next.fetch_add(1, Ordering::Relaxed))
+        {
+            let options = RunOptions { think_time_factor, authorizer_percent, ..arguments.options() };
             let outcome = run(options, seed, false);
             let is_twice = arguments.determinism_check_every > 0
                 && seed.is_multiple_of(arguments.determinism_check_every);

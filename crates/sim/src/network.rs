@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use ottla_broker::request::ConnectionId;
@@ -19,6 +20,13 @@ use crate::kernel::{Kernel, MICRO, MS, SECOND, Sim, TaskId};
 
 /// The network address of all clients. A node's address is its index.
 pub const CLIENTS: usize = usize::MAX;
+
+/// The super user as which nodes connect to each other, in a run with an authorizer.
+pub const NODE_USER: &str = "node";
+/// The super user of operators.
+pub const ADMIN_USER: &str = "admin";
+/// The user of ordinary clients, which has only the rights that ACLs grant.
+pub const WORKLOAD_USER: &str = "workload";
 
 /// Id of a connection.
 pub type LinkId = u64;
@@ -98,6 +106,8 @@ impl ListenerId {
 pub struct Link {
     /// The initiator.
     pub caller: Caller,
+    /// The user as which the initiator has authenticated.
+    pub user: Arc<str>,
     /// The node at the other end.
     pub machine: usize,
     /// The listener that it connects to.
@@ -214,17 +224,24 @@ impl Kernel {
     }
 
     /// Opens a client connection to a node. A failure to connect shows only at the first request.
-    pub fn connect(&self, machine: usize) -> LinkId {
-        self.connect_from(Caller::Client, machine, ListenerId::Clients)
+    pub fn connect(&self, machine: usize, user: Arc<str>) -> LinkId {
+        self.connect_from(Caller::Client, user, machine, ListenerId::Clients)
     }
 
     /// Opens a connection to a listener of a node.
-    pub fn connect_from(&self, caller: Caller, machine: usize, listener_id: ListenerId) -> LinkId {
+    pub fn connect_from(
+        &self,
+        caller: Caller,
+        user: Arc<str>,
+        machine: usize,
+        listener_id: ListenerId,
+    ) -> LinkId {
         let mut network = self.network.borrow_mut();
         let id = network.next;
         network.next += 1;
         let link = Link {
             caller,
+            user,
             machine,
             listener_id,
             server: None,
@@ -297,7 +314,8 @@ impl Kernel {
                 }
                 if let Some(frame) = copy.filter(|_| self.chance(10)) {
                     // A proxy between the two has kept a copy, and delivers it later.
-                    let (duplicate, delay) = (self.connect(machine), self.range(MS, 30 * SECOND));
+                    let user = Arc::clone(&self.network.borrow().links[&id].user);
+                    let (duplicate, delay) = (self.connect(machine, user), self.range(MS, 30 * SECOND));
                     let mut network = self.network.borrow_mut();
                     network.repeated += 1;
                     if let Some(link) = network.link(duplicate) {

@@ -26,11 +26,13 @@ pub enum Clients {
     Churn,
     /// A client that reassigns replicas or changes configs.
     Admin,
+    /// Clients whose rights an administrator grants and revokes, in a run with an authorizer.
+    Guests,
 }
 
 impl Clients {
     /// All kinds.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Producers,
         Self::Pipeline,
         Self::Transactions,
@@ -41,6 +43,7 @@ impl Clients {
         Self::Readers,
         Self::Churn,
         Self::Admin,
+        Self::Guests,
     ];
 }
 

@@ -14,7 +14,7 @@ use ottla_protocol::wire::{Reader, Writer};
 
 use crate::event::Event;
 use crate::kernel::{MS, Sim};
-use crate::network::{Caller, Frame, LinkId, ListenerId};
+use crate::network::{Caller, Frame, LinkId, ListenerId, NODE_USER};
 
 /// Maximum number of requests per channel that wait for the connection.
 const QUEUE_MAX: usize = 1024;
@@ -127,7 +127,7 @@ impl Peers {
     /// Opens a connection and sends ApiVersions.
     fn connect(&mut self, sim: &Sim, (thread, to, name): &Route) -> LinkId {
         let caller = Caller::Node { machine: self.machine, incarnation: self.incarnation };
-        let link = sim.connect_from(caller, machine_of(to), listener_of(to));
+        let link = sim.connect_from(caller, NODE_USER.into(), machine_of(to), listener_of(to));
         if let Some(channel) = self.channels.get_mut(&(*thread, to.clone(), *name)) {
             channel.link = Some(link);
             channel.versions = None;

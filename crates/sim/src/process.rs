@@ -13,6 +13,7 @@ use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::ordering::RequestClass;
 use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
+use ottla_broker::security::Principal;
 use ottla_broker::shard::{ReplicaStatus, Shard, ShardEffect, ShardInput};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::{Monotonic, Now};
@@ -204,9 +205,11 @@ impl Process {
             let id = ConnectionId::new(shard, self.opened);
             self.opened += 1;
             let peer = SocketAddr::from(([127, 0, 0, 1], 40_000));
+            let user = sim.network.borrow_mut().link(link).map(|link| Arc::clone(&link.user));
+            let principal = user.filter(|_| sim.has_authorizer).map_or(Principal::Anonymous, Principal::User);
             let connection = Connection {
                 link,
-                state: ConnectionState::new(id, peer, listener_id.name().into()),
+                state: ConnectionState::new(id, peer, listener_id.name().into()).with_principal(principal),
                 next_request: 0,
                 next_response: 0,
                 in_flight: VecDeque::new(),

@@ -25,6 +25,7 @@ use crate::client::Client;
 use crate::event::Event;
 use crate::kernel::{MS, SECOND};
 use crate::machine::{DesiredState, Machine, Quorum, VOTERS_MAX, broker_id, voter_endpoint};
+use crate::network::ADMIN_USER;
 use crate::world::World;
 
 /// Progress of a node replacement.
@@ -227,7 +228,7 @@ impl World {
         request: R,
         on_response: impl FnOnce(R::Response) + 'static,
     ) {
-        let mut client = Client::new(&self.context, "replacement");
+        let mut client = Client::with_user(&self.context, "replacement", ADMIN_USER);
         self.sim.spawn(R::NAME, async move {
             if let Ok(response) = client.call(client.any_node(), &request).await {
                 on_response(response);

@@ -15,6 +15,7 @@ use crate::history::{ClientContext, Guarantee, TopicPartition};
 use crate::kernel::{Kernel, SECOND};
 use crate::parts::{Clients, Part};
 
+mod access;
 mod admin;
 mod auditor;
 mod churn;
@@ -55,8 +56,12 @@ pub fn begin(context: &ClientContext) {
     let own = context.clone();
     let mut kinds = choose_clients(&sim);
     kinds.retain(|kind| sim.is_enabled(Part::Clients(*kind)));
+    kinds.retain(|kind| *kind != Clients::Guests || sim.has_authorizer);
     let group_config = share_member::choose_config(&sim);
     sim.spawn("setup", async move {
+        if own.sim.has_authorizer {
+            access::grant_workload(&own).await;
+        }
         if kinds.contains(&Clients::Share) {
             share_member::configure(&own, group_config).await;
             if group_config.dead_letter_queue.is_some_and(|queue| !queue.is_auto_created) {
@@ -158,6 +163,7 @@ fn start_clients(context: &ClientContext, kind: Clients) {
             start_members(context, "streams", consumer_member::run::<StreamsGroupHeartbeatRequest>)
         }
         Clients::Readers => start_readers(context),
+        Clients::Guests => sim.spawn("acl-admin", access::run(context.clone())),
         Clients::Churn => sim.spawn("churn", churn::run(context.clone())),
         Clients::Admin if sim.nodes() > 1 => sim.spawn("administrator", admin::run(context.clone())),
         Clients::Admin => sim.spawn("operator", operator::run(context.clone())),

@@ -74,24 +74,30 @@ pub struct RunOptions {
     pub has_faults: bool,
     /// Multiplier of the clients' think times.
     pub think_time_factor: u64,
+    /// Percentage of the seeds that run with an authorizer.
+    pub authorizer_percent: u64,
     /// The enabled faults and client kinds.
     pub only: Parts,
 }
 
 impl RunOptions {
     /// One node, with faults.
-    pub const NODE: Self = Self { nodes: 1, has_faults: true, think_time_factor: 1, only: Parts::ALL };
+    pub const NODE: Self =
+        Self { nodes: 1, has_faults: true, think_time_factor: 1, authorizer_percent: 25, only: Parts::ALL };
     /// Three nodes, with faults.
-    pub const CLUSTER: Self = Self { nodes: 3, has_faults: true, think_time_factor: 1, only: Parts::ALL };
+    pub const CLUSTER: Self = Self { nodes: 3, ..Self::NODE };
 
     /// Returns the command line that runs `seed` with these options.
     #[must_use]
     pub fn command(self, seed: u64) -> String {
-        let Self { nodes, has_faults, think_time_factor, only } = self;
+        let Self { nodes, has_faults, think_time_factor, authorizer_percent, only } = self;
         let faults = if has_faults { "" } else { " --no-faults" };
         let only = if only == Parts::ALL { String::new() } else { format!(" --only {only}") };
         let factor = format!("--think-time-factor {think_time_factor}");
-        format!("cargo xtask sim --nodes {nodes} {factor}{faults} --seed {seed}{only}")
+        let is_usual = authorizer_percent == Self::NODE.authorizer_percent;
+        let acls =
+            if is_usual { String::new() } else { format!(" --authorizer-percent {authorizer_percent}") };
+        format!("cargo xtask sim --nodes {nodes} {factor}{faults}{acls} --seed {seed}{only}")
     }
 }
 
