@@ -190,8 +190,8 @@ impl Totals {
     }
 }
 
-/// Returns the seeds that once failed, each with its think time factor and its authorizer percentage. They are
-/// the first word of each line of a file in `seeds/`.
+/// Returns the seeds that once failed, each with its think time factor and its authorizer percentage. They
+/// are the first word of each line of a file in `seeds/`.
 fn regressions(nodes: usize) -> impl Iterator<Item = (u64, u64, u64)> {
     let file = match nodes {
         1 => include_str!("../seeds/regressions.txt"),

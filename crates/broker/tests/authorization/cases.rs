@@ -111,7 +111,8 @@ pub fn cases(on: &Cluster, api: ApiKey, version: i16, listener: Listener) -> Vec
             [txn(Write), topic(Write)] {
                 *r = on.produce(&[TOPIC]);
                 r.transactional_id = Some(TXN.into());
-                r.topic_data[0].partition_data[0].records = Some(transactional(on.broker.now, (7, 0), 0, &["a"]));
+                let records = transactional(on.broker.now, (7, 0), 0, &["a"]);
+                r.topic_data[0].partition_data[0].records = Some(records);
             };
         Fetch:
             if is_broker => [topic(Read)] { *r = on.fetch(&[TOPIC]) }
@@ -138,7 +139,8 @@ pub fn cases(on: &Cluster, api: ApiKey, version: i16, listener: Listener) -> Vec
                 add_topic!(*r.topics.get_or_insert_default(), { name: TOPIC }, partition_indexes);
                 let group = add(&mut r.groups);
                 group.group_id = GROUP.into();
-                add_topic!(*group.topics.get_or_insert_default(), { name: TOPIC, topic_id: id }, partition_indexes);
+                let topics = group.topics.get_or_insert_default();
+                add_topic!(*topics, { name: TOPIC, topic_id: id }, partition_indexes);
             }
             if version >= 2 => [group(Describe, GROUP), topic(Describe).or_hidden()] {
                 (r.group_id, r.topics) = (GROUP.into(), None);
@@ -232,7 +234,8 @@ pub fn cases(on: &Cluster, api: ApiKey, version: i16, listener: Listener) -> Vec
         };
         DeleteAcls: [cluster(Alter)] {
             let all = add(&mut r.filters);
-            (all.resource_type_filter, all.pattern_type_filter, all.operation, all.permission_type) = (1, 1, 1, 1);
+            (all.resource_type_filter, all.pattern_type_filter) = (1, 1);
+            (all.operation, all.permission_type) = (1, 1);
             (all.resource_name_filter, all.principal_filter, all.host_filter) = (None, None, None);
         };
         DescribeConfigs:
@@ -249,7 +252,9 @@ pub fn cases(on: &Cluster, api: ApiKey, version: i16, listener: Listener) -> Vec
             [group(AlterConfigs, GROUP)] { resource!(r, GROUP_CONFIG, GROUP); }
             [cluster(AlterConfigs)] { resource!(r, BROKER_CONFIG, "1"); }
             [cluster(AlterConfigs)] { resource!(r, METRICS_CONFIG, "metrics"); };
-        AlterReplicaLogDirs: [cluster(Alter)] { add_topic!(add(&mut r.dirs).topics, { name: TOPIC }, partitions); };
+        AlterReplicaLogDirs: [cluster(Alter)] {
+            add_topic!(add(&mut r.dirs).topics, { name: TOPIC }, partitions);
+        };
         DescribeLogDirs:
             if version >= 3 => [cluster(Describe)] { r.topics = None }
             if version < 3 => [cluster(Describe).or_hidden()] { r.topics = None };
@@ -261,7 +266,8 @@ pub fn cases(on: &Cluster, api: ApiKey, version: i16, listener: Listener) -> Vec
         CreateDelegationToken:
             if version < 3 => [] {}
             if version >= 3 => [Need::new(Right(CreateTokens, User, "User:owner"))] {
-                (r.owner_principal_type, r.owner_principal_name) = (Some("User".into()), Some("owner".into()));
+                r.owner_principal_type = Some("User".into());
+                r.owner_principal_name = Some("owner".into());
             };
         RenewDelegationToken: [] {};
         ExpireDelegationToken: [] {};
@@ -277,7 +283,8 @@ pub fn cases(on: &Cluster, api: ApiKey, version: i16, listener: Listener) -> Vec
             }
             [group(AlterConfigs, GROUP)] { resource!(r, GROUP_CONFIG, GROUP); }
             [cluster(AlterConfigs)] { resource!(r, BROKER_CONFIG, "1"); }
-            [cluster(if is_broker { AlterConfigs } else { ClusterAction })] { resource!(r, LOGGER_CONFIG, "1"); }
+            if is_broker => [cluster(AlterConfigs)] { resource!(r, LOGGER_CONFIG, "1"); }
+            if !is_broker => [cluster(ClusterAction)] { resource!(r, LOGGER_CONFIG, "1"); }
             [cluster(AlterConfigs)] { resource!(r, METRICS_CONFIG, "metrics"); };
         AlterPartitionReassignments: [cluster(Alter)] {
             add_topic!(r.topics, { name: TOPIC }, partitions.partition_index);
@@ -354,7 +361,9 @@ pub fn cases(on: &Cluster, api: ApiKey, version: i16, listener: Listener) -> Vec
         DeleteShareGroupState: [cluster(ClusterAction)] { share_state!(r) };
         ReadShareGroupStateSummary: [cluster(ClusterAction)] { share_state!(r) };
         StreamsGroupHeartbeat: [group(Read, "new"), topic(Describe)] { *r = streams_join("new") };
-        StreamsGroupDescribe: [group(Describe, STREAMS), topic(Describe)] { r.group_ids = vec![STREAMS.into()] };
+        StreamsGroupDescribe: [group(Describe, STREAMS), topic(Describe)] {
+            r.group_ids = vec![STREAMS.into()];
+        };
         DescribeShareGroupOffsets:
             [group(Describe, SHARE), topic(Describe)] {
                 let group = add(&mut r.groups);

@@ -169,7 +169,7 @@ fn revocation_ends_long_polls_without_later_records() {
 fn revocation_applies_to_share_session_and_its_acknowledgements() {
     check(&[READ_TOPIC, Right(Read, Group, SHARE)], |cluster, user| {
         let (connection, open) = (cluster.broker.current_connection(), cluster.share_fetch());
-        assert_eq!(error_codes(&cluster.call(&open)), []);
+        cluster.succeed(&open);
         cluster.revoke(user, READ_TOPIC);
         cluster.succeed(&cluster.produce(&[TOPIC]));
         cluster.broker.use_connection(connection);

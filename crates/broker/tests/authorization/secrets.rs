@@ -118,7 +118,8 @@ impl Cluster {
     pub fn produce(&self, topics: &[&str]) -> ProduceRequest {
         let mut request = ProduceRequest { acks: -1, timeout_ms: 1000, ..Default::default() };
         for name in topics {
-            let topic = add_topic!(request.topic_data, { name: *name, topic_id: self.id(name) }, partition_data.index);
+            let id = self.id(name);
+            let topic = add_topic!(request.topic_data, { name: *name, topic_id: id }, partition_data.index);
             for partition in &mut topic.partition_data {
                 partition.records = Some(batch(self.broker.now, &["secret-value"]));
             }

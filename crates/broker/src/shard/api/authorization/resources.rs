@@ -1,7 +1,7 @@
 //! Authorization of the resources that a request names, for a client that ACLs restrict.
 //!
 //! ```text
-//! request ─► guard ─► request without the denied items ─► fan-out, handler ─► response ─► amendment ─► client
+//! request ─► guard ─► request without the denied items ─► fan-out, handler ─► amendment ─► response
 //!              └────► error response, if the whole request is denied
 //! ```
 //!
