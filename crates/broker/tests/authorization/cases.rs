@@ -179,10 +179,10 @@ pub fn cases(on: &Cluster, api: ApiKey, version: i16, listener: Listener) -> Vec
             [cluster(Create).or(ErrorCode::TOPIC_AUTHORIZATION_FAILED)] { *r = create() };
         DeleteTopics:
             [topic(Delete)] {
-                r.topic_names = vec![TOPIC.into()];
+                (r.topic_names, r.timeout_ms) = (vec![TOPIC.into()], 1000);
                 add(&mut r.topics).name = Some(TOPIC.into());
             }
-            if version >= 6 => [topic(Delete)] { add(&mut r.topics).topic_id = id };
+            if version >= 6 => [topic(Delete)] { (add(&mut r.topics).topic_id, r.timeout_ms) = (id, 1000) };
         DeleteRecords: [topic(Delete)] {
             let topic = add_topic!(r.topics, { name: TOPIC }, partitions.partition_index);
             topic.partitions[0].offset = 1;
@@ -262,6 +262,7 @@ pub fn cases(on: &Cluster, api: ApiKey, version: i16, listener: Listener) -> Vec
         CreatePartitions: [topic(Alter)] {
             let topic = add(&mut r.topics);
             (topic.name, topic.count, topic.assignments) = (TOPIC.into(), 4, None);
+            r.timeout_ms = 1000;
         };
         CreateDelegationToken:
             if version < 3 => [] {}
