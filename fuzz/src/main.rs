@@ -6,6 +6,7 @@
 //! execution's number, so a failure can be reproduced by that number.
 
 mod amplification;
+mod jaas;
 mod record_targets;
 mod watchdog;
 
@@ -51,7 +52,7 @@ struct Arguments {
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let targets = TARGETS.iter().chain(record_targets::TARGETS).chain(ottla_broker::fuzzing::TARGETS);
-    let all: Vec<Target> = targets.copied().chain([amplification::TARGET]).collect();
+    let all: Vec<Target> = targets.copied().chain([jaas::TARGET, amplification::TARGET]).collect();
     if arguments.list {
         all.iter().for_each(|target| println!("{}", target.name));
         return Ok(());

@@ -14,13 +14,14 @@
 pub mod amplification;
 mod execution;
 mod requests;
+mod sasl;
 
 use ottla_protocol::fuzzing::{Random, Target};
 
 use execution::Execution;
 
 /// The targets of this crate.
-pub const TARGETS: &[Target] = &[Target { name: "dispatch", run, seed, memory_max }];
+pub const TARGETS: &[Target] = &[Target { name: "dispatch", run, seed, memory_max }, sasl::TARGET];
 
 /// Returns the memory limit in bytes for a script of `size` bytes. It covers the shards, the simulated disk,
 /// and responses that list all state for every name in a request.

@@ -7,6 +7,7 @@ pub(crate) mod access;
 pub(crate) mod authorizer;
 pub mod delegation_token;
 pub(crate) mod operations;
+pub mod sasl;
 pub mod scram;
 
 /// The identity on whose behalf a request is made. Source: Kafka `KafkaPrincipal`.

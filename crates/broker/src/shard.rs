@@ -40,6 +40,7 @@ use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
 use crate::security::authorizer::Authorizer;
+use crate::security::sasl::SaslListener;
 use api::{ApiState, Apis, delayed};
 use context::ShardContext;
 use coordinator::{CoordinatorEvent, CoordinatorRuntime};
@@ -187,6 +188,12 @@ impl Shard {
         shard.share.on_metadata(&shard.cx, &MetadataChanges::default(), now);
         shard.coordinators.start(&mut shard.cx, &mut shard.replicas, now);
         Ok(shard)
+    }
+
+    /// Makes a new connection of a SASL listener log in before it is served. Call it before the connection's
+    /// first request, and then [`Self::poll_deadline`].
+    pub fn require_login(&mut self, connection: &mut ConnectionState, listener: Arc<SaslListener>, now: Now) {
+        api::authentication::require_login(&mut self.apis(), connection, listener, now);
     }
 
     /// Handles one request frame, without its size field, once its
@@ -528,6 +535,9 @@ impl Shard {
                 cx.respond(request, ResponseSink { bytes: frame, ..ResponseSink::default() });
             }
             JobDone::TransactionsFiltered(listing) => cx.respond_with(&listing.origin, &listing.response),
+            JobDone::LoginVerified { waiter, verified } => {
+                api::authentication::on_verified(&mut self.apis(), waiter, verified, now)
+            }
             JobDone::Unawaited => {}
         }
     }

@@ -7,6 +7,7 @@ mod broker;
 pub mod metadata;
 pub mod node;
 pub mod requests;
+pub mod sasl;
 pub mod wire;
 
 use std::time::Duration;

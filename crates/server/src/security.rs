@@ -1,6 +1,7 @@
 //! The security state of a node: the protocol and the credentials of each listener, for inbound and outbound
 //! connections.
 
+mod sasl;
 mod tls;
 mod tls_reload;
 
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use ottla_broker::config::{BrokerConfig, ConfigLayers, support};
 use ottla_broker::image::SecurityProtocol;
 
+pub(crate) use sasl::NodeSasl;
 pub(crate) use tls::NodeTls;
 pub(crate) use tls_reload::TlsReloader;
 
@@ -21,6 +23,7 @@ pub(crate) struct NodeSecurity {
     /// The listeners through which this node connects to others.
     outbound: Vec<String>,
     pub(crate) tls: NodeTls,
+    pub(crate) sasl: NodeSasl,
 }
 
 impl NodeSecurity {
@@ -32,6 +35,7 @@ impl NodeSecurity {
             protocols: support::listener_protocols(layers)?,
             outbound: outbound_listeners(config).cloned().collect(),
             tls: NodeTls::load(layers)?,
+            sasl: NodeSasl::load(config, layers.static_config())?,
         }))
     }
 
@@ -51,6 +55,11 @@ impl NodeSecurity {
 /// Returns `true` for SSL and SASL_SSL.
 pub(crate) fn uses_tls(protocol: SecurityProtocol) -> bool {
     matches!(protocol, SecurityProtocol::SSL | SecurityProtocol::SASL_SSL)
+}
+
+/// Returns `true` for SASL_PLAINTEXT and SASL_SSL.
+pub(crate) fn uses_sasl(protocol: SecurityProtocol) -> bool {
+    matches!(protocol, SecurityProtocol::SASL_PLAINTEXT | SecurityProtocol::SASL_SSL)
 }
 
 /// Returns the listeners through which a node connects to brokers and to controllers.

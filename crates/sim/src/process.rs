@@ -440,7 +440,9 @@ impl Process {
         while let Some(effect) = self.shard(thread).poll_effect() {
             match effect {
                 ShardEffect::Respond { request, response } => self.respond(sim, request, Some(&response)),
-                ShardEffect::Close(connection) => self.close(sim, connection),
+                ShardEffect::Close(connection) | ShardEffect::CloseAfterResponses(connection) => {
+                    self.close(sim, connection)
+                }
                 ShardEffect::ToNode(message) => {
                     self.send_message(sim, 0, Message::Node(NodeInput::FromShard(message)))
                 }

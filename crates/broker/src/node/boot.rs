@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, check_startup};
 use ottla_metadata::features::MetadataVersion;
-use ottla_metadata::image::MetadataImage;
+use ottla_metadata::image::{MetadataImage, ScramImage};
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, Uuid};
@@ -89,6 +89,9 @@ pub struct Booted {
     /// The initial metadata image, in which this broker is registered and still fenced. It must not be
     /// exposed outside the process before [`NodeEffect::Ready`](super::NodeEffect::Ready).
     pub image: Arc<MetadataImage>,
+    /// The SCRAM credentials for controller listeners until the first image is published. Nothing is known to
+    /// be committed before the quorum has a leader, and the voters must log in to elect one.
+    pub local_scram_credentials: ScramImage,
     /// The cluster id from `meta.properties`.
     pub cluster_id: String,
     /// The broker epoch: the offset of this broker's registration record.
@@ -184,6 +187,7 @@ impl Node {
             (None, Some(controller_channel), None, control.committed_image())
         };
         let image = Arc::new(image);
+        let local_scram_credentials = control.local_scram_credentials();
         let cluster_id = identity.cluster_id.clone();
         let parts = NodeParts {
             disk,
@@ -211,6 +215,7 @@ impl Node {
         Ok(Booted {
             node,
             image,
+            local_scram_credentials,
             cluster_id,
             broker_epoch,
             kraft_version,

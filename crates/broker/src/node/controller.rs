@@ -26,7 +26,7 @@ use ottla_metadata::controller::{
 };
 use ottla_metadata::delta::{DeltaError, MetadataChanges, MetadataDelta};
 use ottla_metadata::features::supported_features;
-use ottla_metadata::image::{MetadataImage, Provenance};
+use ottla_metadata::image::{MetadataImage, Provenance, ScramImage};
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Message;
@@ -342,6 +342,26 @@ impl QuorumController {
         let mut image = self.committed.apply();
         image.provenance = self.provenance;
         image
+    }
+
+    /// Returns the SCRAM credentials at the end of the local log, committed or not. While the log does not
+    /// have the bootstrap records, they are those of `--add-scram`.
+    pub(super) fn local_scram_credentials(&self) -> ScramImage {
+        let committed = self.committed.latest();
+        let logged = || self.uncommitted.iter().flat_map(|uncommitted| &uncommitted.records);
+        let is_bootstrapped = committed.features.metadata_version.is_some()
+            || logged().any(|record| matches!(record, MetadataRecord::FeatureLevel(_)));
+        let records = self.bootstrap.records.iter().filter(|_| !is_bootstrapped).chain(logged());
+        let mut delta = MetadataDelta::new(committed);
+        for record in records {
+            if let MetadataRecord::UserScramCredential(_) | MetadataRecord::RemoveUserScramCredential(_) =
+                record
+            {
+                // A record that does not apply is reported when it is committed.
+                let _ = delta.replay(self.provenance, record);
+            }
+        }
+        delta.apply().scram
     }
 
     /// Returns the size in bytes of the log after the newest snapshot, at startup. It counts toward the next

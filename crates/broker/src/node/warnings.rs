@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_metadata::config::support::why_ignored;
+use ottla_metadata::config::support::{why_ignored, why_static_only};
 use ottla_metadata::config::{ConfigLayers, ConfigSource, DEAD_LETTER_TOPIC};
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::features::MetadataVersion;
@@ -20,9 +20,6 @@ pub(super) fn warn_of_ignored(
     if changes.acls && after.acls != Default::default() {
         tracing::warn!("ACLs are stored but not enforced: every client has full access");
     }
-    if changes.scram && after.scram != Default::default() {
-        tracing::warn!("SCRAM credentials are stored but not enforced: clients are not authenticated");
-    }
     let own = ConfigResource::broker(node_id);
     let applies = |resource: &&ConfigResource| {
         resource.kind != ConfigResourceType::Broker || resource.name.is_empty() || **resource == own
@@ -33,8 +30,9 @@ pub(super) fn warn_of_ignored(
         let old = before.configs.get_or_empty(resource);
         for (key, value) in after.configs.get(resource).into_iter().flatten() {
             if old.get(key) != Some(value)
-                && let Some(reason) =
-                    why_ignored(resource.kind, key, value).or_else(|| missing_feature(after, key))
+                && let Some(reason) = why_ignored(resource.kind, key, value)
+                    .or_else(|| why_static_only(key))
+                    .or_else(|| missing_feature(after, key))
                 && warned.insert(key)
             {
                 tracing::warn!(%resource, %key, reason, "dynamic config has no effect");

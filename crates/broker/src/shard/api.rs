@@ -33,6 +33,7 @@ use verification::PendingVerifications;
 
 pub(crate) mod alter_replica_log_dirs;
 pub(crate) mod api_versions;
+pub(crate) mod authentication;
 mod authorization;
 pub(crate) mod coordinators;
 pub(crate) mod delayed;
@@ -81,6 +82,7 @@ pub(crate) struct ApiState {
     api_versions: ApiVersionsCache,
     /// Connections on which other brokers send heartbeats to this node's controller.
     heartbeat_connections: BTreeSet<ConnectionId>,
+    logins: authentication::Logins,
     rejection_log: LogThrottle,
     /// The requests in flight, for the request log. Empty unless trace logging is enabled.
     traced_requests: BTreeMap<RequestId, RequestContext>,
@@ -113,6 +115,7 @@ impl ApiState {
             share_sessions: ShareSessions::new(session_bytes_max, &cx.budgets),
             api_versions: ApiVersionsCache::default(),
             heartbeat_connections: BTreeSet::new(),
+            logins: authentication::Logins::default(),
             rejection_log: LogThrottle::default(),
             traced_requests: BTreeMap::new(),
         }

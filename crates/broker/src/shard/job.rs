@@ -11,6 +11,7 @@ use ottla_storage::log::{ColdRead, FlushTicket, Flushed, TimestampLookup, Timest
 
 use crate::message::JobQueue;
 use crate::request::RequestId;
+use crate::security::sasl::{Verification, Verified};
 use crate::shard::purgatory::DelayedOperationId;
 use dead_letters::{CopyRecords, DeadLetterBatch};
 use describe_configs::DescribeConfigsJob;
@@ -128,6 +129,13 @@ pub enum Job {
     DescribeConfigs(Box<DescribeConfigsJob>),
     /// Match the ids in a ListTransactions response against the request's pattern.
     FilterTransactions(Box<TransactionListing>),
+    /// Check the credential of a SASL login.
+    VerifyLogin {
+        /// The delayed login.
+        waiter: DelayedOperationId,
+        /// The check.
+        verification: Verification,
+    },
     /// Remove files and directories that have no readers any more.
     Remove {
         /// The file system.
@@ -240,6 +248,13 @@ pub enum JobDone {
     },
     /// A ListTransactions response is ready.
     TransactionsFiltered(Box<TransactionListing>),
+    /// The credential of a SASL login was checked.
+    LoginVerified {
+        /// The delayed login.
+        waiter: DelayedOperationId,
+        /// The result of the check.
+        verified: Verified,
+    },
     /// A job whose result no component needs.
     Unawaited,
 }
@@ -268,6 +283,7 @@ impl Job {
             Self::Remove { unlink, .. } => unlink.path().map_or(JobQueue::General, JobQueue::Bulk),
             Self::ResolveRegexes { .. }
             | Self::Validate(_)
+            | Self::VerifyLogin { .. }
             | Self::DescribeConfigs(_)
             | Self::FilterTransactions(_) => JobQueue::General,
         }
@@ -318,6 +334,9 @@ impl Job {
             Self::FilterTransactions(mut listing) => {
                 listing.apply_pattern();
                 JobDone::TransactionsFiltered(listing)
+            }
+            Self::VerifyLogin { waiter, verification } => {
+                JobDone::LoginVerified { waiter, verified: verification.run() }
             }
             Self::Remove { disk, unlink } => {
                 if let Err(error) = unlink.run(&*disk) {

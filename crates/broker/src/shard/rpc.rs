@@ -45,6 +45,8 @@ pub enum ShardEffect {
     },
     /// Close a connection whose request cannot get a response.
     Close(ConnectionId),
+    /// Close a connection once its responses are sent, without starting another request.
+    CloseAfterResponses(ConnectionId),
     /// Deliver a message to the control plane.
     ToNode(NodeMessage),
     /// Deliver a message to another shard as `ShardInput::FromShard`, after all earlier messages to that

@@ -33,6 +33,7 @@ use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, ShardId};
 use crate::security::Principal;
+use crate::security::sasl::SaslListener;
 use crate::shard::job::{Job, JobDone};
 use crate::shard::{Identity, LogDirs, Shard, ShardEffect, ShardInput, ShardSetup};
 
@@ -267,7 +268,7 @@ impl BrokerHost {
         configs.extend(&options.broker_configs);
         let config = Arc::new(StaticConfig::from_iter(configs));
         let setup = |id| ShardSetup {
-            secret_seed: [0; 32],
+            secret_seed: [id as u8; 32],
             id: ShardId(id),
             shard_count: options.shard_count,
             identity: Identity {
@@ -418,7 +419,9 @@ impl BrokerHost {
                             }
                             self.to_node.push(message);
                         }
-                        ShardEffect::Close(connection) => self.closed.push(connection),
+                        ShardEffect::Close(connection) | ShardEffect::CloseAfterResponses(connection) => {
+                            self.closed.push(connection)
+                        }
                         ShardEffect::SendToPeer(request) => {
                             assert!(self.options.is_cluster_mode, "a single node has no peers: {request:?}");
                             self.to_peers.push((id, request));
@@ -546,6 +549,19 @@ impl BrokerHost {
         self.connections.insert(id, (state, 0));
         self.current = id;
         id
+    }
+
+    /// Like [`Self::connect_to`], on a listener that requires a SASL login.
+    pub fn connect_with_sasl(&mut self, name: &str, listener: &Arc<SaslListener>) -> ConnectionId {
+        let id = self.connect_to(name);
+        let (state, _) = self.connections.get_mut(&id).expect("the connection is open");
+        self.shards[usize::from(id.shard().0)].require_login(state, Arc::clone(listener), self.now);
+        id
+    }
+
+    /// Returns the state of the connection that the `send` methods use.
+    pub fn connection_state(&self) -> &ConnectionState {
+        &self.connections[&self.current].0
     }
 
     /// Closes a connection.

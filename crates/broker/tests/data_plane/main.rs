@@ -22,6 +22,7 @@ mod produce;
 mod quotas;
 mod recreation;
 mod runtime_changes;
+mod sasl;
 mod sessions;
 pub(crate) mod setup;
 mod share_groups;

@@ -2,7 +2,6 @@
 //! produce a warning (docs/decisions/0033).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::listeners::parse_protocol_map;
 use super::static_config::listener_scoped;
@@ -15,6 +14,10 @@ use crate::image::{ConfigResourceType, SecurityProtocol};
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_UNENFORCED: &str = "ottla.allow.unenforced.security";
 const CONFIG_PROVIDERS: &str = "config.providers";
+/// Keys that take effect only for one mechanism of one listener.
+const MECHANISM_KEYS: [&str; 2] = ["sasl.jaas.config", "sasl.server.callback.handler.class"];
+/// Keys of SASL logins that do not start with `sasl.`.
+const LOGIN_KEYS: [&str; 2] = ["connections.max.reauth.ms", "connection.failed.authentication.delay.ms"];
 
 /// Checks the static and dynamic configs for unsupported settings.
 ///
@@ -26,14 +29,13 @@ pub fn check(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
             check_value(key, value).map_err(StaticConfigError::Unsupported)?;
         }
     }
-    check_listeners(&ConfigLayers::of_static(Arc::clone(layers.static_config())))?;
     // A dynamic config can only be deleted while the cluster runs, so there must be a way to start with it.
     if is_unenforced_allowed {
         return Ok(());
     }
     let mut dynamic = layers.cluster_default().iter().chain(layers.broker());
-    let checked = dynamic.try_for_each(|(key, value)| check_value(key, value));
-    checked.and_then(|()| check_listeners(layers).map_err(|error| error.to_string())).map_err(|reason| {
+    let checked = dynamic.try_for_each(|(key, value)| check_value(key, value).and(check_not_sasl(key)));
+    checked.map_err(|reason| {
         StaticConfigError::Unsupported(format!(
             "{reason}. It is a dynamic broker config: start once with {ALLOW_UNENFORCED}=true and delete it \
              with kafka-configs.sh"
@@ -49,11 +51,19 @@ pub(crate) fn check_dynamic(key: &str, value: &str) -> Result<(), String> {
     if key.starts_with(CONFIG_PROVIDERS) || placeholders(value).next().is_some() {
         return Err(format!("{key} cannot be set: config providers work only in the configuration file"));
     }
-    let plain = listener_scoped(key).unwrap_or(key);
-    if plain.starts_with("sasl.") {
-        return Err(format!("{key} cannot be set: Ottla does not support SASL yet"));
-    }
-    Ok(())
+    check_not_sasl(key)
+}
+
+/// Returns the reason why `key` cannot be a dynamic broker config, if it is a SASL config. Those name files
+/// and URLs that the node reads, which no request may choose (docs/decisions/0040).
+#[must_use]
+pub fn why_static_only(key: &str) -> Option<&'static str> {
+    let is_sasl = listener_scoped(key).unwrap_or(key).starts_with("sasl.");
+    is_sasl.then_some("SASL configs are read only from the configuration file")
+}
+
+fn check_not_sasl(key: &str) -> Result<(), String> {
+    why_static_only(key).map_or(Ok(()), |reason| Err(format!("{key} cannot be set: {reason}")))
 }
 
 /// Returns the reason why a setting of a resource has no effect, or `None` if it takes effect.
@@ -65,16 +75,25 @@ pub fn why_ignored(kind: ConfigResourceType, key: &str, value: &str) -> Option<&
         return (!is_provider_config).then_some("the key is unknown");
     };
     match def.status {
+        Status::Implemented if MECHANISM_KEYS.contains(&def.name) && !has_mechanism_prefix(key, def.name) => {
+            Some("the key needs the prefix listener.name.<listener>.<mechanism>.")
+        }
         Status::Implemented if plain.is_none() => None,
         Status::Implemented if key.contains(char::is_uppercase) => {
             Some("the listener name in a key must be in lower case")
         }
         Status::Implemented if matches!(def.name, "max.connections" | "max.connection.creation.rate") => None,
         Status::Implemented if def.name.starts_with("ssl.") => None,
+        Status::Implemented if def.name.starts_with("sasl.") || LOGIN_KEYS.contains(&def.name) => None,
         Status::Implemented => Some("the key cannot be set for one listener"),
         Status::Rejected(_) if is_default(def, value) => None,
         Status::NotYet(reason) | Status::NotApplicable(reason) | Status::Rejected(reason) => Some(reason),
     }
+}
+
+fn has_mechanism_prefix(key: &str, name: &str) -> bool {
+    let scope = key.strip_prefix("listener.name.").and_then(|key| key.strip_suffix(name));
+    scope.is_some_and(|scope| scope.matches('.').count() == 2)
 }
 
 fn check_value(key: &str, value: &str) -> Result<(), String> {
@@ -117,29 +136,10 @@ fn list(layers: &ConfigLayers, key: &str) -> Vec<String> {
     }
 }
 
-/// Rejects SASL on the listeners that the node binds, and on the controller listener, which a broker without
-/// the controller role connects to but does not bind.
-fn check_listeners(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
-    let (listeners, controllers) = (list(layers, "listeners"), list(layers, "controller.listener.names"));
-    let protocols = listener_protocols(layers)?;
-    let bound = listeners.iter().filter_map(|listener| Some(listener.split_once("://")?.0));
-    for name in bound.chain(controllers.first().map(String::as_str)).map(str::to_uppercase) {
-        if let Some(protocol) = protocols
-            .get(&name)
-            .filter(|it| !matches!(**it, SecurityProtocol::PLAINTEXT | SecurityProtocol::SSL))
-        {
-            return Err(StaticConfigError::Unsupported(format!(
-                "listener {name} uses {}, and Ottla supports only PLAINTEXT and SSL so far. Remove the \
-                 listener, or keep this node on Apache Kafka",
-                protocol.name()
-            )));
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::config::{StaticConfig, broker_defs};
 
@@ -176,12 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn secured_listener_fails_startup_even_if_node_only_connects_to_it() {
-        let map = "listener.security.protocol.map=A:PLAINTEXT,B:SASL_SSL\n";
-        assert_eq!(check(&layers(&format!("{map}listeners=A://:1"))), Ok(()));
-        for setting in ["listeners=A://:1,b://:2", "listeners=A://:1\ncontroller.listener.names=B"] {
-            let error = check(&layers(&format!("{map}{setting}"))).unwrap_err().to_string();
-            assert!(error.starts_with("listener B uses SASL_SSL"), "{error}");
+    fn sasl_configs_are_accepted_only_from_configuration_file() {
+        let key = "listener.name.a.plain.sasl.jaas.config";
+        assert_eq!(check(&layers(&format!("{key}=a"))), Ok(()));
+        assert_eq!(why_ignored(ConfigResourceType::Broker, key, "a"), None);
+        for key in [key, "sasl.enabled.mechanisms", "listener.name.a.sasl.oauthbearer.jwks.endpoint.url"] {
+            assert!(check_dynamic(key, "a").unwrap_err().contains("only from the configuration file"));
+            let stored = layers("").with_dynamic([(key, "a")].into_iter().collect(), true);
+            assert!(check(&stored).unwrap_err().to_string().starts_with(key));
         }
     }
 
@@ -189,7 +191,8 @@ mod tests {
     fn every_ignored_key_has_warning() {
         let reason = |key: &str| why_ignored(ConfigResourceType::Broker, key, "7");
         for def in broker_defs() {
-            assert_eq!(reason(def.name).is_none(), def.status == Status::Implemented, "{}", def.name);
+            let takes_effect = def.status == Status::Implemented && !MECHANISM_KEYS.contains(&def.name);
+            assert_eq!(reason(def.name).is_none(), takes_effect, "{}", def.name);
         }
         assert_eq!(reason("listener.name.a.max.connections"), None);
         for key in ["listener.name.A.max.connections", "listener.name.a.message.max.bytes", "no.such.key"] {

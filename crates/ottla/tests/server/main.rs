@@ -11,5 +11,6 @@ mod formation;
 mod quotas;
 mod request_limits;
 mod restart;
+mod sasl;
 mod shards;
 mod share_groups;

@@ -16,7 +16,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::acceptor::{Acceptor, ListenerEvent, ShardSender};
 use super::admission::Admission;
 use super::listener::{self, BoundListener};
-use crate::security::NodeSecurity;
+use crate::security::{NodeSecurity, uses_sasl};
 
 /// Time between attempts to bind a listener that was added dynamically.
 const BIND_RETRY_BACKOFF: Duration = Duration::from_millis(500);
@@ -107,13 +107,15 @@ impl BrokerListeners {
             }
         }
         for listener in desired.extract_if(.., |it| {
-            !matches!(it.security_protocol, SecurityProtocol::PLAINTEXT | SecurityProtocol::SSL)
+            let is_static = self.security.sasl.listener(&it.name).is_some()
+                && self.security.protocol(&it.name) == Some(it.security_protocol);
+            uses_sasl(it.security_protocol) && !is_static
         }) {
             let protocol = listener.security_protocol.name();
             tracing::error!(
                 listener = listener.name,
                 protocol,
-                "unsupported protocol: the listener is closed"
+                "a SASL listener must be in the configuration file: the listener is closed"
             );
         }
         for (listener, task) in self.running.extract_if(.., |(listener, _)| !desired.contains(listener)) {

@@ -534,9 +534,9 @@ impl<H: ConnectionHost> Connection<'_, H> {
     /// the stream.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         if self.partial.buffer.is_empty() && self.partial.last_large_size == 0 {
-            self.poll_fill_shared(usize::MAX, cx)
+            self.poll_fill_shared(self.state.read_size_max(), cx)
         } else {
-            self.poll_fill_own(usize::MAX, cx)
+            self.poll_fill_own(self.state.read_size_max(), cx)
         }
     }
 
@@ -584,7 +584,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
         while let Some(size) = bytes.get(consumed..consumed + 4) {
             let size = i32::from_be_bytes([size[0], size[1], size[2], size[3]]);
             let size = usize::try_from(size).ok().filter(|size| *size <= self.limits.frame_bytes);
-            let Some(size) = size else {
+            let Some(size) = size.and_then(|size| self.state.accepted_size(size)) else {
                 self.close_reason = Some(io::Error::new(io::ErrorKind::InvalidData, "invalid frame size"));
                 consumed = bytes.len();
                 break;

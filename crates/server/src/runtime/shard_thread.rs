@@ -31,6 +31,7 @@ use crate::network::buffer_pool::BufferPool;
 use crate::network::connection::{self, ConnectionHost, Limits, Mailbox};
 use crate::network::handshake::Established;
 use crate::network::memory_budget::{Allocation, MemoryBudget};
+use crate::security::NodeSecurity;
 
 /// Size in bytes of the shared buffer through which a shard reads small frames.
 const READ_BUFFER: usize = 256 * 1024;
@@ -72,6 +73,7 @@ pub(crate) struct ThreadSetup {
 pub(crate) struct HostSetup {
     pub clock: Clock,
     pub peers: PeerOptions,
+    pub security: Arc<NodeSecurity>,
     pub limits: Limits,
     pub buffers: BufferPool,
     /// Memory budget of the connections, shared with the other shards.
@@ -121,6 +123,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         to_synced,
         synced: RefCell::new(synced),
         clock: setup.clock,
+        security: setup.security,
         limits: setup.limits,
         budget: setup.connection_memory,
         response_bytes: setup.response_bytes,
@@ -234,10 +237,13 @@ fn open(
     let id = ConnectionId::new(host.id, connections.opened);
     connections.opened += 1;
     let state = ConnectionState::new(id, remote_addr, Arc::clone(&admitted.listener));
-    let (state, tls) = match established {
+    let (mut state, tls) = match established {
         Some(Established { session, principal }) => (state.with_principal(principal), Some(session)),
         None => (state, None),
     };
+    if let Some(sasl) = host.security.sasl.listener(&admitted.listener) {
+        host.shard.borrow_mut().require_login(&mut state, Arc::clone(sasl), host.clock.now());
+    }
     host.close_excess(&admitted);
     let mailbox = Rc::new(Mailbox::new(
         Arc::clone(&admitted.listener),
@@ -275,6 +281,7 @@ struct ShardHost {
     to_synced: mpsc::UnboundedSender<JobDone>,
     synced: RefCell<mpsc::UnboundedReceiver<JobDone>>,
     clock: Clock,
+    security: Arc<NodeSecurity>,
     limits: Limits,
     budget: Arc<MemoryBudget>,
     response_bytes: ottla_broker::budget::Budget,
@@ -437,6 +444,11 @@ impl ShardHost {
             ShardEffect::Close(connection) => {
                 if let Some(mailbox) = self.mailboxes.borrow().get(&connection) {
                     mailbox.close();
+                }
+            }
+            ShardEffect::CloseAfterResponses(connection) => {
+                if let Some(mailbox) = self.mailboxes.borrow().get(&connection) {
+                    mailbox.finish();
                 }
             }
             // The node outlives the shards. If it has exited, the broker is ending and the message is not

@@ -141,9 +141,12 @@ impl Threads {
             budgets,
             clock,
         };
-        let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
+        let mut start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
         match controller_inbox {
-            Some(inbox) => threads.start_shard(shard_count, inbox, &start)?,
+            Some(inbox) => {
+                Arc::make_mut(&mut start.image).scram = booted.local_scram_credentials;
+                threads.start_shard(shard_count, inbox, &start)?;
+            }
             None => threads.start_shards(start)?,
         }
         threads.running.push(spawn("node".to_owned(), threads.to_supervisor.clone(), move || {
@@ -189,6 +192,7 @@ impl Threads {
         let host = shard_thread::HostSetup {
             clock: self.clock,
             peers: self.peers.clone(),
+            security: Arc::clone(&self.security),
             limits: limits(config),
             buffers: BufferPool::new(self.shard_count),
             // The controller shard has a separate budget, so that clients cannot delay the quorum.

@@ -68,7 +68,8 @@ pub(crate) fn handle(
     frame.end();
 }
 
-fn check(cx: &ShardContext, version: i16, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+/// Errors: the error code of the response, for invalid client software or for another cluster or node.
+pub(super) fn check(cx: &ShardContext, version: i16, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     if version >= 3
         && !(is_valid_software(&request.client_software_name)
             && is_valid_software(&request.client_software_version))

@@ -10,8 +10,8 @@ use ottla_protocol::types::{PartitionId, ProducerId};
 use ottla_storage::StorageError;
 
 use super::{
-    Apis, delete_records, fetch, init_producer_id, list_offsets, produce, share, split, transactions,
-    verification,
+    Apis, authentication, delete_records, fetch, init_producer_id, list_offsets, produce, share, split,
+    transactions, verification,
 };
 use crate::request::{ConnectionId, RequestOrigin};
 use crate::shard::purgatory::DelayedOperationId;
@@ -48,6 +48,8 @@ pub(crate) enum DelayedOperation {
     ShareSessionLimit(Box<share::fetch::SessionLimitRejection>),
     /// A DescribeShareGroupOffsets, until coordinators and leaders have responded.
     ShareOffsets(Box<share::offsets::DelayedShareOffsets>),
+    /// A SASL login, until its deadline, its verification or its failure delay has ended.
+    Login(Box<authentication::DelayedLogin>),
 }
 
 /// Handles the operations whose deadline has passed.
@@ -81,6 +83,7 @@ fn expire(apis: &mut Apis<'_>, id: DelayedOperationId, now: Now) {
         Some(DelayedOperation::Share(delayed)) => share::fetch::expire(apis.cx, *delayed),
         Some(DelayedOperation::ShareSessionLimit(request)) => share::fetch::reject_session(apis.cx, &request),
         Some(DelayedOperation::ShareOffsets(delayed)) => share::offsets::expire(apis.cx, *delayed),
+        Some(DelayedOperation::Login(delayed)) => authentication::expire(apis.cx, *delayed),
         None => {}
     }
 }

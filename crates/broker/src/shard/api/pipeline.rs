@@ -1,13 +1,11 @@
 //! The request pipeline, through which every request of a client passes on its connection's shard.
 //!
 //! ```text
-//! frame ─► header ─► route ─► authenticate ─► authorize ─► admit ─► handle ─► complete
+//! frame ─► authenticate ─► header ─► route ─► authorize ─► admit ─► handle ─► complete
 //!                                                            └ resume ┘  └ deferred ┘
 //! ```
 //!
 //! Source for the order of the checks: Kafka `SocketServer.Processor`, `KafkaApis.handle`.
-
-use std::sync::Arc;
 
 use ottla_protocol::api::{ApiKey, Listener};
 use ottla_protocol::frame::{self, RequestHeadError};
@@ -17,11 +15,11 @@ use ottla_protocol::wire::DecodeError;
 use super::authorization::resources::{self, Guarded};
 use super::authorization::{Authorization, authorize, is_inter_broker};
 use super::request_memory::{self, Admission};
-use super::{ApiState, Apis, api_versions, handlers, listener_kind, split, throttling};
+use super::{ApiState, Apis, api_versions, authentication, handlers, listener_kind, split, throttling};
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::route::{FanOut, Handler, Quota, route};
-use crate::request::{RequestBody, RequestContext, RequestId, RequestOrigin, error_response};
+use crate::request::{RequestBody, RequestId, RequestOrigin, error_response};
 
 #[cfg(test)]
 mod tests;
@@ -69,7 +67,7 @@ pub(crate) fn process(
     dispatch
 }
 
-/// Runs the stages from the header to the handler.
+/// Runs the stages from authentication to the handler.
 fn run_stages(
     apis: &mut Apis<'_>,
     connection: &mut ConnectionState,
@@ -78,6 +76,11 @@ fn run_stages(
     sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Dispatch, RequestError> {
+    // Authenticate. It comes first, because a SASL token may have no header.
+    if let Some(dispatch) = authentication::authenticate(apis, connection, request, frame, sink, now) {
+        return Ok(dispatch);
+    }
+
     // Header.
     let head = frame::decode_request_head(frame)?;
     let mut body = RequestBody::new(&frame[head.body_start..]);
@@ -92,16 +95,7 @@ fn run_stages(
         return Ok(Dispatch::Done);
     }
 
-    // Authenticate.
-    let context = RequestContext {
-        api_key: head.api_key,
-        api_version: head.api_version,
-        correlation_id: head.correlation_id,
-        client_id: connection.share_client_id(head.client_id.as_deref()),
-        client_address: connection.remote_addr().ip(),
-        listener: Arc::clone(connection.listener()),
-        principal: connection.principal().clone(),
-    };
+    let context = connection.request_context(&head);
     if tracing::enabled!(tracing::Level::TRACE) {
         apis.state.traced_requests.insert(request, context.clone());
     }

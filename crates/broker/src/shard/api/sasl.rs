@@ -1,5 +1,5 @@
-//! SaslHandshake and SaslAuthenticate on a listener without SASL. As in Kafka, both fail with
-//! `ILLEGAL_SASL_STATE`.
+//! SaslHandshake and SaslAuthenticate after the login, or on a listener without SASL. As in Kafka, both fail
+//! with `ILLEGAL_SASL_STATE`.
 //!
 //! Source: Kafka `KafkaApis.handleSaslHandshakeRequest`, `handleSaslAuthenticateRequest`.
 

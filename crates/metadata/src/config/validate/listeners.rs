@@ -28,9 +28,13 @@ pub(super) fn check_change(current: &ConfigLayers, new: &NodeConfig) -> Result<(
         {
             return reject(format!("Security protocol cannot be updated for existing listener {name}"));
         }
-        if !matches!(listener.security_protocol, SecurityProtocol::PLAINTEXT | SecurityProtocol::SSL) {
+        let is_static = find(&initial.listeners, name)
+            .is_some_and(|it| it.security_protocol == listener.security_protocol);
+        if !is_static
+            && !matches!(listener.security_protocol, SecurityProtocol::PLAINTEXT | SecurityProtocol::SSL)
+        {
             let protocol = listener.security_protocol.name();
-            let reason = format!("Listener {name} uses {protocol}, which cannot be added dynamically");
+            let reason = format!("Listener {name} uses {protocol}, so it must be in the configuration file");
             return Err(ApiError::invalid_config(reason));
         }
         if new.listeners[..index].iter().any(|other| ports_conflict(listener, other)) {

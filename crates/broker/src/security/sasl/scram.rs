@@ -1,0 +1,170 @@
+//! The SCRAM mechanisms, for users and for delegation tokens.
+//!
+//! Source: RFC 5802; KIP-84, KIP-48; Kafka `ScramSaslServer`, `ScramMessages`.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use ottla_metadata::image::{self, ScramCredential};
+use ottla_protocol::random::SecretRandom;
+use ottla_protocol::scram::ScramMechanism;
+use ottla_protocol::time::Timestamp;
+use subtle::ConstantTimeEq;
+
+use super::{
+    Exchange, Failure, LoginContext, Step, Success, decode_sasl_name, is_extension, split_gs2_header,
+};
+use crate::security::{Principal, delegation_token};
+
+/// Number of iterations for a delegation token, as in Kafka.
+const TOKEN_ITERATIONS: u32 = ScramMechanism::ITERATIONS_MIN;
+
+/// An exchange that waits for the client's final message.
+pub(super) struct Challenged {
+    mechanism: ScramMechanism,
+    account: Account,
+    /// The client's nonce followed by the server's.
+    nonce: String,
+    /// The start of the signed text: both first messages, exactly as they were sent.
+    transcript: String,
+}
+
+/// The identity that a client claims, with the secret that it must prove.
+struct Account {
+    principal: Principal,
+    secret: Secret,
+    expires_at: Option<Timestamp>,
+}
+
+enum Secret {
+    Stored(Arc<ScramCredential>),
+    /// A delegation token's password, whose keys are derived for each login.
+    Token {
+        password: String,
+        salt: [u8; 16],
+    },
+}
+
+struct ClientFirst<'a> {
+    authorization_id: Option<String>,
+    /// The message without its GS2 header.
+    bare: &'a str,
+    name: String,
+    nonce: &'a str,
+    is_token: bool,
+}
+
+/// Handles the client's first message.
+pub(super) fn first(
+    mechanism: ScramMechanism,
+    message: &[u8],
+    cx: &mut LoginContext<'_>,
+) -> Result<Step, Failure> {
+    let first = parse_first(message).ok_or_else(|| Failure::general("malformed first message"))?;
+    let account = match first.is_token {
+        true => token_account(&first.name, cx)?,
+        false => user_account(mechanism, &first.name, cx)?,
+    };
+    if first.authorization_id.is_some_and(|id| id != first.name) {
+        return Err(Failure::other_authorization_id());
+    }
+    let (salt, iterations) = match &account.secret {
+        Secret::Stored(credential) => (&credential.salt[..], i64::from(credential.iterations)),
+        Secret::Token { salt, .. } => (&salt[..], i64::from(TOKEN_ITERATIONS)),
+    };
+    if iterations < ScramMechanism::ITERATIONS_MIN.into() {
+        return Err(Failure::general("the stored credential has too few iterations"));
+    }
+    let nonce = format!("{}{}", first.nonce, server_nonce(cx.secrets));
+    let challenge = format!("r={nonce},s={},i={iterations}", BASE64.encode(salt));
+    let transcript = format!("{},{challenge},", first.bare);
+    let next = Challenged { mechanism, account, nonce, transcript };
+    Ok(Step::Challenge(challenge.into_bytes(), Exchange::ScramFinal(Box::new(next))))
+}
+
+impl Challenged {
+    /// Handles the client's final message.
+    pub(super) fn finish(mut self, message: &[u8]) -> Result<Step, Failure> {
+        let (without_proof, nonce, proof) =
+            parse_final(message).ok_or_else(|| Failure::general("malformed final message"))?;
+        // A mere suffix would allow a replay (CVE-2024-56128).
+        if nonce != self.nonce {
+            return Err(Failure::general("wrong nonce; librdkafka before 2.6.1 sends one"));
+        }
+        self.transcript.push_str(without_proof);
+        let is_slow = matches!(self.account.secret, Secret::Token { .. });
+        let check = move || self.check(&proof).map_or_else(Step::Failure, Step::Success);
+        Ok(if is_slow { Step::verify(check) } else { check() })
+    }
+
+    fn check(self, proof: &[u8]) -> Result<Success, Failure> {
+        let Self { mechanism, account, transcript, .. } = self;
+        let (stored_key, server_key) = match &account.secret {
+            Secret::Stored(credential) => (credential.stored_key.clone(), credential.server_key.clone()),
+            Secret::Token { password, salt } => {
+                let salted = mechanism.salted_password(password, salt, TOKEN_ITERATIONS);
+                let record = mechanism.credential("", salt, &salted, TOKEN_ITERATIONS);
+                (record.stored_key, record.server_key)
+            }
+        };
+        let signature = mechanism.hmac(&stored_key, transcript.as_bytes());
+        let client_key: Vec<u8> = signature.iter().zip(proof).map(|(left, right)| left ^ right).collect();
+        if proof.len() != signature.len() || !bool::from(mechanism.hash(&client_key).ct_eq(&stored_key)) {
+            return Err(Failure::general("wrong password"));
+        }
+        let verifier = format!("v={}", BASE64.encode(mechanism.hmac(&server_key, transcript.as_bytes())));
+        let Account { principal, expires_at, .. } = account;
+        Ok(Success { principal, token: Some(verifier.into_bytes()), expires_at })
+    }
+}
+
+fn user_account(mechanism: ScramMechanism, name: &str, cx: &LoginContext<'_>) -> Result<Account, Failure> {
+    let key = (image::ScramMechanism(mechanism.wire_id()), Arc::<str>::from(name));
+    let credential = cx.scram.credentials.get(&key).ok_or_else(|| Failure::general("unknown user"))?;
+    let secret = Secret::Stored(Arc::clone(credential));
+    Ok(Account { principal: Principal::User(key.1), secret, expires_at: None })
+}
+
+fn token_account(id: &str, cx: &mut LoginContext<'_>) -> Result<Account, Failure> {
+    let secret = cx.token_secret.ok_or_else(|| Failure::general("delegation.token.secret.key is not set"))?;
+    let token = cx.tokens.by_id.get(id).ok_or_else(|| Failure::general("unknown delegation token"))?;
+    let owner = token.owner.split_once(':').map_or(token.owner.as_str(), |(_, name)| name);
+    let password = BASE64.encode(delegation_token::hmac(secret, id));
+    Ok(Account {
+        principal: Principal::Token(owner.into()),
+        secret: Secret::Token { password, salt: cx.secrets.bytes() },
+        expires_at: Some(Timestamp(token.expiration_timestamp)),
+    })
+}
+
+/// Returns 128 random bits in base 36.
+fn server_nonce(secrets: &mut SecretRandom) -> String {
+    let bits = u128::from_be_bytes(secrets.bytes());
+    (0..25).filter_map(|place| char::from_digit((bits / 36u128.pow(place) % 36) as u32, 36)).collect()
+}
+
+/// Parses `n,[a=name],n=name,r=nonce[,key=value...]`.
+fn parse_first(message: &[u8]) -> Option<ClientFirst<'_>> {
+    let (authorization_id, bare) = split_gs2_header(str::from_utf8(message).ok()?)?;
+    let mut attributes = bare.split(',');
+    let name = decode_sasl_name(attributes.next()?.strip_prefix("n=")?)?;
+    let nonce = attributes.next()?.strip_prefix("r=")?;
+    let is_printable = !nonce.is_empty() && nonce.bytes().all(|byte| byte.is_ascii_graphic());
+    if !is_printable || !attributes.clone().all(is_extension) {
+        return None;
+    }
+    let token_flag = attributes.filter_map(|attribute| attribute.strip_prefix("tokenauth=")).next_back();
+    let is_token = token_flag.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    Some(ClientFirst { authorization_id, bare, name, nonce, is_token })
+}
+
+/// Parses `c=binding,r=nonce[,key=value...],p=proof` into the text before the proof, the nonce and the proof.
+/// As in Kafka, the binding is signed but not compared with the GS2 header.
+fn parse_final(message: &[u8]) -> Option<(&str, &str, Vec<u8>)> {
+    let (without_proof, proof) = str::from_utf8(message).ok()?.rsplit_once(",p=")?;
+    let mut attributes = without_proof.split(',');
+    BASE64.decode(attributes.next()?.strip_prefix("c=")?).ok()?;
+    let nonce = attributes.next()?.strip_prefix("r=")?;
+    attributes.all(is_extension).then_some((without_proof, nonce, BASE64.decode(proof).ok()?))
+}

@@ -1,0 +1,226 @@
+//! The authenticate stage: runs the SASL [`Session`](crate::security::sasl::session::Session) of a
+//! connection, with the timers and jobs that it needs.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::frame;
+use ottla_protocol::time::{Monotonic, Now};
+
+use super::delayed::DelayedOperation;
+use super::{Apis, api_versions, decode};
+use crate::log_throttle::LogThrottle;
+use crate::request::connection::ConnectionState;
+use crate::request::response::{Dispatch, ResponseSink};
+use crate::request::{ConnectionId, RequestId, error_response};
+use crate::security::sasl::session::{Action, SharedSession};
+use crate::security::sasl::{LOGIN_TIMEOUT, LoginContext, SaslListener, Verification, Verified};
+use crate::shard::context::ShardContext;
+use crate::shard::job::Job;
+use crate::shard::purgatory::DelayedOperationId;
+use crate::shard::rpc::ShardEffect;
+
+/// Maximum size in bytes of a request that is decoded for its error response during a login. Such a response
+/// can be hundreds of times larger than the request.
+const REJECTED_REQUEST_SIZE_MAX: usize = 1024;
+
+/// The logins of a shard that wait for a job.
+///
+/// A shard runs one verification at a time, so that a flood of logins delays only other logins: it occupies
+/// neither the shard's thread nor the queue of the general pool.
+#[derive(Default)]
+pub(crate) struct Logins {
+    queue: VecDeque<DelayedOperationId>,
+    is_verifying: bool,
+    failure_log: LogThrottle,
+}
+
+/// A step of a login that waits in the purgatory.
+pub(crate) enum DelayedLogin {
+    /// A new connection, until [`LOGIN_TIMEOUT`].
+    Deadline(ConnectionId, SharedSession),
+    /// A token, until its job has ended. The verification is `None` once the job has started.
+    Verification(LoginRequest, Option<Verification>),
+    /// A failed login, until its delay has passed.
+    Failure(RequestId, ResponseSink),
+}
+
+/// A frame of a login that has no response yet.
+pub(crate) struct LoginRequest {
+    id: RequestId,
+    session: SharedSession,
+    remote_addr: SocketAddr,
+    listener: Arc<str>,
+}
+
+/// Makes a new connection authenticate before it is served, and starts its deadline.
+pub(crate) fn require_login(
+    apis: &mut Apis<'_>,
+    connection: &mut ConnectionState,
+    listener: Arc<SaslListener>,
+    now: Now,
+) {
+    let (id, session) = (connection.id(), SharedSession::new(listener));
+    connection.sasl = Some(session.clone());
+    park(apis, id, DelayedLogin::Deadline(id, session), now.mono + LOGIN_TIMEOUT);
+}
+
+/// Handles a frame that belongs to a login, or that must not be served. Returns `None` for a request that
+/// continues through the pipeline, with the connection's principal.
+pub(super) fn authenticate(
+    apis: &mut Apis<'_>,
+    connection: &mut ConnectionState,
+    id: RequestId,
+    frame: &[u8],
+    sink: &mut ResponseSink,
+    now: Now,
+) -> Option<Dispatch> {
+    let session = connection.sasl.as_ref()?;
+    let ShardContext { image, config, secrets, .. } = &mut *apis.cx;
+    let token_secret = config.delegation_tokens.secret.as_ref();
+    let mut cx =
+        LoginContext { scram: &image.scram, tokens: &image.delegation_tokens, token_secret, secrets, now };
+    let action = session.lock().receive(frame, &mut cx);
+    let action = match action {
+        Action::Serve(principal) => {
+            connection.set_principal(principal);
+            return None;
+        }
+        Action::ApiVersions => {
+            return Some(respond_api_versions(apis, connection, frame, sink).unwrap_or(Dispatch::Close));
+        }
+        Action::Respond(response) => {
+            sink.append(response);
+            return Some(Dispatch::Done);
+        }
+        Action::Expired => {
+            tracing::debug!(peer = %connection.remote_addr(), "SASL session expired; closing the connection");
+            return Some(Dispatch::Close);
+        }
+        Action::RejectRequest => Action::Fail {
+            response: illegal_state_response(connection, frame),
+            reason: "unexpected request during authentication".to_owned(),
+        },
+        action @ (Action::Verify(_) | Action::Fail { .. }) => action,
+    };
+    let Some(session) = connection.sasl.clone().filter(|_| !apis.cx.is_stopping) else {
+        return Some(Dispatch::Close);
+    };
+    let (remote_addr, listener) = (connection.remote_addr(), Arc::clone(connection.listener()));
+    defer(apis, LoginRequest { id, session, remote_addr, listener }, action, now);
+    Some(Dispatch::Deferred)
+}
+
+/// Continues the login whose job has ended, and starts the next job.
+pub(crate) fn on_verified(apis: &mut Apis<'_>, waiter: DelayedOperationId, verified: Verified, now: Now) {
+    apis.state.logins.is_verifying = false;
+    if let Some(DelayedOperation::Login(delayed)) = apis.state.purgatory.take(waiter)
+        && let DelayedLogin::Verification(request, _) = *delayed
+    {
+        let action = request.session.lock().on_verified(verified, now);
+        defer(apis, request, action, now);
+    }
+    maybe_start_verification(apis);
+}
+
+/// Handles a delayed step whose time has come.
+pub(super) fn expire(cx: &mut ShardContext, delayed: DelayedLogin) {
+    match delayed {
+        DelayedLogin::Deadline(_, session) if session.lock().has_logged_in() => {}
+        DelayedLogin::Deadline(connection, _) => {
+            tracing::debug!(?connection, "authentication timed out; closing the connection");
+            cx.rpc.close(connection);
+        }
+        DelayedLogin::Verification(request, _) => cx.rpc.close(request.id.connection),
+        DelayedLogin::Failure(request, response) => {
+            cx.rpc.push(ShardEffect::Respond { request, response });
+            cx.rpc.push(ShardEffect::CloseAfterResponses(request.connection));
+        }
+    }
+}
+
+/// Performs the action for a frame whose response is deferred.
+fn defer(apis: &mut Apis<'_>, request: LoginRequest, action: Action, now: Now) {
+    let connection = request.id.connection;
+    match action {
+        Action::Respond(response) => apis.cx.rpc.push(ShardEffect::Respond { request: request.id, response }),
+        Action::Verify(verification) => {
+            let delayed = DelayedLogin::Verification(request, Some(verification));
+            let waiter = park(apis, connection, delayed, now.mono + LOGIN_TIMEOUT);
+            apis.state.logins.queue.push_back(waiter);
+            maybe_start_verification(apis);
+        }
+        Action::Fail { response, reason } => {
+            if let Some(suppressed) = apis.state.logins.failure_log.allow(now.mono) {
+                let (peer, listener) = (request.remote_addr, &*request.listener);
+                tracing::warn!(%peer, listener, reason, suppressed, "authentication failed");
+            }
+            let deadline = now.mono + request.session.lock().failure_delay();
+            park(apis, connection, DelayedLogin::Failure(request.id, response), deadline);
+        }
+        Action::Serve(_) | Action::ApiVersions | Action::RejectRequest | Action::Expired => {
+            debug_assert!(false, "only a frame leads to this action, and it is performed at once");
+            apis.cx.rpc.close(connection);
+        }
+    }
+}
+
+fn maybe_start_verification(apis: &mut Apis<'_>) {
+    let logins = &mut apis.state.logins;
+    while !logins.is_verifying
+        && let Some(waiter) = logins.queue.pop_front()
+    {
+        // The login of a closed connection has left the purgatory, and costs nothing.
+        if let Some(DelayedOperation::Login(delayed)) = apis.state.purgatory.get_mut(waiter)
+            && let DelayedLogin::Verification(_, verification) = &mut **delayed
+            && let Some(verification) = verification.take()
+        {
+            logins.is_verifying = true;
+            apis.cx.rpc.push(ShardEffect::Run(Job::VerifyLogin { waiter, verification }));
+        }
+    }
+}
+
+fn park(
+    apis: &mut Apis<'_>,
+    connection: ConnectionId,
+    delayed: DelayedLogin,
+    deadline: Monotonic,
+) -> DelayedOperationId {
+    apis.state.purgatory.park(DelayedOperation::Login(Box::new(delayed)), deadline, Some(connection))
+}
+
+/// Responds to an ApiVersions request before the handshake. Returns `None` if it is malformed.
+fn respond_api_versions(
+    apis: &mut Apis<'_>,
+    connection: &mut ConnectionState,
+    frame: &[u8],
+    sink: &mut ResponseSink,
+) -> Option<Dispatch> {
+    let head = frame::decode_request_head(frame).ok()?;
+    if !head.is_version_known() {
+        api_versions::reject_version(sink, head.correlation_id);
+        return Some(Dispatch::Done);
+    }
+    let request = decode(&frame[head.body_start..], head.api_version).ok()?;
+    if api_versions::check(apis.cx, head.api_version, &request).is_ok() {
+        connection.sasl.as_ref()?.lock().on_api_versions_accepted();
+    }
+    api_versions::handle(apis, &connection.request_context(&head), &request, sink);
+    Some(Dispatch::Done)
+}
+
+/// Returns the response to a request that interrupts a login. It is empty if the request is malformed or large.
+fn illegal_state_response(connection: &mut ConnectionState, frame: &[u8]) -> ResponseSink {
+    let mut sink = ResponseSink::default();
+    if frame.len() <= REJECTED_REQUEST_SIZE_MAX
+        && let Ok(head) = frame::decode_request_head(frame)
+        && head.is_version_known()
+    {
+        let (context, body) = (connection.request_context(&head), &frame[head.body_start..]);
+        error_response::respond(&mut sink, &context, body, ErrorCode::ILLEGAL_SASL_STATE);
+    }
+    sink
+}

@@ -1,0 +1,174 @@
+//! The SASL configs of the listeners, resolved once at startup from the static configuration.
+//!
+//! Kafka's configs name Java classes. The names of its own classes select the equivalent built-in behavior,
+//! and any other name is an error. Source: Kafka `SaslChannelBuilder`, `ChannelBuilders`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use ottla_broker::config::{BrokerConfig, StaticConfig, broker_def};
+use ottla_broker::security::sasl::{EnabledMechanism, Mechanism, SMALL_FRAME_SIZE_MAX, SaslListener};
+use ottla_protocol::scram::ScramMechanism;
+use ottla_security::{Config, Configs};
+
+mod http;
+pub(crate) mod jaas;
+mod jwks;
+mod jwt;
+
+use super::uses_sasl;
+use jaas::JaasEntry;
+
+/// Default maximum size in bytes of a frame with a JWT or a Kerberos ticket. Active Directory limits tickets
+/// to 65,535 bytes.
+const TOKEN_FRAME_SIZE_MAX: usize = 68 << 10;
+const RECEIVE_SIZE: &str = "sasl.server.max.receive.size";
+const KAFKA_PACKAGE: &str = "org.apache.kafka.common.security.";
+
+/// The SASL configs of a node's listeners, by listener name. They never change while the node runs.
+#[derive(Default)]
+pub(crate) struct NodeSasl(BTreeMap<String, Arc<SaslListener>>);
+
+impl NodeSasl {
+    /// Resolves the mechanisms of every SASL listener, and loads their users and keys. It may block for seconds
+    /// while it fetches a JWKS.
+    ///
+    /// Errors: a config is missing or unsupported, or a file or URL cannot be read. The message names the key.
+    pub(crate) fn load(config: &BrokerConfig, static_config: &StaticConfig) -> anyhow::Result<Self> {
+        let listeners = config.node.listeners.iter().filter(|listener| uses_sasl(listener.security_protocol));
+        let resolved = listeners.map(|it| Ok((it.name.clone(), resolve(static_config, &it.name)?)));
+        resolved.collect::<anyhow::Result<_>>().map(Self)
+    }
+
+    /// Returns the config of a listener, or `None` if the static configuration does not bind it with SASL.
+    pub(crate) fn listener(&self, name: &str) -> Option<&Arc<SaslListener>> {
+        self.0.get(name)
+    }
+}
+
+impl fmt::Debug for NodeSasl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+fn resolve(config: &StaticConfig, name: &str) -> anyhow::Result<Arc<SaslListener>> {
+    let configs = SaslConfigs { config, listener: name, mechanism: None };
+    let enabled = configs.get_or_default("sasl.enabled.mechanisms");
+    let mut mechanisms = Vec::new();
+    for mechanism in list(&enabled.value) {
+        let configs = SaslConfigs { mechanism: Some(mechanism), ..configs };
+        mechanisms.push(enable(&configs, mechanism).with_context(|| {
+            format!("cannot enable SASL mechanism {mechanism} of {} on listener {name}", enabled.key)
+        })?);
+    }
+    ensure!(!mechanisms.is_empty(), "listener {name} uses SASL, but {} is empty", enabled.key);
+    Ok(Arc::new(SaslListener {
+        mechanisms,
+        receive_size_max: configs.parse(RECEIVE_SIZE)?,
+        failure_delay: Duration::from_millis(configs.parse("connection.failed.authentication.delay.ms")?),
+    }))
+}
+
+fn enable(configs: &SaslConfigs<'_>, name: &str) -> anyhow::Result<EnabledMechanism> {
+    let entry = || jaas::entry(configs.config, configs.listener, name);
+    let mechanism = match (name, ScramMechanism::from_name(name)) {
+        ("PLAIN", _) => {
+            configs.callback_handler(&["plain.internals.PlainServerCallbackHandler"])?;
+            plain(&entry()?)
+        }
+        (_, Some(scram)) => {
+            configs.callback_handler(&["scram.internals.ScramServerCallbackHandler"])?;
+            entry()?;
+            Mechanism::Scram(scram)
+        }
+        ("OAUTHBEARER", _) => Mechanism::OAuthBearer(jwt::validator(configs, &entry()?)?),
+        ("GSSAPI", _) => bail!(
+            "this build of Ottla has no Kerberos support. Set sasl.enabled.mechanisms, whose default is GSSAPI, \
+             to other mechanisms"
+        ),
+        _ => bail!("the mechanisms are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI"),
+    };
+    let frame_size_max = match mechanism {
+        Mechanism::Plain(_) | Mechanism::Scram(_) => SMALL_FRAME_SIZE_MAX,
+        _ if configs.get(RECEIVE_SIZE).is_some() => configs.parse(RECEIVE_SIZE)?,
+        Mechanism::OAuthBearer(_) | Mechanism::Gssapi(_) => TOKEN_FRAME_SIZE_MAX,
+    };
+    let reauth_ms = u64::try_from(configs.parse::<i64>("connections.max.reauth.ms")?).ok();
+    let session_lifetime_max = reauth_ms.filter(|ms| *ms > 0).map(Duration::from_millis);
+    Ok(EnabledMechanism { mechanism, session_lifetime_max, frame_size_max })
+}
+
+fn plain(entry: &JaasEntry) -> Mechanism {
+    let options = entry.module.options.iter();
+    let users = options.filter_map(|(key, password)| Some((key.strip_prefix("user_")?, password.as_str())));
+    if users.clone().next().is_none() {
+        tracing::warn!(source = entry.source, "PLAIN has no users: add user_<name>=\"password\" options");
+    }
+    Mechanism::Plain(users.collect())
+}
+
+/// Returns the items of a comma-separated list.
+fn list(value: &str) -> impl Iterator<Item = &str> {
+    value.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// The configs of one listener, and optionally of one of its mechanisms.
+#[derive(Clone, Copy)]
+struct SaslConfigs<'a> {
+    config: &'a StaticConfig,
+    listener: &'a str,
+    mechanism: Option<&'a str>,
+}
+
+impl Configs for SaslConfigs<'_> {
+    /// Looks up `key` with the prefix of the mechanism, then with that of the listener, then without one.
+    fn get(&self, key: &str) -> Option<Config> {
+        let of_mechanism = self.mechanism.map(|mechanism| mechanism_key(self.listener, mechanism, key));
+        let of_listener = format!("listener.name.{}.{key}", self.listener.to_lowercase());
+        let mut keys = of_mechanism.into_iter().chain([of_listener, key.to_owned()]);
+        keys.find_map(|key| Some(Config { value: self.config.get(&key)?.trim().to_owned(), key }))
+    }
+}
+
+impl SaslConfigs<'_> {
+    fn get_or_default(&self, key: &str) -> Config {
+        self.get(key).unwrap_or_else(|| {
+            let default = broker_def(key).and_then(|def| def.default_text());
+            Config { key: key.to_owned(), value: default.unwrap_or_default().to_owned() }
+        })
+    }
+
+    /// Returns a number. Errors: it is outside the range of `T`, which usually means that it is negative.
+    fn parse<T: FromStr>(&self, key: &str) -> anyhow::Result<T> {
+        let Config { key, value } = self.get_or_default(key);
+        value.parse().map_err(|_| anyhow!("{key} must not be {value}"))
+    }
+
+    /// Returns the full name of the only key that selects the mechanism's callback handler.
+    fn callback_handler_key(&self) -> String {
+        mechanism_key(self.listener, self.mechanism.unwrap_or_default(), "sasl.server.callback.handler.class")
+    }
+
+    /// Returns the configured callback handler, which must be one of the `known` classes in Kafka's package.
+    fn callback_handler(&self, known: &[&'static str]) -> anyhow::Result<Option<&'static str>> {
+        let key = self.callback_handler_key();
+        let Some(class) = self.config.get(&key).map(str::trim) else { return Ok(None) };
+        match known.iter().find(|known| class.strip_prefix(KAFKA_PACKAGE) == Some(known)) {
+            Some(known) => Ok(Some(known)),
+            None => bail!(
+                "{key} names the class {class}, and Ottla cannot load Java classes. Use {KAFKA_PACKAGE}{}",
+                known[0]
+            ),
+        }
+    }
+}
+
+/// Returns `listener.name.<listener>.<mechanism>.<key>`.
+fn mechanism_key(listener: &str, mechanism: &str, key: &str) -> String {
+    format!("listener.name.{}.{}.{key}", listener.to_lowercase(), mechanism.to_lowercase())
+}

@@ -1,0 +1,125 @@
+//! A blocking HTTP GET, with TLS configured like Kafka's: by the `ssl.*` options of the JAAS entry.
+//!
+//! The HTTP client's own TLS support is off, because it cannot use Java's trust stores.
+
+use std::io::{Read, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use ottla_security::tls::ClientTls;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use ureq::Agent;
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{
+    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector, Transport,
+    TransportAdapter,
+};
+
+use super::jaas::JaasEntry;
+
+/// Timeout of a whole request, from the name lookup to the end of the body.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum size of a response body in bytes.
+const BODY_SIZE_MAX: u64 = 1 << 20;
+
+/// An `http` or `https` URL, with a client for it.
+pub(super) struct Endpoint {
+    url: String,
+    agent: Agent,
+}
+
+impl Endpoint {
+    /// Errors: the URL has another scheme, or the TLS options are invalid.
+    pub(super) fn new(url: &str, entry: &JaasEntry) -> anyhow::Result<Self> {
+        let tls = match url.split_once("://").map(|(scheme, _)| scheme.to_lowercase()).as_deref() {
+            Some("http") => None,
+            Some("https") => {
+                let tls = ClientTls::from_configs(&entry.module.options);
+                Some(tls.with_context(|| format!("invalid TLS option in {}", entry.source))?.config())
+            }
+            _ => bail!("the URL must start with https://, http:// or file:"),
+        };
+        let config = Agent::config_builder()
+            .timeout_global(Some(TIMEOUT))
+            // A redirect must not lead from `https` to `http`.
+            .https_only(tls.is_some())
+            .proxy(None)
+            .max_idle_connections(0);
+        let connector = ().chain(TcpConnector::default()).chain(TlsConnector(tls));
+        let agent = Agent::with_parts(config.build(), connector, DefaultResolver::default());
+        Ok(Self { url: url.to_owned(), agent })
+    }
+
+    /// Returns the response body. Errors: the request failed, or its status is an error.
+    pub(super) fn get(&self) -> anyhow::Result<Vec<u8>> {
+        let mut response = self.agent.get(&self.url).call()?;
+        Ok(response.body_mut().with_config().limit(BODY_SIZE_MAX).read_to_vec()?)
+    }
+}
+
+/// The step of the connector chain that adds TLS to a TCP connection, if it has a config.
+#[derive(Debug)]
+struct TlsConnector(Option<Arc<ClientConfig>>);
+
+impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
+    type Out = Either<Tcp, TlsTransport<Tcp>>;
+
+    fn connect(
+        &self,
+        details: &ConnectionDetails<'_>,
+        tcp: Option<Tcp>,
+    ) -> Result<Option<Self::Out>, ureq::Error> {
+        let Some(tcp) = tcp else { return Ok(None) };
+        let Some(config) = &self.0 else { return Ok(Some(Either::A(tcp))) };
+        let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
+        // The first write performs the handshake.
+        let connection = ClientConnection::new(Arc::clone(config), name).map_err(std::io::Error::other)?;
+        let socket = TransportAdapter::new(tcp, Arc::clone(&details.current_time));
+        let buffers =
+            LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
+        let stream = Box::new(StreamOwned::new(connection, socket));
+        Ok(Some(Either::B(TlsTransport { buffers, stream })))
+    }
+}
+
+struct TlsTransport<Tcp: Transport> {
+    buffers: LazyBuffers,
+    stream: Box<StreamOwned<ClientConnection, TransportAdapter<Tcp>>>,
+}
+
+impl<Tcp: Transport> Transport for TlsTransport<Tcp> {
+    fn buffers(&mut self) -> &mut dyn Buffers {
+        &mut self.buffers
+    }
+
+    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
+        self.stream.sock.set_timeout(timeout);
+        self.stream.write_all(&self.buffers.output()[..amount])?;
+        Ok(self.stream.flush()?)
+    }
+
+    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
+        self.stream.sock.set_timeout(timeout);
+        let size = self.stream.read(self.buffers.input_append_buf())?;
+        self.buffers.input_appended(size);
+        Ok(size > 0)
+    }
+
+    /// Returns `false`, because connections are never reused.
+    fn is_open(&mut self) -> bool {
+        false
+    }
+
+    fn is_tls(&self) -> bool {
+        true
+    }
+}
+
+impl<Tcp: Transport> std::fmt::Debug for TlsTransport<Tcp> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TlsTransport")
+    }
+}

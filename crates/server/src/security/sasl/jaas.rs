@@ -1,0 +1,88 @@
+//! The lookup of the JAAS entry of a listener's mechanism. Source: Kafka `JaasContext.loadServerContext`.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, bail};
+use ottla_broker::config::StaticConfig;
+use ottla_security::jaas::{
+    self, KERBEROS_MODULE, LoginModule, OAUTHBEARER_MODULE, PLAIN_MODULE, SCRAM_MODULE,
+};
+
+use super::mechanism_key;
+
+const FILE_PROPERTY: &str = "java.security.auth.login.config";
+const SECTION: &str = "KafkaServer";
+const MODULES: [(&str, &str); 5] = [
+    ("PLAIN", PLAIN_MODULE),
+    ("SCRAM-SHA-256", SCRAM_MODULE),
+    ("SCRAM-SHA-512", SCRAM_MODULE),
+    ("OAUTHBEARER", OAUTHBEARER_MODULE),
+    ("GSSAPI", KERBEROS_MODULE),
+];
+
+/// The JAAS entry of one mechanism. It holds the users that may log in, and the node's own credentials.
+#[derive(Debug)]
+pub(crate) struct JaasEntry {
+    /// The key, or the section and the file, for error messages.
+    pub source: String,
+    pub module: LoginModule,
+}
+
+/// Returns the JVM properties in the environment variable `KAFKA_OPTS`.
+pub(super) fn jvm_properties() -> BTreeMap<String, String> {
+    jaas::jvm_properties(&std::env::var("KAFKA_OPTS").unwrap_or_default())
+}
+
+/// Returns the entry in `listener.name.<listener>.<mechanism>.sasl.jaas.config`, or else the one in the JAAS
+/// file of `KAFKA_OPTS`.
+///
+/// Errors: there is none, it is malformed, or it names an unknown login module.
+pub(crate) fn entry(config: &StaticConfig, listener: &str, mechanism: &str) -> anyhow::Result<JaasEntry> {
+    let key = mechanism_key(listener, mechanism, "sasl.jaas.config");
+    let (source, modules) = match config.get(&key) {
+        Some(text) => {
+            let module = jaas::parse_entry(text).with_context(|| format!("cannot parse {key}"))?;
+            (key, vec![module])
+        }
+        None => file_section(&key, listener)?,
+    };
+    if let Some(unknown) = modules.iter().find(|module| MODULES.iter().all(|it| it.1 != module.class)) {
+        bail!(
+            "{source} names the unknown login module {}, and Ottla cannot load Java classes. Use Kafka's own \
+             module for the mechanism",
+            unknown.class
+        );
+    }
+    let Some((_, class)) = MODULES.iter().find(|(name, _)| *name == mechanism) else {
+        bail!("{mechanism} is not a SASL mechanism");
+    };
+    // As in Kafka, the first entry that has an option decides.
+    let matching = modules.into_iter().filter(|module| module.class == *class).rev();
+    let module = matching.reduce(|mut later, earlier| {
+        later.options.extend(earlier.options);
+        later
+    });
+    let module =
+        module.with_context(|| format!("{source} has no entry for {mechanism}: add one with {class}"))?;
+    Ok(JaasEntry { source, module })
+}
+
+/// Returns the description and the entries of the listener's section in the JAAS file.
+fn file_section(inline_key: &str, listener: &str) -> anyhow::Result<(String, Vec<LoginModule>)> {
+    let properties = jvm_properties();
+    let Some(location) = properties.get(FILE_PROPERTY) else {
+        bail!("no JAAS entry: set {inline_key}, or add -D{FILE_PROPERTY}=FILE to KAFKA_OPTS");
+    };
+    // Java accepts a URL, and a second `=` that turns off its default files.
+    let path = location.trim_start_matches('=');
+    let path = path.strip_prefix("file:").unwrap_or(path);
+    let file = format!("the JAAS file {path} (-D{FILE_PROPERTY} in KAFKA_OPTS)");
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {file}"))?;
+    let mut sections =
+        jaas::parse_file(&text, &properties).with_context(|| format!("cannot parse {file}"))?;
+    let own = format!("{}.{SECTION}", listener.to_lowercase());
+    match sections.remove_entry(&own).or_else(|| sections.remove_entry(SECTION)) {
+        Some((name, modules)) => Ok((format!("section {name} of {file}"), modules)),
+        None => bail!("{file} has no section {own} or {SECTION}: add one, or set {inline_key}"),
+    }
+}
