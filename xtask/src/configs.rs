@@ -26,12 +26,8 @@ const READERS: &[&str] = &[
 ];
 
 /// Keys that are read for only one of their values or purposes. Their marks in the table explain that.
-const PARTLY: &[&str] = &[
-    "authorizer.class.name",
-    "remote.storage.enable",
-    "inter.broker.listener.name",
-    "security.inter.broker.protocol",
-];
+const PARTLY: &[&str] =
+    &["remote.storage.enable", "inter.broker.listener.name", "security.inter.broker.protocol"];
 
 /// Returns one message for each key whose mark contradicts the code. Errors: a file is unreadable.
 pub fn check() -> anyhow::Result<Vec<String>> {

@@ -58,7 +58,7 @@ compared. `cargo xtask compat` runs all suites, and `cargo xtask compat SUITE` r
 | the records that compaction retains | `compaction` |
 | data directories handed from Kafka to Ottla and back | `directories`, `metadata` |
 | clusters and quorums with both Ottla and Kafka nodes | `mixed`, `quorum` |
-| ACLs, which are stored but not enforced yet | `acls` |
+| ACLs | `acls` |
 
 ## APIs
 

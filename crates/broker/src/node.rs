@@ -48,6 +48,7 @@ use crate::message::{BootedLogDir, NodeMessage, ProducerIdBlock};
 use crate::peer::{PeerChannel, PeerResponse};
 use crate::quota::mutation::MutationQuotas;
 use crate::request::ShardId;
+use crate::security::authorizer::Authorizer;
 use api::DelayedResponse;
 use boot::{
     Directories, Identity, NodeParts, booted_log_dirs, check_no_duplicate_replicas, inventory_or_offline,
@@ -142,6 +143,8 @@ pub struct Node {
     log_dirs: Vec<LogDirHandle>,
     checkpoints: CheckpointWriter,
     published: Arc<MetadataImage>,
+    /// Has the ACLs of `published`, once that has reached the high watermark.
+    authorizer: Authorizer,
     /// Responses that wait for their records to commit, ordered by the offset that they wait for.
     delayed: VecDeque<DelayedResponse>,
     phase: Phase,
@@ -197,6 +200,7 @@ impl Node {
             metadata_dir,
             log_dirs: Vec::new(),
             published,
+            authorizer: Authorizer::unloaded(&config),
             delayed: VecDeque::new(),
             phase,
             shards_ready: BTreeSet::new(),
@@ -230,6 +234,7 @@ impl Node {
         let empty = MetadataImage::default();
         let all = MetadataChanges::between(&empty, &self.published);
         warnings::warn_of_ignored(&empty, &self.published, &all, self.identity.node_id);
+        warnings::warn_of_ignored_acls(&self.authorizer, &self.published, &all);
         if self
             .controller_channel
             .as_ref()
@@ -309,6 +314,7 @@ impl Node {
             return;
         }
         self.now = now;
+        self.authorizer.tick(now.mono);
         let handled = match input {
             NodeInput::FromShard(NodeMessage::Request(request)) => self.request(request),
             NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard }) => {
@@ -594,6 +600,7 @@ impl Node {
         if let Some(committed) = committed {
             self.publish(committed);
         }
+        self.maybe_load_authorizer();
         // Some responses wait only for a control record, such as the first record of an epoch.
         let high_watermark = self.control().metadata_log.high_watermark();
         while self.delayed.front().is_some_and(|delayed| delayed.end_offset <= high_watermark) {
@@ -625,8 +632,12 @@ impl Node {
         let image = Arc::new(committed.image);
         if !committed.changes.is_empty() {
             warnings::warn_of_ignored(&self.published, &image, &committed.changes, self.identity.node_id);
+            warnings::warn_of_ignored_acls(&self.authorizer, &image, &committed.changes);
             let changes = Arc::new(committed.changes);
             self.effects.push_back(NodeEffect::Publish { image: Arc::clone(&image), changes });
+        }
+        if self.authorizer.is_loaded() {
+            self.authorizer.update(&image);
         }
         self.published = image;
         self.maybe_serve();

@@ -161,7 +161,11 @@ impl Shard {
             shard_count: setup.shard_count.max(1),
             identity: setup.identity,
             disk: setup.disk,
-            authorizer: Authorizer::new(&config, &setup.image),
+            // The shard of the controller listeners starts before the node has caught up with the log.
+            authorizer: match setup.id.0 < setup.shard_count.max(1) {
+                true => Authorizer::new(&config, &setup.image),
+                false => Authorizer::unloaded(&config),
+            },
             config,
             source: setup.config_source,
             image: setup.image,
@@ -544,7 +548,9 @@ impl Shard {
 
     /// Applies a new metadata image, from the lowest component upward.
     fn on_metadata(&mut self, image: Arc<MetadataImage>, changes: &MetadataChanges, now: Now) {
-        self.cx.authorizer.update(&image);
+        if changes.caught_up || self.cx.authorizer.is_loaded() {
+            self.cx.authorizer.update(&image);
+        }
         self.cx.image = image;
         self.api.on_metadata();
         self.replicas.apply_metadata(&mut self.cx, changes, now);

@@ -12,6 +12,7 @@ mod alter_partition;
 mod assignment;
 mod brokers;
 mod configs;
+mod delegation_tokens;
 mod directories;
 mod elections;
 mod features;
@@ -33,6 +34,8 @@ use std::sync::Arc;
 pub use access::{AllowAll, MutationQuota, QuotaExceeded, TopicAccess, Unlimited};
 pub use acls::{describe_acls, reject_create_acls, reject_delete_acls};
 pub use configs::check_broker_changes;
+use delegation_tokens::DelegationTokens;
+pub use delegation_tokens::{describe_token, reject_token_creation, token_owner};
 pub use features::KRaftFeature;
 use heartbeats::Heartbeats;
 use ottla_protocol::error::ErrorCode;
@@ -47,7 +50,7 @@ pub use reassignments::list_partition_reassignments;
 
 use crate::api_error::ApiError;
 use crate::bootstrap::{self, BootstrapMetadata};
-use crate::config::{ConfigLayers, ConfigValue, StaticConfig, broker_def, topic_def};
+use crate::config::{ConfigLayers, ConfigValue, DelegationTokenConfig, StaticConfig, broker_def, topic_def};
 use crate::delta::{DeltaError, MetadataChanges};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, MetadataImage, Provenance};
@@ -138,6 +141,7 @@ pub struct Controller {
     /// broker epoch is used instead.
     register_offsets: BTreeMap<BrokerId, Offset>,
     tasks: PeriodicTasks,
+    tokens: DelegationTokens,
 }
 
 impl Controller {
@@ -145,6 +149,8 @@ impl Controller {
     /// `now`.
     #[must_use]
     pub fn new(config: ControllerConfig, image: &MetadataImage, now: Now) -> Self {
+        let tokens =
+            DelegationTokenConfig::resolve(&ConfigLayers::of_static(Arc::clone(&config.static_config)));
         let mut controller = Self {
             config,
             latest: image.clone(),
@@ -153,6 +159,7 @@ impl Controller {
             heartbeats: Heartbeats::default(),
             register_offsets: BTreeMap::new(),
             tasks: PeriodicTasks::NONE,
+            tokens: DelegationTokens::new(tokens, &image.delegation_tokens, now.mono),
         };
         controller.index_names();
         controller.begin_sessions(now.mono);
@@ -222,6 +229,7 @@ impl Controller {
             MetadataRecord::AbortTransaction(_) => {
                 self.latest = self.before_transaction.take().ok_or(DeltaError::NoTransaction)?;
                 self.index_names();
+                self.tokens.index(&self.latest.delegation_tokens);
             }
             _ => {
                 let mut changes = MetadataChanges::default();
@@ -240,6 +248,7 @@ impl Controller {
     }
 
     fn update_indexes(&mut self, offset: Offset, record: &MetadataRecord, changes: &MetadataChanges) {
+        self.tokens.replay(record);
         if let MetadataRecord::RegisterBroker(broker) = record {
             self.register_offsets.insert(BrokerId(broker.broker_id), offset);
         }

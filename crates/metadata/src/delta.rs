@@ -46,6 +46,9 @@ pub struct MetadataChanges {
     pub scram: bool,
     /// Whether delegation tokens changed.
     pub delegation_tokens: bool,
+    /// Whether the newer image is the first since the node's start to reach the high watermark. Only a node
+    /// with an authorizer reports this.
+    pub caught_up: bool,
 }
 
 impl MetadataChanges {

@@ -149,6 +149,12 @@ impl MetadataVersion {
         self.0 >= 11
     }
 
+    /// Returns `true` if the metadata log may contain delegation tokens.
+    #[must_use]
+    pub fn is_delegation_token_supported(self) -> bool {
+        self.0 >= 14
+    }
+
     /// Returns `true` if metadata transactions may be written (KIP-868).
     #[must_use]
     pub fn is_metadata_transaction_supported(self) -> bool {

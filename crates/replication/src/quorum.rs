@@ -111,6 +111,8 @@ pub struct Quorum {
     state: State,
     /// Offset below which all records are known to be committed. Never decreases.
     high_watermark: Option<Offset>,
+    /// See [`Self::is_caught_up`].
+    is_caught_up: bool,
     /// The nodes that have ever registered as controllers, as reported by the host.
     controllers: BTreeSet<BrokerId>,
     /// See [`Self::last_leader_contact`].
@@ -147,6 +149,7 @@ impl Quorum {
             election: durable.unwrap_or(ElectionState::FIRST),
             state: State::unattached(Monotonic::NEVER),
             high_watermark: None,
+            is_caught_up: false,
             controllers: BTreeSet::new(),
             last_leader_contact: None,
             random: Random::new(seed),
@@ -276,6 +279,13 @@ impl Quorum {
     #[must_use]
     pub fn high_watermark(&self) -> Option<Offset> {
         self.high_watermark
+    }
+
+    /// Returns `true` once [`Self::high_watermark`] has reached that of a leader, so that it covers every
+    /// record that was committed before this replica started.
+    #[must_use]
+    pub fn is_caught_up(&self) -> bool {
+        self.is_caught_up
     }
 
     /// Returns the history of voter sets and `kraft.version` levels.

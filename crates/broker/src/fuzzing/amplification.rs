@@ -107,7 +107,7 @@ impl Fixture {
 }
 
 fn start_controller() -> NodeHost {
-    let properties = "log.dirs=/data\nottla.allow.unenforced.security=true\n\
+    let properties = "log.dirs=/data\nsuper.users=User:ANONYMOUS\n\
                       authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
     let setup = node::setup(1, "broker,controller", [9092, 9093], properties);
     let mut host = NodeHost::boot(&SimulatedDisk::new(1), &setup, START, 1).expect("the configs are valid");

@@ -2,8 +2,10 @@
 //! records are committed.
 
 mod acls;
+mod authorization;
 mod cluster;
 mod configs;
+mod delegation_tokens;
 mod features;
 mod limits;
 mod quorum;
@@ -31,7 +33,7 @@ use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 use ottla_protocol::wire::{Reader, Writer};
 
-use super::controller::with_context;
+use super::controller::{QuorumController, with_context};
 use super::{Node, NodeEffect, NodeFailure, Phase};
 use crate::message::{NodeRequest, NodeResponse, ProducerIdBlock};
 use crate::node::forward::envelope;
@@ -154,7 +156,13 @@ fn error_frame(request: &NodeRequest, code: ErrorCode) -> Option<Vec<u8>> {
 
 /// Returns `true` if every node serves the API from its committed state.
 fn is_served_by_any_node(api: ApiKey) -> bool {
-    matches!(api, ApiKey::DescribeAcls | ApiKey::DescribeClientQuotas | ApiKey::DescribeCluster)
+    matches!(
+        api,
+        ApiKey::DescribeAcls
+            | ApiKey::DescribeClientQuotas
+            | ApiKey::DescribeCluster
+            | ApiKey::DescribeDelegationToken
+    )
 }
 
 /// Encodes a complete response frame. Returns `None` if the response is too large for a frame.
@@ -173,18 +181,27 @@ impl Node {
         let api = request.context.api_key;
         let is_on_controller_listener =
             self.controller_listeners.iter().any(|name| **name == *request.context.listener);
-        let Some(control) = &mut self.control else {
+        let Some(is_active) = self.control.as_ref().map(QuorumController::is_active) else {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
+        let listener = if is_on_controller_listener { Listener::Controller } else { Listener::Broker };
+        let is_from_client = request.envelope.is_none() && !is_on_controller_listener;
+        let is_for_other_node = is_from_client && !is_active && !is_served_by_any_node(api);
+        if !is_for_other_node && let Err(code) = self.authorize(&request.context, listener) {
+            self.effects.push_back(respond(&request, error_frame(&request, code)));
+            return Ok(());
+        }
         if limits::is_too_large(&request, &mut self.rejection_log, self.now.mono) {
             let frame = error_frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         }
         if is_on_controller_listener && route(api).handler(Listener::Controller) == Some(Handler::Quorum) {
-            control.metadata_log.add_known_controllers(self.published.cluster.controllers.keys().copied());
-            return Ok(control.metadata_log.request(request, self.now)?);
+            let (published, now) = (Arc::clone(&self.published), self.now);
+            let metadata_log = &mut self.control().metadata_log;
+            metadata_log.add_known_controllers(published.cluster.controllers.keys().copied());
+            return Ok(metadata_log.request(request, now)?);
         }
         if self.controller_channel.is_none() && self.phase != Phase::Running {
             // The broker is about to close its connections.
@@ -195,8 +212,10 @@ impl Node {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         }
-        let is_from_client = request.envelope.is_none() && !is_on_controller_listener;
-        let is_active = control.is_active();
+        if let Some(rejection) = self.token_rejection(&request) {
+            self.effects.push_back(rejection);
+            return Ok(());
+        }
         let is_served_here = is_active
             || is_served_by_any_node(api)
             || (is_from_client && self.responds_without_controller(&request));
@@ -213,6 +232,15 @@ impl Node {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
+        self.run_handler(handler, request, is_from_client)
+    }
+
+    fn run_handler(
+        &mut self,
+        handler: NodeApi,
+        request: NodeRequest,
+        is_from_client: bool,
+    ) -> Result<(), NodeFailure> {
         match handler {
             NodeApi::CreateTopics => {
                 let timeout = |request: &CreateTopicsRequest| request.timeout_ms;
@@ -240,13 +268,13 @@ impl Node {
             }
             NodeApi::UpdateFeatures => self.update_features(request),
             NodeApi::AlterConfigs => {
-                let local = self.local_configs(is_from_client);
+                let local = self.local_configs(&request, is_from_client);
                 self.decide(request, |controller, request, context| {
                     configs::alter_configs(controller, &local, request, context)
                 })
             }
             NodeApi::IncrementalAlterConfigs => {
-                let local = self.local_configs(is_from_client);
+                let local = self.local_configs(&request, is_from_client);
                 let decided = self.decide(request, |controller, request, context| {
                     configs::incremental_alter_configs(controller, &local, request, context)
                 });
@@ -265,6 +293,28 @@ impl Node {
             }
             NodeApi::DescribeAcls => {
                 self.describe_acls(&request);
+                Ok(())
+            }
+            NodeApi::CreateDelegationToken => {
+                let user = request.context.principal.clone();
+                self.decide(request, |controller, request, context| {
+                    controller.create_delegation_token(request, user.name(), context)
+                })
+            }
+            NodeApi::RenewDelegationToken => {
+                let user = request.context.principal.clone();
+                self.decide(request, |controller, request, context| {
+                    controller.renew_delegation_token(request, user.name(), context)
+                })
+            }
+            NodeApi::ExpireDelegationToken => {
+                let user = request.context.principal.clone();
+                self.decide(request, |controller, request, context| {
+                    controller.expire_delegation_token(request, user.name(), context)
+                })
+            }
+            NodeApi::DescribeDelegationToken => {
+                self.describe_delegation_tokens(&request);
                 Ok(())
             }
             NodeApi::UnregisterBroker => {
@@ -318,20 +368,20 @@ impl Node {
         let (mut reader, version) = (Reader::new(&request.body), request.context.api_version);
         match request.context.api_key {
             ApiKey::IncrementalAlterConfigs => IncrementalAlterConfigsRequest::decode(&mut reader, version)
-                .is_ok_and(|body| configs::is_for_broker_alone(&body, &self.local_configs(true))),
+                .is_ok_and(|body| configs::is_for_broker_alone(&body, &self.local_configs(request, true))),
             ApiKey::AlterConfigs => AlterConfigsRequest::decode(&mut reader, version)
-                .is_ok_and(|body| configs::is_rejected_by_broker(&body, &self.local_configs(true))),
+                .is_ok_and(|body| configs::is_rejected_by_broker(&body, &self.local_configs(request, true))),
             _ => false,
         }
     }
 
-    fn local_configs(&mut self, is_from_client: bool) -> configs::Local {
+    fn local_configs(&mut self, request: &NodeRequest, is_from_client: bool) -> configs::Local {
         let (node_id, log_levels) = (self.identity.node_id, Arc::clone(&self.log_levels));
-        let published = Arc::clone(&self.published);
+        let (published, access) = (Arc::clone(&self.published), self.access(&request.context));
         let control = self.control();
         let is_active = control.is_active();
         let layers = control.layers(if is_active { control.controller.image() } else { &published });
-        configs::Local { node_id, is_from_client, is_active, layers, log_levels }
+        configs::Local { node_id, is_from_client, is_active, layers, log_levels, access }
     }
 
     /// Unwraps a request that another broker has forwarded, and handles it as if the client had sent it to
@@ -408,9 +458,10 @@ impl Node {
         };
         let (now, seed) = (self.now, self.random.next_u64());
         let mut quota = self.mutation_quotas.of(&self.published.client_quotas, &request.context, now.mono);
+        let access = self.access(&request.context);
         let controller = &self.control().controller;
         let mut outcome = with_context(now, seed, version, |context| {
-            decide(controller, &body, &mut RequestContext { quota: &mut quota, ..*context })
+            decide(controller, &body, &mut RequestContext { access: &access, quota: &mut quota, ..*context })
         });
         outcome.response.set_throttle_time_ms(quota.throttle_time_ms());
         let is_allowed = self.size_limit.allows(&outcome.records, &self.published);

@@ -18,11 +18,13 @@ use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame;
 use ottla_protocol::messages::Message;
+use ottla_protocol::messages::create_topics_response::CreateTopicsResponse;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::wire::{Reader, Writer};
 
 use crate::message::NodeRequest;
 use crate::request::RequestContext;
+use crate::security::Principal;
 
 /// Maximum number of queued and in-flight requests. Their bodies are already charged to their connections'
 /// memory budgets.
@@ -99,7 +101,7 @@ impl Forwarder {
         let (id, next) = self.requests.iter_mut().find(|(_, request)| !request.is_sent)?;
         next.is_sent = true;
         let context = &next.request.context;
-        let (api_key, api_version, body) = if is_client_api(context.api_key) {
+        let (api_key, api_version, body) = if needs_envelope(context) {
             let mut body = Writer::new();
             envelope::seal(&next.request).encode(&mut body, ENVELOPE_VERSION);
             (ApiKey::Envelope, ENVELOPE_VERSION, Bytes::from(body.into_vec()))
@@ -114,7 +116,7 @@ impl Forwarder {
     pub fn on_response(&mut self, id: u64, body: &Bytes, now: Monotonic) -> Option<Forwarded> {
         let sent = self.requests.get(&id)?;
         let context = &sent.request.context;
-        let result = if is_client_api(context.api_key) {
+        let result = if needs_envelope(context) {
             envelope::open_response(body, ENVELOPE_VERSION)
         } else {
             inter_node_response(context, body)
@@ -173,17 +175,24 @@ impl Forwarder {
     }
 }
 
-/// Returns `true` for client APIs, whose requests are sent in envelopes.
-fn is_client_api(api: ApiKey) -> bool {
-    api.is_forwardable() && !api.is_cluster_action()
+/// Returns `true` for a request on behalf of a client. The controller authorizes any other with the principal
+/// of the connection, which is this node's.
+fn needs_envelope(context: &RequestContext) -> bool {
+    let api = context.api_key;
+    context.principal != Principal::Internal && api.is_forwardable() && !api.is_cluster_action()
 }
 
-/// Builds the response frame of an inter-node request. All such responses begin with a throttle time and an
-/// error code.
+/// Builds the response frame of a request that was sent without an envelope.
 fn inter_node_response(context: &RequestContext, body: &Bytes) -> Result<Vec<u8>, ErrorCode> {
-    let mut reader = Reader::new(body);
-    let code = reader.i32().and_then(|_| reader.i16()).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
-    if ErrorCode::from(code) == ErrorCode::NOT_CONTROLLER {
+    let mut reader = Reader::new(body).trusted();
+    let code = if context.api_key == ApiKey::CreateTopics {
+        let response = CreateTopicsResponse::decode(&mut reader, context.api_version);
+        response.map(|response| response.topics.first().map_or(0, |topic| topic.error_code))
+    } else {
+        // The responses of all inter-node APIs begin with a throttle time and an error code.
+        reader.i32().and_then(|_| reader.i16())
+    };
+    if ErrorCode::from(code.map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?) == ErrorCode::NOT_CONTROLLER {
         return Err(ErrorCode::NOT_CONTROLLER);
     }
     let mut writer = Writer::with_capacity(body.len() + 16);

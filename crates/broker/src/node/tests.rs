@@ -1,6 +1,7 @@
 //! Scenarios of the whole control plane on a simulated disk.
 
 mod api;
+mod authorization;
 mod boot;
 mod cluster;
 mod configs;

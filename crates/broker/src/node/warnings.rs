@@ -10,6 +10,8 @@ use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::{ConfigResource, ConfigResourceType, FeaturesImage, MetadataImage};
 use ottla_protocol::types::BrokerId;
 
+use crate::security::authorizer::Authorizer;
+
 /// Logs a warning for each ignored setting that differs between `before` and `after`.
 pub(super) fn warn_of_ignored(
     before: &MetadataImage,
@@ -17,9 +19,6 @@ pub(super) fn warn_of_ignored(
     changes: &MetadataChanges,
     node_id: BrokerId,
 ) {
-    if changes.acls && after.acls != Default::default() {
-        tracing::warn!("ACLs are stored but not enforced: every client has full access");
-    }
     let own = ConfigResource::broker(node_id);
     let applies = |resource: &&ConfigResource| {
         resource.kind != ConfigResourceType::Broker || resource.name.is_empty() || **resource == own
@@ -38,6 +37,17 @@ pub(super) fn warn_of_ignored(
                 tracing::warn!(%resource, %key, reason, "dynamic config has no effect");
             }
         }
+    }
+}
+
+/// Warns if the cluster has ACLs and this node has no authorizer.
+pub(super) fn warn_of_ignored_acls(
+    authorizer: &Authorizer,
+    image: &MetadataImage,
+    changes: &MetadataChanges,
+) {
+    if changes.acls && !authorizer.is_enabled() && !image.acls.by_id().is_empty() {
+        tracing::warn!("ACLs have no effect without authorizer.class.name: every client has full access");
     }
 }
 

@@ -194,10 +194,10 @@ route_table! {
     DescribeLogDirs:               Shard      -      Split        Request  Never   [Describe Cluster];
     SaslAuthenticate:              Shard      Shard  None         Request  Never   [];
     CreatePartitions:              Node       Node   None         Mutation Never   [Alter Topic];
-    CreateDelegationToken:         -          -      None         Request  Never   [];
-    RenewDelegationToken:          -          -      None         Request  Never   [];
-    ExpireDelegationToken:         -          -      None         Request  Never   [];
-    DescribeDelegationToken:       -          -      None         Request  Never   [];
+    CreateDelegationToken:         Node       Node   None         Request  Never   [CreateTokens User];
+    RenewDelegationToken:          Node       Node   None         Request  Never   [];
+    ExpireDelegationToken:         Node       Node   None         Request  Never   [];
+    DescribeDelegationToken:       Node       -      None         Request  Never   [Describe DelegationToken, DescribeTokens User];
     DeleteGroups:                  Group      -      Coordinators Request  Never   [Delete Group];
     ElectLeaders:                  Node       Node   None         Request  Never   [Alter Cluster];
     IncrementalAlterConfigs:       Node       Node   None         Request  Never   [AlterConfigs Cluster, AlterConfigs Topic, AlterConfigs Group];
@@ -263,29 +263,15 @@ mod tests {
             let apis = ApiKey::ALL.iter().copied();
             apis.filter(|api| is_served(*api, listener) != api.is_served_on(listener)).collect()
         };
-        assert_eq!(
-            differences(Listener::Broker),
-            [
-                ApiKey::CreateDelegationToken,
-                ApiKey::RenewDelegationToken,
-                ApiKey::ExpireDelegationToken,
-                ApiKey::DescribeDelegationToken,
-            ]
-        );
+        assert_eq!(differences(Listener::Broker), []);
         assert_eq!(
             differences(Listener::Controller),
-            [
-                ApiKey::CreateDelegationToken,
-                ApiKey::RenewDelegationToken,
-                ApiKey::ExpireDelegationToken,
-                ApiKey::DescribeDelegationToken,
-                ApiKey::DescribeUserScramCredentials,
-            ]
+            [ApiKey::DescribeDelegationToken, ApiKey::DescribeUserScramCredentials,]
         );
     }
 
     #[test]
-    fn only_connection_setup_and_telemetry_apis_need_no_permission() {
+    fn only_connection_setup_token_renewal_and_telemetry_need_no_permission() {
         let is_open = |api: &ApiKey| {
             is_served(*api, Listener::Broker) && route(*api).permissions(Listener::Broker).is_empty()
         };
@@ -296,6 +282,8 @@ mod tests {
                 ApiKey::SaslHandshake,
                 ApiKey::ApiVersions,
                 ApiKey::SaslAuthenticate,
+                ApiKey::RenewDelegationToken,
+                ApiKey::ExpireDelegationToken,
                 ApiKey::DescribeCluster,
                 ApiKey::GetTelemetrySubscriptions,
                 ApiKey::PushTelemetry

@@ -11,6 +11,7 @@ use ottla_metadata::authorizer::{self, Requester, Rule};
 pub(crate) use ottla_metadata::authorizer::{CLUSTER_NAME, ResourceType};
 use ottla_metadata::config::{AuthorizerConfig, BrokerConfig};
 use ottla_metadata::image::{AclsImage, MetadataImage};
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
 
 use super::Principal;
@@ -73,6 +74,24 @@ impl Authorizer {
     /// Returns `true` if `authorizer.class.name` is set.
     pub fn is_enabled(&self) -> bool {
         self.0.is_some()
+    }
+
+    /// Returns `false` between [`Self::unloaded`] and the first [`Self::update`].
+    pub fn is_loaded(&self) -> bool {
+        self.0.as_ref().is_none_or(|policy| policy.acls.is_some())
+    }
+
+    /// Checks that the request can be decided yet.
+    ///
+    /// Errors: `UNKNOWN_SERVER_ERROR`, as for Kafka's `AuthorizerNotReadyException`, if the ACLs are not loaded
+    /// and the principal is not a super user.
+    pub fn check_ready(&self, context: &RequestContext) -> Result<(), ErrorCode> {
+        match self.policy(context) {
+            Some(Policy { acls: None, config, .. }) if !config.is_super_user(context.principal.name()) => {
+                Err(ErrorCode::UNKNOWN_SERVER_ERROR)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns `true` if the request needs no check for any resource: there is no authorizer, or the

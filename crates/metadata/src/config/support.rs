@@ -9,10 +9,11 @@ use super::validate::is_true;
 use super::{
     ConfigDef, ConfigLayers, ConfigValue, StaticConfigError, Status, broker_def, describe, placeholders,
 };
+use crate::authorizer::STANDARD_AUTHORIZER;
 use crate::image::{ConfigResourceType, SecurityProtocol};
 
 const AUTHORIZER: &str = "authorizer.class.name";
-const ALLOW_UNENFORCED: &str = "ottla.allow.unenforced.security";
+const IGNORE_DYNAMIC: &str = "ottla.ignore.unsupported.dynamic.configs";
 const CONFIG_PROVIDERS: &str = "config.providers";
 /// Keys that take effect only for one mechanism of one listener.
 const MECHANISM_KEYS: [&str; 2] = ["sasl.jaas.config", "sasl.server.callback.handler.class"];
@@ -23,21 +24,18 @@ const LOGIN_KEYS: [&str; 2] = ["connections.max.reauth.ms", "connection.failed.a
 ///
 /// Errors: [`StaticConfigError::Unsupported`] for the first setting that Ottla rejects.
 pub fn check(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
-    let is_unenforced_allowed = layers.static_config().get(ALLOW_UNENFORCED).is_some_and(is_true);
     for (key, value) in layers.static_config().iter() {
-        if !(key == AUTHORIZER && is_unenforced_allowed) {
-            check_value(key, value).map_err(StaticConfigError::Unsupported)?;
-        }
+        check_value(key, value).map_err(StaticConfigError::Unsupported)?;
     }
     // A dynamic config can only be deleted while the cluster runs, so there must be a way to start with it.
-    if is_unenforced_allowed {
+    if layers.static_config().get(IGNORE_DYNAMIC).is_some_and(is_true) {
         return Ok(());
     }
     let mut dynamic = layers.cluster_default().iter().chain(layers.broker());
     let checked = dynamic.try_for_each(|(key, value)| check_value(key, value).and(check_not_sasl(key)));
     checked.map_err(|reason| {
         StaticConfigError::Unsupported(format!(
-            "{reason}. It is a dynamic broker config: start once with {ALLOW_UNENFORCED}=true and delete it \
+            "{reason}. It is a dynamic broker config: start once with {IGNORE_DYNAMIC}=true and delete it \
              with kafka-configs.sh"
         ))
     })
@@ -98,14 +96,14 @@ fn has_mechanism_prefix(key: &str, name: &str) -> bool {
 
 fn check_value(key: &str, value: &str) -> Result<(), String> {
     match broker_def(listener_scoped(key).unwrap_or(key)) {
-        Some(def @ ConfigDef { status: Status::Rejected(reason), .. }) if !is_default(def, value) => {
-            let remedy = match key {
-                AUTHORIZER => {
-                    format!("Remove the key, or set {ALLOW_UNENFORCED}=true to run without access control")
-                }
-                _ => "Remove the key, or keep this node on Apache Kafka".to_owned(),
-            };
-            Err(format!("{key} is not supported: {reason}. {remedy}"))
+        Some(def @ ConfigDef { status: Status::Rejected(reason), .. }) if !is_default(def, value) => Err(
+            format!("{key} is not supported: {reason}. Remove the key, or keep this node on Apache Kafka"),
+        ),
+        Some(def) if def.name == AUTHORIZER && !["", STANDARD_AUTHORIZER].contains(&value.trim()) => {
+            Err(format!(
+                "{key} is not supported: Java classes cannot be loaded. Set it to {STANDARD_AUTHORIZER}, \
+                 which is built in, or keep this node on Apache Kafka"
+            ))
         }
         _ => Ok(()),
     }
@@ -150,7 +148,7 @@ mod tests {
     #[test]
     fn unsupported_security_settings_fail_startup() {
         for setting in [
-            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "authorizer.class.name=kafka.security.authorizer.AclAuthorizer",
             "create.topic.policy.class.name=a.Policy",
             "alter.config.policy.class.name=a.Policy",
             "client.quota.callback.class=a.Quota",
@@ -163,9 +161,9 @@ mod tests {
             let (key, _) = setting.split_once('=').unwrap();
             let error = check(&layers(setting)).unwrap_err().to_string();
             assert!(error.starts_with(&format!("{key} is not supported: ")), "{error}");
-            let allowed = check(&layers(&format!("{setting}\n{ALLOW_UNENFORCED}=true")));
-            assert_eq!(allowed.is_ok(), key == AUTHORIZER, "{key}");
+            assert!(check(&layers(&format!("{setting}\n{IGNORE_DYNAMIC}=true"))).is_err(), "{key}");
         }
+        assert_eq!(check(&layers(&format!("{AUTHORIZER}={STANDARD_AUTHORIZER}"))), Ok(()));
     }
 
     #[test]

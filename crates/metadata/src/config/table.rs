@@ -17,17 +17,16 @@ use super::definition::Validator::{
 };
 use super::definition::{ConfigDef, ConfigType, DefaultValue, Status, UpdateMode, Validator};
 
-const AUTHORIZATION: &str = "ACLs are stored but not enforced yet, so every client has full access";
 const CLIENT_TAGS: &str = "the task assignor does not use client tags yet";
 const LIMITS: &str = "this limit is not enforced yet";
 const PREALLOCATE: &str = "segment files grow as they are written";
 const SASL: &str = "SASL is not supported yet";
 const TELEMETRY: &str = "client telemetry is not collected yet";
 const TIERED: &str = "tiered storage is not served yet";
-const TOKENS: &str = "delegation tokens are not supported yet";
 const UNSTABLE: &str = "unstable versions are not supported yet";
 const WARMUP: &str = "warm-up tasks are not assigned yet";
 
+const EARLY_START: &str = "only controller listeners open early, for super users until the ACLs are loaded";
 const JVM: &str = "it tunes a part of the Java broker that Ottla does not have";
 const LOAD_BUFFER: &str = "coordinator logs are loaded incrementally, regardless of their size";
 const METRICS: &str = "metrics are served over HTTP, not through Java reporters";
@@ -74,7 +73,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("alter.config.policy.class.name", Class, Null, Any, ReadOnly, "config change policy plug-in (runs on controller)", Rejected(PLUGIN)),
     key("alter.log.dirs.replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "number of quota windows for moves between log directories", NotApplicable(NO_WINDOWS)),
     key("alter.log.dirs.replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "length of a quota window for moves between log directories", NotApplicable(NO_WINDOWS)),
-    key("authorizer.class.name", String, Text(""), Any, ReadOnly, "authorizer class; empty = no authorization (StandardAuthorizer is org.apache.kafka.metadata.authorizer.StandardAuthorizer)", Rejected(AUTHORIZATION)),
+    key("authorizer.class.name", String, Text(""), Any, ReadOnly, "org.apache.kafka.metadata.authorizer.StandardAuthorizer enforces ACLs, with super.users and allow.everyone.if.no.acl.found; empty = no authorization; other classes are rejected", Implemented),
     key("auto.create.topics.enable", Boolean, Text("true"), Any, ReadOnly, "create unknown topics named in Metadata requests", Implemented),
     key("auto.leader.rebalance.enable", Boolean, Text("true"), Any, ReadOnly, "periodically move leadership back to preferred replicas", Implemented),
     key("background.threads", Int, Text("10"), AtLeast(1.0), ClusterWide, "scheduler threads", NotApplicable(SHARDS)),
@@ -112,13 +111,13 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("cordoned.log.dirs", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "log directories that get no new replicas; * = all (KIP-1066)", Implemented),
     key("create.topic.policy.class.name", Class, Null, Any, ReadOnly, "topic creation policy plug-in (runs on controller)", Rejected(PLUGIN)),
     key("default.replication.factor", Int, Text("1"), Any, ReadOnly, "replication factor of topics that are auto-created or created with -1", Implemented),
-    key("delegation.token.expiry.check.interval.ms", Long, Text("3600000"), AtLeast(1.0), ReadOnly, "interval between removals of expired tokens", NotYet(TOKENS)),
-    key("delegation.token.expiry.time.ms", Long, Text("86400000"), AtLeast(1.0), ReadOnly, "default time until a token must be renewed", NotYet(TOKENS)),
-    key("delegation.token.max.lifetime.ms", Long, Text("604800000"), AtLeast(1.0), ReadOnly, "maximum lifetime of a token", NotYet(TOKENS)),
-    key("delegation.token.secret.key", Password, Null, Any, ReadOnly, "HMAC master key, the same on all nodes; unset = tokens disabled", NotYet(TOKENS)),
+    key("delegation.token.expiry.check.interval.ms", Long, Text("3600000"), AtLeast(1.0), ReadOnly, "interval between removals of expired tokens", Implemented),
+    key("delegation.token.expiry.time.ms", Long, Text("86400000"), AtLeast(1.0), ReadOnly, "default time until a token must be renewed", Implemented),
+    key("delegation.token.max.lifetime.ms", Long, Text("604800000"), AtLeast(1.0), ReadOnly, "maximum lifetime of a token", Implemented),
+    key("delegation.token.secret.key", Password, Null, Any, ReadOnly, "HMAC master key, the same on all nodes; unset = tokens disabled", Implemented),
     key("delete.records.purgatory.purge.interval.requests", Int, Text("1"), Any, ReadOnly, "number of requests between purges of the purgatory", NotApplicable(PURGATORY)),
     key("delete.topic.enable", Boolean, Text("true"), Any, ReadOnly, "allow topic deletion; if false, DeleteTopics returns TOPIC_DELETION_DISABLED", Implemented),
-    key("early.start.listeners", List, Null, ListOf(AllowEmpty, &[]), ReadOnly, "listeners opened before the authorizer is ready (default: controller listeners)", NotYet(AUTHORIZATION)),
+    key("early.start.listeners", List, Null, ListOf(AllowEmpty, &[]), ReadOnly, "listeners opened before the authorizer is ready (default: controller listeners)", NotApplicable(EARLY_START)),
     key("errors.deadletterqueue.auto.create.topics.enable", Boolean, Text("false"), Any, ClusterWide, "create a share group's dead-letter topic if it does not exist", Implemented),
     key("errors.deadletterqueue.topic.name.prefix", String, Text("dlq."), Any, ClusterWide, "required prefix of dead-letter topics; empty = any name", Implemented),
     key("fetch.max.bytes", Int, Text("57671680"), AtLeast(1024.0), ReadOnly, "maximum size of a Fetch response", Implemented),
@@ -545,9 +544,9 @@ pub(super) static DYNAMIC_ONLY_BROKER_CONFIGS: [ConfigDef; 3] = [
 #[rustfmt::skip]
 pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 8] = [
     key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "durability of a record acknowledged with acks=all: synced = fdatasync on every in-sync replica, replicated = in the page cache of every in-sync replica, auto = synced if min.insync.replicas is 1 or ELR is disabled, otherwise replicated", Implemented),
-    key("ottla.allow.unenforced.security", Boolean, Text("false"), Any, ReadOnly, "start although authorizer.class.name is set, or a rejected key is stored as a dynamic config; neither is enforced", Implemented),
     key("ottla.coordinator.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ClusterWide, "estimated memory of a broker's groups, offsets, transactions and share state at which new groups, members and transactional ids are rejected; existing ones may exceed it by 25%; 0 = a quarter of the memory", Implemented),
     key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "free space on a log directory's file system that is reserved for the broker's own writes and not available to producers; at most 5% of the file system", Implemented),
+    key("ottla.ignore.unsupported.dynamic.configs", Boolean, Text("false"), Any, ReadOnly, "start although a rejected key is stored as a dynamic broker config, so that it can be deleted; the key has no effect", Implemented),
     key("ottla.initial.broker.count", Int, Text("0"), AtLeast(0.0), ReadOnly, "number of brokers that ottla.replication.factor.max assumes while fewer are registered; --join sets it on the node that forms a cluster", Implemented),
     key("ottla.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "maximum bytes that connections may buffer for their clients; 0 = a quarter of the memory", Implemented),
     key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "internal topics and topics without a replication factor get one replica per registered broker, up to this number, unless Kafka's key for them is set; internal topics grow as brokers join; 0 = off", Implemented),

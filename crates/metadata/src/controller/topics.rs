@@ -57,6 +57,7 @@ impl Controller {
                 && context.access.may_create(&topic.name)
         };
         let accepted: Vec<&CreatableTopic> = request.topics.iter().filter(is_accepted).collect();
+        let accepted_names: BTreeSet<&str> = accepted.iter().map(|topic| topic.name.as_str()).collect();
         let mut topics = match creation.create_all(&accepted, context) {
             Ok(topics) => topics,
             Err(error) => {
@@ -71,7 +72,7 @@ impl Controller {
             if *name == topic_name::CLUSTER_METADATA {
                 let reason = format!("Creation of internal topic {name} is prohibited.");
                 topics.push(error_result(name, &ApiError::invalid_request(reason)));
-            } else if !context.access.may_create(name) {
+            } else if !accepted_names.contains(name) {
                 let error = ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, "Authorization failed.");
                 topics.push(error_result(name, &error));
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 use ottla_protocol::messages::access_control_entry_record::AccessControlEntryRecord;
+use ottla_protocol::messages::delegation_token_record::DelegationTokenRecord;
 use ottla_protocol::types::Uuid;
 
 use crate::authorizer::index::AclIndex;
@@ -146,6 +147,27 @@ pub struct DelegationToken {
     pub max_timestamp: i64,
     /// Time after which it is invalid unless renewed.
     pub expiration_timestamp: i64,
+}
+
+impl DelegationToken {
+    /// Returns the record that creates or replaces this token with the given id.
+    #[must_use]
+    pub fn record(&self, id: &str) -> DelegationTokenRecord {
+        DelegationTokenRecord {
+            owner: self.owner.clone(),
+            requester: self.requester.clone(),
+            renewers: self.renewers.clone(),
+            issue_timestamp: self.issue_timestamp,
+            max_timestamp: self.max_timestamp,
+            expiration_timestamp: self.expiration_timestamp,
+            token_id: id.to_owned(),
+        }
+    }
+
+    /// Returns the owner, the requester and the renewers.
+    pub fn principals(&self) -> impl Iterator<Item = &String> {
+        [&self.owner, &self.requester].into_iter().chain(&self.renewers)
+    }
 }
 
 /// All delegation tokens.

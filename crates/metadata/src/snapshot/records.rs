@@ -4,7 +4,6 @@
 
 use ottla_protocol::messages::client_quota_record::{ClientQuotaRecord, EntityData};
 use ottla_protocol::messages::config_record::ConfigRecord;
-use ottla_protocol::messages::delegation_token_record::DelegationTokenRecord;
 use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::messages::partition_record::PartitionRecord;
@@ -196,18 +195,7 @@ fn security(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
         };
         records.push(record.into());
     }
-    for (id, token) in &image.delegation_tokens.by_id {
-        let record = DelegationTokenRecord {
-            owner: token.owner.clone(),
-            requester: token.requester.clone(),
-            renewers: token.renewers.clone(),
-            issue_timestamp: token.issue_timestamp,
-            max_timestamp: token.max_timestamp,
-            expiration_timestamp: token.expiration_timestamp,
-            token_id: id.to_string(),
-        };
-        records.push(record.into());
-    }
+    records.extend(image.delegation_tokens.by_id.iter().map(|(id, token)| token.record(id).into()));
 }
 
 fn broker_ids(ids: &[BrokerId]) -> Vec<i32> {

@@ -4,19 +4,13 @@ use ottla_protocol::messages::metadata_request::MetadataRequest;
 
 use crate::harness::Server;
 
-const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-
 #[tokio::test]
-async fn authorizer_fails_startup_unless_unenforced_security_is_allowed() {
-    let mut server = Server::new(1).set("authorizer.class.name", AUTHORIZER);
+async fn custom_authorizer_fails_startup() {
+    let mut server = Server::new(1).set("authorizer.class.name", "com.example.Authorizer");
     server.spawn();
     assert!(!server.wait_for_exit().await.success());
     assert!(server.output().contains("authorizer.class.name is not supported"));
     assert!(!server.path("data").exists());
-
-    let mut server = server.set("ottla.allow.unenforced.security", "true");
-    server.start().await;
-    assert!(server.output().contains("ACLs are stored but not enforced"));
 }
 
 #[tokio::test]

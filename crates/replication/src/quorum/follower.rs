@@ -248,6 +248,7 @@ impl Quorum {
             self.append_fetched(&partition.records.unwrap_or_default());
             if partition.high_watermark >= 0 {
                 self.advance_high_watermark(Offset(partition.high_watermark).min(self.log.end_offset()));
+                self.is_caught_up |= Offset(partition.high_watermark) <= self.log.end_offset();
             }
         }
         let fetch_timeout = self.config.limits.fetch_timeout;

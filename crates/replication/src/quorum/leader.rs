@@ -293,6 +293,7 @@ impl Quorum {
             }));
         }
         leader.high_watermark = Some(offset);
+        self.is_caught_up = true;
         self.advance_high_watermark(offset);
         self.on_committed(offset, now);
     }

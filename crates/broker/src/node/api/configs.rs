@@ -1,6 +1,9 @@
 //! AlterConfigs and IncrementalAlterConfigs: the broker validates its own resources before the controller
 //! decides on the rest.
 //!
+//! A resource is authorized before it is validated, because a validation error can reveal the broker's
+//! configuration (CVE-2026-112375).
+//!
 //! Source: Kafka `ConfigAdminManager`, `RuntimeLoggerManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +13,7 @@ use ottla_metadata::api_error::{ApiError, code_and_message};
 use ottla_metadata::config::{ConfigLayers, validate};
 use ottla_metadata::controller::{Controller, Outcome, RequestContext, check_broker_changes};
 use ottla_metadata::image::ConfigResourceType;
+use ottla_protocol::api::Listener;
 use ottla_protocol::messages::alter_configs_request::{
     AlterConfigsRequest, AlterConfigsResource as LegacyResource,
 };
@@ -24,6 +28,7 @@ use ottla_protocol::messages::incremental_alter_configs_response::{
 };
 use ottla_protocol::types::BrokerId;
 
+use super::authorization::Access;
 use crate::config::log_levels::{LevelChange, LogLevels};
 
 /// Operation codes of IncrementalAlterConfigs.
@@ -41,7 +46,8 @@ pub(super) fn is_for_broker_alone(request: &IncrementalAlterConfigsRequest, loca
     let is_rejected = |resource: &AlterConfigsResource| {
         !is_local(resource)
             && first(resource.resource_type, &resource.resource_name)
-            && local.check(resource).is_err()
+            && (!local.may_change(resource.resource_type, &resource.resource_name)
+                || local.check(resource).is_err())
     };
     (!request.resources.is_empty() && request.resources.iter().all(is_local))
         || request.resources.iter().any(is_rejected)
@@ -52,7 +58,9 @@ pub(super) fn is_for_broker_alone(request: &IncrementalAlterConfigsRequest, loca
 pub(super) fn is_rejected_by_broker(request: &AlterConfigsRequest, local: &Local) -> bool {
     let mut first = first_of_each();
     request.resources.iter().any(|resource| {
-        first(resource.resource_type, &resource.resource_name) && local.check_legacy(resource).is_err()
+        first(resource.resource_type, &resource.resource_name)
+            && (!local.may_change(resource.resource_type, &resource.resource_name)
+                || local.check_legacy(resource).is_err())
     })
 }
 
@@ -76,6 +84,7 @@ pub(super) fn alter_configs(
         request.resources.iter().map(|resource| (resource.resource_type, resource.resource_name.as_str()));
     let repeated = repeated(keys);
     let checked = |resource: &LegacyResource| {
+        local.authorize(resource.resource_type, &resource.resource_name)?;
         check_appears_once(&repeated, resource.resource_type, &resource.resource_name)?;
         local.check_legacy(resource)?;
         local.check_is_active()
@@ -113,9 +122,22 @@ pub(super) struct Local {
     pub(super) is_active: bool,
     pub(super) layers: ConfigLayers,
     pub(super) log_levels: Arc<LogLevels>,
+    pub(super) access: Access,
 }
 
 impl Local {
+    fn authorize(&self, resource_type: i8, name: &str) -> Result<(), ApiError> {
+        self.access.authorize_config_change(self.listener(), resource_type, name)
+    }
+
+    fn may_change(&self, resource_type: i8, name: &str) -> bool {
+        self.access.may_change_configs(self.listener(), resource_type, name)
+    }
+
+    fn listener(&self) -> Listener {
+        if self.is_from_client { Listener::Broker } else { Listener::Controller }
+    }
+
     /// Checks a broker resource against this broker's own configuration, if a client sent it to this broker.
     fn check(&self, resource: &AlterConfigsResource) -> Result<(), ApiError> {
         if self.validates(resource.resource_type, &resource.resource_name)? {
@@ -165,7 +187,9 @@ pub(super) fn incremental_alter_configs(
     let repeated = repeated(keys);
     let checked = |resource: &AlterConfigsResource| {
         let (kind, name) = (resource.resource_type, resource.resource_name.as_str());
-        if let Err(error) = check_appears_once(&repeated, kind, name) {
+        if let Err(error) =
+            local.authorize(kind, name).and_then(|()| check_appears_once(&repeated, kind, name))
+        {
             return Preprocessed::Done(Err(error));
         }
         if kind == ConfigResourceType::BrokerLogger.id() {

@@ -24,11 +24,15 @@ pub(super) fn is_too_large(request: &NodeRequest, log: &mut LogThrottle, now: Mo
         | ApiKey::DeleteAcls
         | ApiKey::AlterClientQuotas
         | ApiKey::AlterUserScramCredentials => (100_000, 16 << 20),
-        // Lists of listeners, features and log directories.
+        // Lists of listeners, features, log directories and principals.
         ApiKey::BrokerRegistration
         | ApiKey::BrokerHeartbeat
         | ApiKey::ControllerRegistration
         | ApiKey::UpdateFeatures
+        | ApiKey::CreateDelegationToken
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken
         | ApiKey::AddRaftVoter
         | ApiKey::UpdateRaftVoter => (2_000, 256 << 10),
         _ => return false,

@@ -36,6 +36,9 @@ impl Node {
             // In single-node mode the local broker sends no heartbeats, so its session is renewed here.
             self.control().controller.broker_registered(id, now);
         }
+        let time = self.now;
+        let swept = self.control().controller.sweep_delegation_tokens(time);
+        self.append(swept);
         loop {
             let outcome = self.control().controller.run_periodic_tasks(now);
             let has_more = outcome.response;
@@ -58,7 +61,7 @@ impl Node {
         } else {
             control.controller.partition_tasks_deadline()
         };
-        of_brokers.min(self.failure_detector.poll_deadline())
+        of_brokers.min(self.failure_detector.poll_deadline()).min(control.controller.token_sweep_deadline())
     }
 
     /// Handles the closing of a connection that carried a broker's heartbeats.

@@ -32,7 +32,7 @@ impl MetadataSizeLimit {
     /// Returns `false` if `records` add to the metadata and `image` is at the limit. Deletions are always
     /// allowed.
     pub(in crate::node) fn allows(&mut self, records: &[MetadataRecord], image: &MetadataImage) -> bool {
-        if self.bytes_estimate < self.bytes_max || !records.iter().any(is_addition) {
+        if self.bytes_estimate < self.bytes_max || !records.iter().any(|record| is_addition(record, image)) {
             return true;
         }
         if !self.is_exact {
@@ -51,10 +51,13 @@ impl MetadataSizeLimit {
     }
 }
 
-fn is_addition(record: &MetadataRecord) -> bool {
+fn is_addition(record: &MetadataRecord, image: &MetadataImage) -> bool {
     match record {
         MetadataRecord::Config(config) => config.value.is_some(),
         MetadataRecord::ClientQuota(quota) => !quota.remove,
+        MetadataRecord::DelegationToken(token) => {
+            !image.delegation_tokens.by_id.contains_key(&*token.token_id)
+        }
         MetadataRecord::Topic(_)
         | MetadataRecord::Partition(_)
         | MetadataRecord::AccessControlEntry(_)

@@ -40,38 +40,44 @@ pub fn seal(request: &NodeRequest) -> EnvelopeRequest {
     };
     EnvelopeRequest {
         request_data: Bytes::from(data.into_vec()).slice(FRAME_LENGTH_SIZE..),
-        request_principal: Some(encode_principal(&context.principal)),
+        request_principal: encode_principal(&context.principal),
         client_host_address,
     }
 }
 
-/// Serializes a principal. The internal principal is valid only inside a node, and is sent as anonymous.
-fn encode_principal(principal: &Principal) -> Bytes {
-    let name = match principal {
-        Principal::User(name) | Principal::Token(name) => name,
-        Principal::Anonymous | Principal::Internal => Principal::ANONYMOUS_NAME,
+/// Serializes a client's principal. The internal principal has no serialized form, so that an envelope can
+/// never give a request the rights of the node, or those of another user.
+fn encode_principal(principal: &Principal) -> Option<Bytes> {
+    let token_authenticated = match principal {
+        Principal::Anonymous | Principal::User(_) => false,
+        Principal::Token(_) => true,
+        Principal::Internal => return None,
     };
     let data =
-        DefaultPrincipalData { r#type: USER_TYPE.into(), name: name.into(), token_authenticated: false };
+        DefaultPrincipalData { r#type: USER_TYPE.into(), name: principal.name().into(), token_authenticated };
     let mut writer = Writer::new();
     writer.i16(PRINCIPAL_VERSION);
     data.encode(&mut writer, PRINCIPAL_VERSION);
-    Bytes::from(writer.into_vec())
+    Some(Bytes::from(writer.into_vec()))
 }
 
-/// Deserializes a principal, or returns `None` if it is malformed. One that is not a user is anonymous.
+/// Deserializes a principal, or returns `None` if it is malformed or not a user. Only a custom principal
+/// builder creates other types.
 fn decode_principal(bytes: &[u8]) -> Option<Principal> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16().ok().filter(|version| *version == PRINCIPAL_VERSION)?;
     let data = DefaultPrincipalData::decode(&mut reader, version).ok()?;
-    let is_named_user = data.r#type == USER_TYPE && data.name != Principal::ANONYMOUS_NAME;
-    Some(if is_named_user { Principal::User(data.name.into()) } else { Principal::Anonymous })
+    (data.r#type == USER_TYPE).then(|| match data.name.as_str() {
+        name if data.token_authenticated => Principal::Token(name.into()),
+        Principal::ANONYMOUS_NAME => Principal::Anonymous,
+        name => Principal::User(name.into()),
+    })
 }
 
 /// Unwraps an envelope that arrived on `listener`. Returns the inner request's context and body.
 ///
-/// Errors: `PRINCIPAL_DESERIALIZATION_FAILURE`; `INVALID_REQUEST` if anything else cannot be decoded or the
-/// API is not forwardable.
+/// Errors: `PRINCIPAL_DESERIALIZATION_FAILURE`; `UNSUPPORTED_VERSION` if the inner header cannot be decoded;
+/// `INVALID_REQUEST` for a malformed address, or an API that is not forwardable.
 pub fn open(envelope: &EnvelopeRequest, listener: &Arc<str>) -> Result<(RequestContext, Bytes), ErrorCode> {
     let principal = envelope.request_principal.as_deref().and_then(decode_principal);
     let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
@@ -82,7 +88,8 @@ pub fn open(envelope: &EnvelopeRequest, listener: &Arc<str>) -> Result<(RequestC
             IpAddr::from(octets.map_err(|_| ErrorCode::INVALID_REQUEST)?)
         }
     };
-    let head = frame::decode_request_head(&envelope.request_data).map_err(|_| ErrorCode::INVALID_REQUEST)?;
+    let head =
+        frame::decode_request_head(&envelope.request_data).map_err(|_| ErrorCode::UNSUPPORTED_VERSION)?;
     if !head.api_key.is_forwardable() || !head.is_version_known() {
         return Err(ErrorCode::INVALID_REQUEST);
     }

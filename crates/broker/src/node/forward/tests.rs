@@ -162,8 +162,7 @@ fn inter_node_requests_are_sent_without_envelope() {
     let outgoing = forwarder.poll_outgoing(at(100)).unwrap();
     let forwarded = forwarder.on_response(outgoing.id, &respond(0), at(101)).unwrap();
     assert!(forwarded.result.is_ok());
-    // A client API is sent in an envelope even if the broker itself calls it, as for automatic topic
-    // creation.
+    // A request that the broker makes for a client, as for automatic topic creation, has an envelope.
     let create = request(ApiKey::DeleteTopics, 2, own, &DeleteTopicsRequest::default());
     assert!(forwarder.forward(create, at(1000)).is_none());
     assert_eq!(forwarder.poll_outgoing(at(200)).unwrap().api_key, ApiKey::Envelope);
@@ -181,7 +180,7 @@ fn malformed_envelopes_are_rejected() {
     assert_eq!(code(|envelope| envelope.request_principal = None), Err(97));
     assert_eq!(code(|envelope| envelope.request_principal = Some(Bytes::from_static(&[0, 9]))), Err(97));
     assert_eq!(code(|envelope| envelope.client_host_address = Bytes::from_static(&[1, 2, 3])), Err(42));
-    assert_eq!(code(|envelope| envelope.request_data = Bytes::from_static(&[0, 20])), Err(42));
+    assert_eq!(code(|envelope| envelope.request_data = Bytes::from_static(&[0, 20])), Err(35));
     // Fetch is not forwardable.
     let fetch = || {
         let mut writer = Writer::new();
@@ -192,4 +191,42 @@ fn malformed_envelopes_are_rejected() {
     let mut corrupted = good.clone();
     corrupted.request_data = fetch();
     assert_eq!(envelope::open(&corrupted, &"CONTROLLER".into()).unwrap_err().0, 42);
+}
+
+#[test]
+fn own_topic_creation_has_no_envelope_and_is_retried_at_next_controller() {
+    use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
+    use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
+
+    let own = ConnectionId::internal(ShardId(0));
+    let mut create = request(ApiKey::CreateTopics, 1, own, &CreateTopicsRequest::default());
+    create.context.principal = Principal::Internal;
+    assert_eq!(envelope::seal(&create).request_principal, None);
+    let mut forwarder = Forwarder::new();
+    assert!(forwarder.forward(create, at(1000)).is_none());
+    for (now, error_code, is_done) in [(at(1), 41, false), (at(100), 0, true)] {
+        let outgoing = forwarder.poll_outgoing(now).unwrap();
+        assert_eq!(outgoing.api_key, ApiKey::CreateTopics);
+        let topics = vec![CreatableTopicResult { error_code, ..Default::default() }];
+        let body = CreateTopicsResponse { topics, ..Default::default() }.to_vec(outgoing.api_version);
+        assert_eq!(forwarder.on_response(outgoing.id, &body.into(), now).is_some(), is_done);
+    }
+}
+
+#[test]
+fn envelope_carries_principal_in_kafka_format() {
+    for (principal, bytes) in [
+        (Principal::User("admin".into()), &b"\0\0\x05User\x06admin\0\0"[..]),
+        (Principal::Token("admin".into()), b"\0\0\x05User\x06admin\x01\0"),
+        (Principal::Anonymous, b"\0\0\x05User\x0aANONYMOUS\0\0"),
+    ] {
+        let mut request = of_client(0);
+        request.context.principal = principal.clone();
+        let sealed = envelope::seal(&request);
+        assert_eq!(sealed.request_principal.as_deref(), Some(bytes));
+        assert_eq!(envelope::open(&sealed, &"CONTROLLER".into()).unwrap().0.principal, principal);
+    }
+    let request_principal = Some(Bytes::from_static(b"\0\0\x05Role\x06admin\0\0"));
+    let sealed = EnvelopeRequest { request_principal, ..envelope::seal(&of_client(0)) };
+    assert_eq!(envelope::open(&sealed, &"CONTROLLER".into()).unwrap_err().0, 97);
 }

@@ -94,14 +94,24 @@ fn doctor_reports_tiered_replica_without_repair() {
 }
 
 #[test]
-fn authorizer_fails_startup_before_anything_is_created() {
-    const AUTHORIZER: &str =
-        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
+fn stored_dynamic_config_cannot_change_authorizer() {
+    let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(super::authorization::AUTHORIZER), 1);
+    let resolve = |harness: &mut Harness| {
+        let image = Arc::clone(harness.node.image());
+        BrokerConfig::resolve(&harness.node.control().layers(&image)).unwrap().authorizer
+    };
+    let before = resolve(&mut harness);
+    store(&mut harness, ConfigResourceType::Broker, "", "super.users", "User:alice");
+    store(&mut harness, ConfigResourceType::Broker, "1", "allow.everyone.if.no.acl.found", "true");
+    assert_eq!(resolve(&mut harness), before);
+}
+
+#[test]
+fn custom_authorizer_fails_startup_before_anything_is_created() {
     let disk = SimulatedDisk::new(0);
-    let error = boot_error(&disk, &setup(AUTHORIZER)).to_string();
-    assert!(error.contains("set ottla.allow.unenforced.security=true"), "{error}");
+    let error = boot_error(&disk, &setup("authorizer.class.name=a.Authorizer")).to_string();
+    assert!(error.contains("Set it to org.apache.kafka.metadata.authorizer.StandardAuthorizer"), "{error}");
     assert_eq!(files(&disk), []);
-    Harness::start(&disk, &setup(&format!("{AUTHORIZER}ottla.allow.unenforced.security=true")), 1);
 }
 
 #[test]
@@ -111,7 +121,7 @@ fn stored_unenforced_dynamic_limit_fails_startup() {
     let disk = harness.stop();
     let error = boot_error(&disk, &setup("")).to_string();
     assert!(error.starts_with("max.connection.creation.rate is not supported"), "{error}");
-    Harness::start(&disk, &setup("ottla.allow.unenforced.security=true"), 2);
+    Harness::start(&disk, &setup("ottla.ignore.unsupported.dynamic.configs=true"), 2);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of several control planes in one cluster, on simulated disks and a lossless network.
 
+mod authorization;
 mod voters;
 
 use std::collections::BTreeMap;

@@ -126,6 +126,10 @@ pub(crate) enum NodeApi {
     AssignReplicasToDirs,
     AddRaftVoter,
     RemoveRaftVoter,
+    CreateDelegationToken,
+    RenewDelegationToken,
+    ExpireDelegationToken,
+    DescribeDelegationToken,
 }
 
 /// The APIs whose requests are split by shard.

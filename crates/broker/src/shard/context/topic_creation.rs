@@ -13,6 +13,7 @@ use ottla_protocol::time::Monotonic;
 
 use super::ShardContext;
 use crate::config::internal_topics;
+use crate::request::RequestContext;
 use crate::shard::rpc::outbound::{Creation, OutboundRequestKind};
 
 /// Maximum number of creations in flight.
@@ -74,6 +75,11 @@ impl TopicCreation {
 impl ShardContext {
     /// Requests the creation of a topic with the configured defaults, or with those of an internal topic.
     pub fn create_missing_topic(&mut self, name: &str) {
+        self.create_missing_topic_as(None, name);
+    }
+
+    /// Like [`Self::create_missing_topic`], with the permissions and the quota of `client`, if there is one.
+    pub fn create_missing_topic_as(&mut self, client: Option<&RequestContext>, name: &str) {
         if !self.topic_creation.may_create(name) {
             return;
         }
@@ -87,11 +93,17 @@ impl ShardContext {
         if internal.is_some_and(|index| self.config.topics.has_automatic_replication_factor[index]) {
             topic.replication_factor = -1;
         }
-        self.create_topic(topic, None);
+        self.create_topic(client, topic, None);
     }
 
-    /// Requests the creation of `topic`. A failure is cached for `failure_ttl`.
-    pub fn create_topic(&mut self, topic: CreatableTopic, failure_ttl: Option<Duration>) {
+    /// Requests the creation of `topic`, as `client` or else as this node. A failure is cached for
+    /// `failure_ttl`.
+    pub fn create_topic(
+        &mut self,
+        client: Option<&RequestContext>,
+        topic: CreatableTopic,
+        failure_ttl: Option<Duration>,
+    ) {
         if !self.topic_creation.may_create(&topic.name) {
             return;
         }
@@ -101,6 +113,6 @@ impl ShardContext {
             i32::try_from(self.config.inter_node.request_timeout.as_millis()).unwrap_or(i32::MAX);
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms, ..CreateTopicsRequest::default() };
-        self.rpc.send_to_controller(&request, kind);
+        self.rpc.send_to_controller_as(client, &request, kind);
     }
 }

@@ -19,7 +19,7 @@ use super::{Rpc, RpcEvent, ShardEffect};
 use crate::config::internal_topics;
 use crate::message::{NodeMessage, NodeRequest};
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerRequest, PeerResponse, PeerResponseBody};
-use crate::request::RequestOrigin;
+use crate::request::{RequestContext, RequestOrigin};
 use crate::shard::purgatory::DelayedOperationId;
 
 /// The purpose of an outbound request, which selects the handler of its response.
@@ -74,7 +74,23 @@ impl Rpc {
 
     /// Sends a request to the controller, through the control plane. Returns its sequence number.
     pub fn send_to_controller<R: Request>(&mut self, request: &R, kind: OutboundRequestKind) -> u64 {
-        let (RequestOrigin { request, context }, body) = self.register_internal(request, kind);
+        self.send_to_controller_as(None, request, kind)
+    }
+
+    /// Like [`Self::send_to_controller`]. With a `client`, the controller authorizes the request as that
+    /// client's.
+    pub fn send_to_controller_as<R: Request>(
+        &mut self,
+        client: Option<&RequestContext>,
+        request: &R,
+        kind: OutboundRequestKind,
+    ) -> u64 {
+        let (RequestOrigin { request, mut context }, body) = self.register_internal(request, kind);
+        if let Some(client) = client {
+            context.principal = client.principal.clone();
+            context.client_address = client.client_address;
+            context.client_id = client.client_id.clone();
+        }
         let forwarded = NodeRequest { shard: self.shard, request, context, body, envelope: None };
         self.push(ShardEffect::ToNode(NodeMessage::Request(forwarded)));
         request.sequence

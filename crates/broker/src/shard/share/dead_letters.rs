@@ -266,7 +266,7 @@ fn create_topic(cx: &mut ShardContext, name: String) -> String {
         configs: configs.into(),
         ..CreatableTopic::default()
     };
-    cx.create_topic(topic, Some(BACKOFF_MAX * 2));
+    cx.create_topic(None, topic, Some(BACKOFF_MAX * 2));
     "the topic is being created".to_owned()
 }
 

@@ -27,13 +27,16 @@ impl BrokerConfig {
         let keys = Keys(layers);
         let (node, quorum) = (keys.node()?, keys.quorum()?);
         check_quorum(&node, &quorum)?;
+        // A Kafka controller stores `super.users` as a dynamic config, because it does not know the key. That
+        // must not make a user with ALTER_CONFIGS a super user.
+        let static_layers = ConfigLayers::of_static(layers.static_config().clone());
         Ok(Self {
             node,
             network: keys.network(),
             quotas: keys.quotas(),
             inter_node: keys.inter_node(),
-            authorizer: keys.authorizer()?,
-            delegation_tokens: keys.delegation_tokens(),
+            authorizer: Keys(&static_layers).authorizer()?,
+            delegation_tokens: Keys(&static_layers).delegation_tokens(),
             topics: keys.topics(),
             topic_config: TopicConfig::defaults(layers),
             log_manager: keys.log_manager(),
@@ -48,6 +51,14 @@ impl BrokerConfig {
             share_coordinator: keys.share_coordinator(),
             transactions: keys.transactions(),
         })
+    }
+}
+
+impl DelegationTokenConfig {
+    /// Resolves this part of a [`BrokerConfig`] alone.
+    #[must_use]
+    pub fn resolve(layers: &ConfigLayers) -> Self {
+        Keys(&ConfigLayers::of_static(layers.static_config().clone())).delegation_tokens()
     }
 }
 

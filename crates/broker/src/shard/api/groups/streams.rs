@@ -108,7 +108,7 @@ pub(crate) fn finish_heartbeat(cx: &mut ShardContext, origin: &RequestOrigin, he
         for topic in missing_topics {
             match cx.topic_creation.failure(&topic.name) {
                 Some(failure) => failures.push(format!("{} ({failure})", topic.name)),
-                None => cx.create_topic(topic, Some(remembered)),
+                None => cx.create_topic(Some(&origin.context), topic, Some(remembered)),
             }
         }
         let status = response.status.iter_mut().flatten();

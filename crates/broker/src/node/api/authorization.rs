@@ -1,0 +1,148 @@
+//! Authorization of the requests that the control plane handles, before any validation.
+//!
+//! A broker forwards a request unchecked, and the active controller checks it with the client's principal and
+//! address. The node does not rely on the shard's authorize stage, which cannot see inside an Envelope.
+//!
+//! Source: Kafka `ControllerApis`, `AuthHelper`.
+
+use std::cell::OnceCell;
+use std::sync::Arc;
+
+use ottla_metadata::api_error::ApiError;
+use ottla_metadata::controller::TopicAccess;
+use ottla_metadata::delta::MetadataChanges;
+use ottla_metadata::image::ConfigResourceType;
+use ottla_protocol::api::Listener;
+use ottla_protocol::error::ErrorCode;
+
+use crate::node::{Node, NodeEffect};
+use crate::request::RequestContext;
+use crate::request::route::route;
+use crate::security::authorizer::{Authorizer, CLUSTER_NAME, Permission, ResourceType};
+use crate::security::operations::AclOperation;
+
+impl Node {
+    /// Loads the ACLs once the published image has reached the high watermark. An older image may lack a
+    /// DENY, so until then only super users are served (KAFKA-13649).
+    pub(in crate::node) fn maybe_load_authorizer(&mut self) {
+        if self.authorizer.is_loaded()
+            || (self.controller_channel.is_some() && !self.control().metadata_log.quorum().is_caught_up())
+        {
+            return;
+        }
+        self.authorizer.update(&self.published);
+        let changes = Arc::new(MetadataChanges { caught_up: true, ..Default::default() });
+        self.effects.push_back(NodeEffect::Publish { image: Arc::clone(&self.published), changes });
+    }
+
+    /// Checks a request whose API needs a permission on the cluster and nothing else. The handlers of the
+    /// other APIs check each item with an [`Access`].
+    ///
+    /// Errors: `CLUSTER_AUTHORIZATION_FAILED`; `UNKNOWN_SERVER_ERROR` before the ACLs are loaded.
+    pub(super) fn authorize(&self, context: &RequestContext, listener: Listener) -> Result<(), ErrorCode> {
+        self.authorizer.check_ready(context)?;
+        match *route(context.api_key).permissions(listener) {
+            [Permission { operation, resource_type: cluster @ ResourceType::Cluster }]
+                if !self.authorizer.authorize(context, operation, cluster, CLUSTER_NAME) =>
+            {
+                Err(cluster.denied_error())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn access(&self, context: &RequestContext) -> Access {
+        Access {
+            authorizer: self.authorizer.clone(),
+            context: context.clone(),
+            may_create_any: OnceCell::new(),
+            may_delete_any: OnceCell::new(),
+        }
+    }
+}
+
+/// The permissions of one request's principal.
+pub(super) struct Access {
+    authorizer: Authorizer,
+    context: RequestContext,
+    /// CREATE on the cluster.
+    may_create_any: OnceCell<bool>,
+    /// DELETE on the cluster.
+    may_delete_any: OnceCell<bool>,
+}
+
+impl Access {
+    /// Checks a change of a config resource that arrived on a `listener` of this kind.
+    ///
+    /// Errors: the authorization error of the resource's type.
+    pub fn authorize_config_change(&self, listener: Listener, kind: i8, name: &str) -> Result<(), ApiError> {
+        match config_permission(listener, kind, name) {
+            Some((operation, resource_type, name))
+                if !self.authorizer.authorize(&self.context, operation, resource_type, name) =>
+            {
+                Err(resource_type.denied_error().into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`Self::authorize_config_change`], without an entry in the audit log.
+    pub fn may_change_configs(&self, listener: Listener, kind: i8, name: &str) -> bool {
+        config_permission(listener, kind, name).is_none_or(|(operation, resource_type, name)| {
+            self.authorizer.is_allowed(&self.context, operation, resource_type, name)
+        })
+    }
+
+    fn on_topic(&self, operation: AclOperation, topic: &str) -> bool {
+        self.authorizer.authorize(&self.context, operation, ResourceType::Topic, topic)
+    }
+
+    /// Checks a permission that topic ACLs can replace, so only a grant is an entry of the audit log.
+    fn on_cluster(&self, operation: AclOperation, cache: &OnceCell<bool>) -> bool {
+        let Self { authorizer, context, .. } = self;
+        *cache.get_or_init(|| {
+            authorizer.is_allowed(context, operation, ResourceType::Cluster, CLUSTER_NAME)
+                && authorizer.authorize(context, operation, ResourceType::Cluster, CLUSTER_NAME)
+        })
+    }
+}
+
+impl TopicAccess for Access {
+    fn may_create(&self, topic: &str) -> bool {
+        self.on_cluster(AclOperation::Create, &self.may_create_any)
+            || self.on_topic(AclOperation::Create, topic)
+    }
+
+    fn may_describe(&self, topic: &str) -> bool {
+        self.on_cluster(AclOperation::Delete, &self.may_delete_any)
+            || self.on_topic(AclOperation::Describe, topic)
+    }
+
+    fn may_describe_configs(&self, topic: &str) -> bool {
+        self.authorizer.is_allowed(&self.context, AclOperation::DescribeConfigs, ResourceType::Topic, topic)
+    }
+
+    fn may_delete(&self, topic: &str) -> bool {
+        self.on_cluster(AclOperation::Delete, &self.may_delete_any)
+            || self.on_topic(AclOperation::Delete, topic)
+    }
+
+    fn may_alter(&self, topic: &str) -> bool {
+        self.on_topic(AclOperation::Alter, topic)
+    }
+}
+
+/// Returns the permission needed to change a config resource, or `None` for an unknown type, which the
+/// controller rejects.
+fn config_permission(listener: Listener, kind: i8, name: &str) -> Option<(AclOperation, ResourceType, &str)> {
+    Some(match ConfigResourceType::from_id(kind)? {
+        ConfigResourceType::Topic => (AclOperation::AlterConfigs, ResourceType::Topic, name),
+        ConfigResourceType::Group => (AclOperation::AlterConfigs, ResourceType::Group, name),
+        ConfigResourceType::BrokerLogger if listener == Listener::Controller => {
+            (AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
+        }
+        ConfigResourceType::Broker | ConfigResourceType::BrokerLogger | ConfigResourceType::ClientMetrics => {
+            (AclOperation::AlterConfigs, ResourceType::Cluster, CLUSTER_NAME)
+        }
+    })
+}
