@@ -36,7 +36,7 @@ impl Node {
     }
 
     /// Checks a request whose API needs a permission on the cluster and nothing else. The handlers of the
-    /// other APIs check each item with an [`Access`].
+    /// other APIs check each item with a [`ClientAccess`].
     ///
     /// Errors: `CLUSTER_AUTHORIZATION_FAILED`; `UNKNOWN_SERVER_ERROR` before the ACLs are loaded.
     pub(super) fn authorize(&self, context: &RequestContext, listener: Listener) -> Result<(), ErrorCode> {
@@ -51,8 +51,8 @@ impl Node {
         }
     }
 
-    pub(super) fn access(&self, context: &RequestContext) -> Access {
-        Access {
+    pub(super) fn access(&self, context: &RequestContext) -> ClientAccess {
+        ClientAccess {
             authorizer: self.authorizer.clone(),
             context: context.clone(),
             may_create_any: OnceCell::new(),
@@ -62,7 +62,7 @@ impl Node {
 }
 
 /// The permissions of one request's principal.
-pub(super) struct Access {
+pub(super) struct ClientAccess {
     authorizer: Authorizer,
     context: RequestContext,
     /// CREATE on the cluster.
@@ -71,7 +71,7 @@ pub(super) struct Access {
     may_delete_any: OnceCell<bool>,
 }
 
-impl Access {
+impl ClientAccess {
     /// Checks a change of a config resource that arrived on a `listener` of this kind.
     ///
     /// Errors: the authorization error of the resource's type.
@@ -107,7 +107,7 @@ impl Access {
     }
 }
 
-impl TopicAccess for Access {
+impl TopicAccess for ClientAccess {
     fn may_create(&self, topic: &str) -> bool {
         self.on_cluster(AclOperation::Create, &self.may_create_any)
             || self.on_topic(AclOperation::Create, topic)

@@ -28,7 +28,7 @@ use ottla_protocol::messages::incremental_alter_configs_response::{
 };
 use ottla_protocol::types::BrokerId;
 
-use super::authorization::Access;
+use super::authorization::ClientAccess;
 use crate::config::log_levels::{LevelChange, LogLevels};
 
 /// Operation codes of IncrementalAlterConfigs.
@@ -122,7 +122,7 @@ pub(super) struct Local {
     pub(super) is_active: bool,
     pub(super) layers: ConfigLayers,
     pub(super) log_levels: Arc<LogLevels>,
-    pub(super) access: Access,
+    pub(super) access: ClientAccess,
 }
 
 impl Local {

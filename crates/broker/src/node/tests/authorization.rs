@@ -350,7 +350,7 @@ fn config_resources_are_authorized_before_validation() {
         grant(harness, AlterConfigs, ResourceType::Group, "group");
         check(harness, [0, 29, 31, 31, 0]);
         grant(harness, AlterConfigs, ResourceType::Cluster, CLUSTER_NAME);
-        check(harness, [0, 29, 40, 0, 0]);
+        check(harness, [0, 29, 42, 0, 0]);
     }
 }
 

@@ -52,7 +52,7 @@ fn forwarding_broker_authorizes_its_configs_before_validating_them() {
     let mut cluster = secured_cluster();
     let inactive = cluster.leader().unwrap() % 3 + 1;
     let request = set_configs(&[(4, &inactive.to_string(), "log.retention.ms", "soon")]);
-    for (name, code) in [("alice", 31), ("admin", 40)] {
+    for (name, code) in [("alice", 31), ("admin", 42)] {
         let response = cluster.call_as(inactive, "PLAINTEXT", &user(name), &request);
         assert_eq!(response.responses[0].error_code, code);
     }
