@@ -62,12 +62,8 @@ pub struct Cluster {
 impl Cluster {
     pub fn start(shard_count: u16) -> Self {
         let properties: String = CONFIGS.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
-        let setup = node::setup(
-            1,
-            "broker,controller",
-            [9092, 9093],
-            &format!("log.dirs=/data\nottla.allow.unenforced.security=true\n{properties}"),
-        );
+        let setup =
+            node::setup(1, "broker,controller", [9092, 9093], &format!("log.dirs=/data\n{properties}"));
         let mut node =
             NodeHost::boot(&SimulatedDisk::new(1), &NodeSetup { shard_count, ..setup }, START, 1).unwrap();
         let options = Options {

@@ -10,6 +10,8 @@ use super::{respond, response_frame};
 use crate::message::NodeRequest;
 use crate::node::Node;
 use crate::request::describe_cluster;
+use crate::security::access::Access;
+use crate::security::operations::NOT_REQUESTED;
 
 impl Node {
     pub(super) fn describe_quorum(&mut self, request: &NodeRequest) {
@@ -26,6 +28,14 @@ impl Node {
         let Some(control) = &self.control else { return };
         let (leader, image) = (control.metadata_log.quorum().leader(), Arc::clone(&self.published));
         let cluster_id = self.identity.cluster_id.clone();
-        self.read(request, |body| describe_cluster::controllers(&cluster_id, &image, leader, body));
+        let authorizer = self.authorizer.clone();
+        self.read(request, |body| {
+            let mut response = describe_cluster::controllers(&cluster_id, &image, leader, body);
+            if response.cluster_authorized_operations != NOT_REQUESTED {
+                response.cluster_authorized_operations =
+                    Access::new(&authorizer, &request.context).cluster_operations();
+            }
+            response
+        });
     }
 }

@@ -115,12 +115,12 @@ fn custom_authorizer_fails_startup_before_anything_is_created() {
 }
 
 #[test]
-fn stored_unenforced_dynamic_limit_fails_startup() {
+fn stored_unsupported_dynamic_config_fails_startup() {
     let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
-    store(&mut harness, ConfigResourceType::Broker, "", "max.connection.creation.rate", "5");
+    store(&mut harness, ConfigResourceType::Broker, "1", "principal.builder.class", "a.Builder");
     let disk = harness.stop();
     let error = boot_error(&disk, &setup("")).to_string();
-    assert!(error.starts_with("max.connection.creation.rate is not supported"), "{error}");
+    assert!(error.starts_with("principal.builder.class is not supported"), "{error}");
     Harness::start(&disk, &setup("ottla.ignore.unsupported.dynamic.configs=true"), 2);
 }
 
@@ -130,8 +130,7 @@ fn unsupported_and_invalid_dynamic_broker_configs_are_rejected() {
         Harness::start(&SimulatedDisk::new(0), &setup("log.cleaner.max.compaction.lag.ms=9"), 1);
     for (broker, key, value, code) in [
         ("1", "principal.builder.class", "a.Builder", 40),
-        ("", "max.connection.creation.rate", "5", 40),
-        ("", "listener.name.plaintext.max.connection.creation.rate", "5", 40),
+        ("1", "listener.name.plaintext.principal.builder.class", "a.Builder", 40),
         ("1", "listener.name.plaintext.ssl.keystore.location", "/keys", 40),
         ("1", "listener.name.plaintext.plain.sasl.jaas.config", "secret", 40),
         ("1", "config.providers", "env", 40),

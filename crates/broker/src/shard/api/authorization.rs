@@ -62,10 +62,17 @@ pub(super) fn authorize(
         });
     }
     let (access, permissions) = (apis.cx.access(context), route.permissions(listener));
+    if let Err(error) = apis.cx.authorizer.check_ready(context)
+        && !permissions.is_empty()
+    {
+        return Ok(Authorization::Denied(error));
+    }
     Ok(match permissions {
         _ if permissions.iter().all(|needed| access.allows_all(needed.operation, needed.resource_type)) => {
             Authorization::Allowed
         }
+        // The active controller decides, with its own ACLs and super users.
+        _ if listener == Listener::Broker && context.api_key.is_forwardable() => Authorization::PerResource,
         [Permission { operation, resource_type: ResourceType::Cluster }] => {
             access.check_cluster(*operation).map_or_else(Authorization::Denied, |()| Authorization::Allowed)
         }

@@ -172,7 +172,7 @@ impl View<'_> {
             ErrorCode::INVALID_TOPIC_EXCEPTION
         } else {
             if may_create {
-                cx.create_missing_topic(&name);
+                cx.create_missing_topic_as(Some(self.context), &name);
             }
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
         };

@@ -4,15 +4,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_metadata::config::StaticConfig;
+use ottla_metadata::delta::MetadataChanges;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame::{self, FRAME_LENGTH_SIZE};
 use ottla_protocol::message::{Message, Request};
 use ottla_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
+use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_protocol::messages::read_share_group_state_request::{
     PartitionData, ReadShareGroupStateRequest, ReadStateData,
 };
+use ottla_protocol::messages::vote_request::VoteRequest;
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 use ottla_protocol::wire::{Reader, Writer};
@@ -21,11 +24,12 @@ use ottla_storage::io::simulated::SimulatedDisk;
 
 use crate::config::internal_topics::internal_context;
 use crate::config::source::ConfigResolver;
-use crate::message::BootedLogDir;
+use crate::message::{BootedLogDir, NodeMessage};
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
-use crate::shard::{Identity, LogDirs, Shard, ShardEffect, ShardSetup};
+use crate::security::Principal;
+use crate::shard::{Identity, LogDirs, Shard, ShardEffect, ShardInput, ShardSetup};
 
 const NOW: Now = Now { wall: Timestamp(1_700_000_000_000), mono: Monotonic(0) };
 
@@ -34,6 +38,10 @@ const OPEN: Option<&str> = None;
 const CLOSED: Option<&str> = Some("org.apache.kafka.metadata.authorizer.StandardAuthorizer");
 
 fn start(authorizer: Option<&str>) -> Shard {
+    start_shard(ShardId(0), authorizer)
+}
+
+fn start_shard(id: ShardId, authorizer: Option<&str>) -> Shard {
     let (disk, path) = (SimulatedDisk::new(1), PathBuf::from("/data"));
     disk.create_dir_all(&path).unwrap();
     let dir = BootedLogDir {
@@ -58,7 +66,7 @@ fn start(authorizer: Option<&str>) -> Shard {
     ];
     let configs = configs.into_iter().chain(authorizer.map(|class| ("authorizer.class.name", class)));
     let setup = ShardSetup {
-        id: ShardId(0),
+        id,
         shard_count: 1,
         identity: Identity {
             cluster_id: "cluster".into(),
@@ -143,4 +151,28 @@ fn internal_request_bypasses_authorizer_and_listener_rule() {
     shard.end_round(NOW);
     let Some(ShardEffect::Respond { response, .. }) = shard.poll_effect() else { panic!("no response") };
     assert_eq!(decode::<AddPartitionsToTxnRequest>(&response, version).error_code, 0);
+}
+
+#[test]
+fn controller_shard_decides_only_after_node_has_caught_up() {
+    let shard = &mut start_shard(ShardId(1), CLOSED);
+    for (caught_up, code) in [(false, -1), (true, 31)] {
+        let changes = Arc::new(MetadataChanges { acls: true, caught_up, ..Default::default() });
+        shard.handle(ShardInput::Publish { image: Arc::default(), changes }, NOW);
+        assert_eq!(call(shard, "CONTROLLER", &VoteRequest::default()).unwrap().error_code, code);
+    }
+}
+
+#[test]
+fn requested_topic_is_created_as_client_and_coordinator_topic_as_node() {
+    let shard = &mut start(OPEN);
+    let topic = MetadataRequestTopic { name: Some("orders".into()), ..Default::default() };
+    call(shard, "CLIENT", &MetadataRequest { topics: Some(vec![topic]), ..Default::default() }).unwrap();
+    let find = FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
+    call(shard, "CLIENT", &find).unwrap();
+    let principals = std::iter::from_fn(|| shard.poll_effect()).filter_map(|effect| match effect {
+        ShardEffect::ToNode(NodeMessage::Request(request)) => Some(request.context.principal),
+        _ => None,
+    });
+    assert_eq!(principals.collect::<Vec<_>>(), [Principal::Anonymous, Principal::Internal]);
 }
