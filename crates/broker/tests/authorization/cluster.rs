@@ -208,7 +208,8 @@ impl Cluster {
 
 /// Returns the nonzero error codes in a response, at any depth.
 pub fn error_codes(response: &impl std::fmt::Debug) -> Vec<i16> {
-    let text = format!("{response:?}");
+    // This field of CreateTopics reports omitted configs, not a failed request.
+    let text = format!("{response:?}").replace("topic_config_error_code", "");
     let values = text.split("error_code: ").skip(1).filter_map(|rest| rest.split([',', ' ']).next());
     values.map(|value| value.parse().unwrap()).filter(|code| *code != 0).collect()
 }

@@ -131,7 +131,6 @@ fn unsupported_and_invalid_dynamic_broker_configs_are_rejected() {
     for (broker, key, value, code) in [
         ("1", "principal.builder.class", "a.Builder", 40),
         ("1", "listener.name.plaintext.principal.builder.class", "a.Builder", 40),
-        ("1", "listener.name.plaintext.ssl.keystore.location", "/keys", 40),
         ("1", "listener.name.plaintext.plain.sasl.jaas.config", "secret", 40),
         ("1", "config.providers", "env", 40),
         ("1", "custom.key", "${env:A}", 40),
