@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from ottla_compat.lib import acls, messages, pki, wire
+from ottla_compat.lib import acls, cluster, messages, pki, wire
 from ottla_compat.lib.acls import ALL, DENY, DESCRIBE, PREFIXED, READ, TOPIC, WRITE, Acl
 from ottla_compat.security.server import alter_broker_configs, topic_errors
 
@@ -80,13 +80,15 @@ def test_user_cannot_grant_itself_rights(server, bob, name):
 
 
 def test_denial_is_audited(server, bob, name):
-    assert wire.produce(bob, server.create_topic(name), 0, wire.batch([b"denied"]))[0] == DENIED
-    server.await_metadata()
-    assert [
-        line
-        for line in server.logs().splitlines()
-        if all(part in line for part in ("INFO", "User:bob", name))
-    ]
+    def is_logged():
+        assert wire.produce(bob, name, 0, wire.batch([b"denied"]))[0] == DENIED
+        return any(
+            "INFO" in line and "User:bob" in line and name in line for line in server.logs().splitlines()
+        )
+
+    server.create_topic(name)
+    # Ottla limits the rate of the audit log, which earlier tests may have reached.
+    assert cluster.wait(is_logged) is not None
 
 
 def test_attack_17_config_provider(server, bob):

@@ -103,10 +103,8 @@ def test_attack_26_fetch_larger_than_quota_window(server, topic):
     for _ in range(8):
         produce_as(server, "admin", "filler", topic, 4 * RATE)
     with server.quota("consumer_byte_rate", RATE, user="consumer"):
-        began = time.monotonic()
-        # The fetch is cut to the window, but its response may exceed the quota by its headers.
-        assert cluster.wait(lambda: fetch(0)[0] == 2, 30) is not None
-        assert fetch(2) == (0, True), time.monotonic() - began
+        # The first response is cut to the window. The second has no records, only a throttle time.
+        assert [fetch(0), fetch(2)] == [(2, False), (0, True)]
 
 
 def test_attack_26_empty_client_id(server, topic):

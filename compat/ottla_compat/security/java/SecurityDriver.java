@@ -26,9 +26,9 @@ import org.apache.kafka.common.serialization.StringSerializer;
 public final class SecurityDriver {
     private static final String MODULES = "org.apache.kafka.common.security.";
 
-    record Job(String action, String address, String ca, String certificate, String mechanism, String username,
-               String password, boolean isToken, String jwt, String clientId, String topic, String group,
-               String transactionalId, String value, int count, int pauseMs) { }
+    record Job(String action, String address, String ca, String certificate, String mechanism,
+               String username, String password, boolean isToken, String jwt, String clientId, String topic,
+               String group, String transactionalId, String value, int count, int pauseMs) { }
 
     private static Path jwtFile;
 
@@ -83,7 +83,8 @@ public final class SecurityDriver {
         Map<String, Object> config = new HashMap<>();
         config.put("bootstrap.servers", job.address);
         config.put("client.id", job.clientId);
-        config.put("security.protocol", (job.mechanism == null ? "" : "SASL_") + (job.ca == null ? "PLAINTEXT" : "SSL"));
+        config.put("security.protocol",
+            (job.mechanism == null ? "" : "SASL_") + (job.ca == null ? "PLAINTEXT" : "SSL"));
         if (job.ca != null) {
             config.putAll(Map.of("ssl.truststore.type", "PEM", "ssl.truststore.location", job.ca));
         }
@@ -97,10 +98,12 @@ public final class SecurityDriver {
         if (job.jwt != null) {
             Files.writeString(jwtFile, job.jwt);
             config.put("sasl.oauthbearer.token.endpoint.url", "file:" + jwtFile);
-            config.put("sasl.login.callback.handler.class", MODULES + "oauthbearer.OAuthBearerLoginCallbackHandler");
+            config.put("sasl.login.callback.handler.class",
+                MODULES + "oauthbearer.OAuthBearerLoginCallbackHandler");
             config.put("sasl.jaas.config", MODULES + "oauthbearer.OAuthBearerLoginModule required;");
         } else {
-            String module = job.mechanism.equals("PLAIN") ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
+            String module =
+                job.mechanism.equals("PLAIN") ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
             config.put("sasl.jaas.config", "%s%s required username=\"%s\" password=\"%s\"%s;".formatted(
                 MODULES, module, job.username, job.password, job.isToken ? " tokenauth=true" : ""));
         }
@@ -125,14 +128,15 @@ public final class SecurityDriver {
                 producer.commitTransaction();
             }
             boolean isThrottled = producer.metrics().entrySet().stream().anyMatch(metric ->
-                metric.getKey().name().equals("produce-throttle-time-max") && (double) metric.getValue().metricValue() > 0);
+                metric.getKey().name().equals("produce-throttle-time-max")
+                    && (double) metric.getValue().metricValue() > 0);
             return isThrottled ? "throttled" : "ok";
         }
     }
 
     private static List<String> consume(Job job, Map<String, Object> config) {
-        config.putAll(Map.of("group.id", job.group, "auto.offset.reset", "earliest", "enable.auto.commit", false,
-            "isolation.level", "read_committed", "fetch.max.wait.ms", 100));
+        config.putAll(Map.of("group.id", job.group, "auto.offset.reset", "earliest",
+            "enable.auto.commit", false, "isolation.level", "read_committed", "fetch.max.wait.ms", 100));
         List<String> values = new ArrayList<>();
         try (var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
             consumer.subscribe(List.of(job.topic));
