@@ -64,10 +64,14 @@ fn scenario() -> Scenario {
 #[test]
 fn controller_rejects_unsupported_cluster_default() {
     let mut scenario = scenario();
-    let (code, message) =
-        alter(&mut scenario, BROKER, "", &[("max.connection.creation.rate", SET, Some("10"))]);
+    let (code, message) = alter(
+        &mut scenario,
+        BROKER,
+        "",
+        &[("listener.name.a.principal.builder.class", SET, Some("a.Builder"))],
+    );
     assert_eq!(code, 40, "{message}");
-    assert!(!values(&scenario, ConfigResourceType::Broker, "").contains("max.connection"));
+    assert!(!values(&scenario, ConfigResourceType::Broker, "").contains("principal.builder"));
 }
 
 #[test]
