@@ -2,7 +2,7 @@
 
 use ottla_broker::authorizer::AclOperation::{
     self, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
-    IdempotentWrite, Read, TwoPhaseCommit, Write,
+    DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
 };
 use ottla_broker::authorizer::ResourceType::{Group, Topic, TransactionalId, User};
 use ottla_broker::testkit::requests::transactional;
@@ -12,7 +12,7 @@ use ottla_protocol::messages::request::RequestKind;
 
 use crate::cluster::{Cluster, Right};
 use crate::secrets::{
-    CONSUMERS, GROUP, SHARE, STREAMS, TOPIC, TXN, add, add_topic, consumer_join, create_topics,
+    CONSUMERS, GROUP, SHARE, STREAMS, TOKEN_OWNER, TOPIC, TXN, add, add_topic, consumer_join, create_topics,
     init_transaction, share_join, streams_join,
 };
 
@@ -272,7 +272,9 @@ pub fn cases(on: &Cluster, api: ApiKey, version: i16, listener: Listener) -> Vec
             };
         RenewDelegationToken: [] {};
         ExpireDelegationToken: [] {};
-        DescribeDelegationToken: [] { r.owners = None };
+        DescribeDelegationToken: [Need::new(Right(DescribeTokens, User, TOKEN_OWNER)).or_hidden()] {
+            r.owners = None;
+        };
         DeleteGroups: [group(Delete, GROUP)] { r.groups_names = vec![GROUP.into()] };
         ElectLeaders: [cluster(Alter)] {
             add_topic!(*r.topic_partitions.get_or_insert_default(), { topic: TOPIC }, partitions);

@@ -21,10 +21,11 @@ pub const ADMIN: &str = "admin";
 /// The name of the broker listener.
 pub const BROKER: &str = "PLAINTEXT";
 
-const CONFIGS: [(&str, &str); 15] = [
+const CONFIGS: [(&str, &str); 16] = [
     ("authorizer.class.name", STANDARD_AUTHORIZER),
     ("super.users", "User:admin"),
     ("transaction.two.phase.commit.enable", "true"),
+    ("delegation.token.secret.key", "test-key"),
     ("offsets.topic.num.partitions", "3"),
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.num.partitions", "2"),

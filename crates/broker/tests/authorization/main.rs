@@ -19,7 +19,7 @@ use ottla_protocol::wire::{Reader, Writer};
 
 use cases::{Case, Need, cases};
 use cluster::{BROKER, Cluster, Right, error_codes};
-use secrets::{CONSUMERS, GROUP, SHARE, STREAMS, TOPIC, TXN};
+use secrets::{CONSUMERS, GROUP, SHARE, STREAMS, TOKEN_OWNER, TOPIC, TXN};
 
 const DENIALS: [ErrorCode; 5] = [
     ErrorCode::TOPIC_AUTHORIZATION_FAILED,
@@ -91,12 +91,7 @@ impl Check<'_> {
         let rights: Vec<Right> = needs.iter().map(|need| need.right).collect();
         let mut denied: Vec<(Need, Vec<Right>)> =
             Vec::from_iter(needs.first().map(|first| (*first, Vec::new())));
-        // Any other right on a resource implies DESCRIBE, so that cannot be withheld alone.
-        let is_implied = |need: &Need| {
-            need.right.0 == ottla_broker::authorizer::AclOperation::Describe
-                && rights.iter().any(|right| *right != need.right && right.2 == need.right.2)
-        };
-        for need in needs.iter().filter(|need| needs.len() > 1 && !is_implied(need)) {
+        for need in needs.iter().filter(|_| needs.len() > 1) {
             denied.push((*need, rights.iter().copied().filter(|right| *right != need.right).collect()));
         }
         let users: Vec<String> = denied.iter().map(|(_, held)| self.cluster.user_with(held)).collect();
@@ -142,7 +137,11 @@ impl Check<'_> {
         let codes = error_codes(&response);
         let has = |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).any(|window| window == part);
         let names = [TOPIC, GROUP, CONSUMERS, SHARE, STREAMS, TXN].map(|name| (name, name.as_bytes()));
-        let secrets = names.into_iter().chain([(TOPIC, &topic_id[..]), (TOPIC, b"secret-value")]);
+        let secrets = names.into_iter().chain([
+            (TOPIC, &topic_id[..]),
+            (TOPIC, b"secret-value"),
+            (TOKEN_OWNER, b"secret-owner"),
+        ]);
         let revealed = secrets.filter(|(_, secret)| has(&frame, secret) && !has(&request, secret));
         Exchange {
             denials: DENIALS.into_iter().filter(|error| codes.contains(&error.0)).collect(),

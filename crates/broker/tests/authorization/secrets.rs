@@ -6,6 +6,7 @@ use ottla_broker::testkit::requests::batch;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
 use ottla_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
+use ottla_protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
 use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
 use ottla_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use ottla_protocol::messages::fetch_request::FetchRequest;
@@ -33,7 +34,9 @@ pub const SHARE: &str = "secret-share";
 pub const STREAMS: &str = "secret-streams";
 /// The transactional id of an open transaction.
 pub const TXN: &str = "secret-txn";
-/// Number of partitions of each topic: one for each of three shards.
+/// The owner of a delegation token.
+pub const TOKEN_OWNER: &str = "User:secret-owner";
+/// The partitions of each topic: one for each of three shards.
 pub const PARTITIONS: [i32; 3] = [0, 1, 2];
 
 /// Appends a default item to a list of a request, and returns it.
@@ -78,6 +81,12 @@ impl Cluster {
         let member_epoch = cluster.succeed(&share_join()).member_epoch;
         let assigned = cluster.succeed(&ShareGroupHeartbeatRequest { member_epoch, ..share_join() });
         assert!(!assigned.assignment.unwrap().topic_partitions.is_empty());
+        let (owner_type, owner) = TOKEN_OWNER.split_once(':').unwrap();
+        cluster.succeed(&CreateDelegationTokenRequest {
+            owner_principal_type: Some(owner_type.into()),
+            owner_principal_name: Some(owner.into()),
+            ..Default::default()
+        });
         let producer = cluster.succeed(&init_transaction());
         let mut request = AddPartitionsToTxnRequest::default();
         let transaction = add(&mut request.transactions);
