@@ -188,8 +188,8 @@ fn fetch_is_limited_to_one_burst_and_is_empty_and_free_while_over_quota() {
         assert_eq!(muted.as_millis(), response.throttle_time_ms as u128);
         response.throttle_time_ms as usize
     });
-    // The first response has 63 bytes besides its records.
-    assert_eq!(times, [size + 63 + 4000 - 10_000; 3]);
+    // The first response has 64 bytes besides its records.
+    assert_eq!(times, [size + 64 + 4000 - 10_000; 3]);
     host.advance(ms(11_000));
     assert_eq!(fetched_bytes(&exchange(&mut host, 12, &fetch(4, 0, 1)).0), 4000);
 }
