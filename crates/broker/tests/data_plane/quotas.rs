@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_broker::request::RequestId;
 use ottla_broker::request::response::Dispatch;
+use ottla_broker::security::Principal;
 use ottla_broker::testkit::metadata::{ORDERS, quota};
 use ottla_broker::testkit::requests::{
     batch, fetch, fetch_from, fetched_bytes, produce, produce_to, produced,
@@ -134,6 +135,21 @@ fn most_specific_entity_applies_and_determines_which_client_ids_share_a_bucket()
         host.advance(ms(11_000));
     }
     assert_eq!(produce_bytes(&mut host, "app", 12_000), 0, "all quotas of this client were deleted");
+}
+
+#[test]
+fn users_share_only_a_client_id_bucket_and_a_token_counts_as_its_owner() {
+    for (entity, bob) in [(DEFAULT_USER, 2000), (CLIENT, 14_000)] {
+        let mut host = setup::broker();
+        host.publish(&[quota(&[entity], PRODUCE, 1000.0)]);
+        let principals =
+            [Principal::User("alice".into()), Principal::User("bob".into()), Principal::Token("bob".into())];
+        let times = principals.map(|principal| {
+            host.connect_as("PLAINTEXT", principal);
+            host.send_as("app", 8, &produce_of_size(&host, "app", 1, 12_000)).response().throttle_time_ms
+        });
+        assert_eq!(times, [2000, bob, bob + 12_000], "{entity:?}");
+    }
 }
 
 #[test]
@@ -269,7 +285,7 @@ fn request_time_includes_work_on_other_shards_and_the_larger_throttle_time_appli
 }
 
 #[test]
-fn acks_0_and_followers_are_exempt_from_request_time_unless_denied() {
+fn acks_0_and_other_nodes_are_exempt_from_request_time_unless_denied() {
     let broker_configs = vec![
         ("listeners", "PLAINTEXT://:9092,CLIENT://:9094,CONTROLLER://:9093"),
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CLIENT:PLAINTEXT,CONTROLLER:PLAINTEXT"),
@@ -281,6 +297,8 @@ fn acks_0_and_followers_are_exempt_from_request_time_unless_denied() {
     host.send(8, &produce(0, batch(host.now, &["a"])));
     let follower = FetchRequest { replica_id: 2, ..fetch(0, 0, 1) };
     assert_eq!(exchange(&mut host, 12, &follower).1, Duration::ZERO);
+    host.connect_to("CONTROLLER");
+    assert_eq!(host.send(2, &ApiVersionsRequest::default()).response().throttle_time_ms, 0);
     host.request_time = Duration::ZERO;
     assert_eq!(exchange(&mut host, 8, &produce(1, Bytes::new())).1, Duration::ZERO, "nothing was charged");
     host.request_time = ms(5000);

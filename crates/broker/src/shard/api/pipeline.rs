@@ -1,8 +1,8 @@
 //! The request pipeline, through which every request of a client passes on its connection's shard.
 //!
 //! ```text
-//! frame ─► authenticate ─► header ─► route ─► authorize ─► admit ─► handle ─► complete
-//!                                                            └ resume ┘  └ deferred ┘
+//! frame ─► authenticate ─► header ─► route ─► authorize ─► meter ─► admit ─► handle ─► complete
+//!                                                                     └ resume ┘  └ deferred ┘
 //! ```
 //!
 //! Source for the order of the checks: Kafka `SocketServer.Processor`, `KafkaApis.handle`.
@@ -104,10 +104,12 @@ fn run_stages(
     let authorization = authorize(apis, route, listener, &context, &mut body)?;
     let origin = RequestOrigin { request, context };
 
-    // Meter. Other nodes are exempt from quotas, and denied requests are not.
+    // Meter. Other nodes are exempt from quotas, and denied requests are not. Clients that share
+    // a principal with the voters must not delay the setup of the quorum's connections either.
     if throttling::is_enabled(apis.cx) {
         let is_from_node = route.quota == Quota::Exempt
-            || (route.quota == Quota::Fetch && handler == Handler::Quorum)
+            || (listener == Listener::Controller
+                && matches!(head.api_key, ApiKey::Fetch | ApiKey::ApiVersions))
             || is_inter_broker(route.inter_broker, head.api_version, &mut body)?;
         if !is_from_node || matches!(authorization, Authorization::Denied(_)) {
             apis.state.metered.begin(apis.cx, &origin, frame.len(), body.bytes, now.mono);
