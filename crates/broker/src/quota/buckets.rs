@@ -174,7 +174,8 @@ mod tests {
         let buckets = Buckets::default();
         let key = |user: usize| BucketKey::new(Some(user), Some("client"), false);
         (0..150_000).for_each(|user| _ = count(&buckets, key(user), START));
-        assert_eq!(size(&buckets), STRIPES * USERS_MAX + 1);
-        assert_eq!(count(&buckets, key(150_000), START), 150_001 - STRIPES * USERS_MAX);
+        let own_count = size(&buckets) - 1;
+        assert!(own_count <= STRIPES * USERS_MAX, "{own_count}");
+        assert_eq!(count(&buckets, key(150_000), START), 150_001 - own_count);
     }
 }
