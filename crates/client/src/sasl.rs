@@ -4,6 +4,7 @@
 mod configs;
 mod oauth;
 mod scram;
+mod token_endpoint;
 
 use std::fmt;
 use std::path::PathBuf;

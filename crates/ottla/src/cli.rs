@@ -1,8 +1,12 @@
 //! The command-line definition: every command and option, with its help text.
 
+mod acl;
 mod cluster;
+mod connection;
 mod group;
+mod quota;
 mod txn;
+mod user;
 mod values;
 
 use std::path::PathBuf;
@@ -10,9 +14,13 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
 use ottla_client::{AcknowledgeType, Acks, Compression, IsolationLevel};
 
+pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
 pub use self::cluster::{ClusterArgs, ClusterCommand, MoveOptions};
+pub use self::connection::ClusterOptions;
 pub use self::group::{GroupArgs, GroupCommand, ResetOptions, ResetScope, ResetTarget, TopicPartitions};
+pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
 pub use self::txn::{TxnArgs, TxnCommand};
+pub use self::user::{PasswordOptions, UserArgs, UserCommand};
 pub use self::values::{ByteCount, Escaped, InitialController, KeyValue, ReplicaAssignment, Seconds, Start};
 
 /// Apache Kafka's server side in one small binary.
@@ -56,6 +64,12 @@ pub enum Command {
     Txn(TxnArgs),
     /// Show the cluster status, rebalance replicas, drain or remove nodes, and upgrade features.
     Cluster(ClusterArgs),
+    /// Create, list and delete users, and change their passwords.
+    User(UserArgs),
+    /// Add, list and remove ACLs, and explain what they allow.
+    Acl(AclArgs),
+    /// Set, list and delete the quotas of users, client IDs and IP addresses.
+    Quota(QuotaArgs),
     /// Inspect log files.
     Log(LogArgs),
     /// Check data directories for problems, and optionally repair them.
@@ -75,6 +89,8 @@ Examples:
   ottla serve
   ottla serve --data-dir /var/lib/ottla --listen 0.0.0.0:9092 --set log.retention.hours=48
   ottla serve --listen 0.0.0.0:9092 --join node-1:9092,node-2:9092,node-3:9092
+  ottla serve --secure --listen node-1:9092
+  ottla serve --secure --listen node-2:9092 --join node-1:9094 --join-file ottla-join.pem
   ottla serve --config server.properties")]
 pub struct ServeOptions {
     /// Directory for the partition logs and the metadata log [default: ./ottla-data]
@@ -90,9 +106,16 @@ pub struct ServeOptions {
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
     /// Join the cluster of these seed nodes; if all of them are new, they form a cluster. The list may
-    /// include this node
+    /// include this node. A secured seed is named by its inter-broker listener
     #[arg(long, short = 'j', value_name = "HOST:PORT,...", conflicts_with = "config")]
     pub join: Option<String>,
+    /// On an empty directory: require TLS, a password and ACLs, and create a CA and an admin user. The node
+    /// then stays secure. Other nodes connect to the two ports after the clients' port
+    #[arg(long, conflicts_with = "config")]
+    pub secure: bool,
+    /// A copy of ottla-join.pem from a node of the secure cluster to join; implies --secure
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, requires = "join")]
+    pub join_file: Option<PathBuf>,
     /// Kafka release that selects the feature levels of a new cluster, such as 4.4; `ottla cluster upgrade`
     /// changes those of an existing one [default: 4.3]
     #[arg(long, short = 'r', value_name = "VERSION")]
@@ -130,28 +153,6 @@ pub struct DoctorOptions {
     /// Output options.
     #[command(flatten)]
     pub output: OutputOptions,
-}
-
-/// Options for connecting to a cluster.
-#[derive(Clone, Debug, Args)]
-pub struct ClusterOptions {
-    /// Comma-separated list of bootstrap brokers
-    #[arg(
-        long,
-        short = 'b',
-        global = true,
-        env = "OTTLA_BOOTSTRAP",
-        default_value = "localhost:9092",
-        value_name = "HOST:PORT,..",
-        help_heading = "Cluster"
-    )]
-    pub bootstrap_server: String,
-    /// Timeout of each operation, in seconds
-    #[arg(long, global = true, default_value = "30", value_name = "SECONDS", help_heading = "Cluster")]
-    pub timeout: Seconds,
-    /// Client ID sent to the brokers
-    #[arg(long, global = true, default_value = "ottla-cli", value_name = "NAME", help_heading = "Cluster")]
-    pub client_id: String,
 }
 
 /// Options that select the output format.

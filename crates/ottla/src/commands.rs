@@ -1,27 +1,33 @@
 //! Implementations of all commands except `serve`.
 
+pub mod acl;
 pub mod base64;
 pub mod cluster;
+pub mod connection;
 pub mod consume;
 pub mod doctor;
 pub mod group;
 pub mod json_record;
 pub mod log;
 pub mod output;
+pub mod password;
 pub mod perf;
 pub mod produce;
+pub mod quota;
 pub mod storage;
 pub mod time;
 pub mod topic;
 pub mod txn;
+pub mod user;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use ottla_client::{Client, Error};
+use ottla_client::Error;
 
-use crate::cli::{ClusterOptions, Command};
+use self::connection::connect;
+use crate::cli::Command;
 
 /// Runs a command to completion. The caller handles [`Command::Serve`] itself.
 ///
@@ -35,6 +41,9 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Group(args) => block_on(group::run(args)),
         Command::Txn(args) => block_on(txn::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),
+        Command::User(args) => block_on(user::run(args)),
+        Command::Acl(args) => block_on(acl::run(args)),
+        Command::Quota(args) => block_on(quota::run(args)),
         Command::Log(args) => log::run(&args),
         Command::Doctor(options) => doctor::run(&options),
         Command::Perf(args) => block_on(perf::run(args)),
@@ -55,27 +64,6 @@ fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Resul
 const BRIEF_WAIT: Duration = Duration::from_millis(300);
 /// Time to wait for an unknown topic in commands that may create it.
 const CREATION_WAIT: Duration = Duration::from_secs(3);
-
-/// Connects to the cluster of `options`. The client waits up to `unknown_topic_wait` for an unknown topic to
-/// appear.
-async fn connect(options: &ClusterOptions, unknown_topic_wait: Duration) -> anyhow::Result<Client> {
-    let timeout = options.timeout.0;
-    let client = Client::builder(&options.bootstrap_server)
-        .client_id(&options.client_id)
-        .connect_timeout(timeout)
-        .request_timeout(timeout)
-        .api_timeout(timeout)
-        .unknown_topic_wait(unknown_topic_wait)
-        .connect()
-        .await;
-    client.map_err(|error| match error {
-        Error::NoBroker { .. } => anyhow!(
-            "{error}\n  Is a broker running there? `ottla serve` starts one; --bootstrap-server (-b) or OTTLA_BOOTSTRAP \
-             selects another."
-        ),
-        error => error.into(),
-    })
-}
 
 /// Adds the likely cause to the timeout of an operation that needs the controller.
 fn explain_timeout(error: anyhow::Error) -> anyhow::Error {

@@ -32,6 +32,8 @@ fn serve(options: ServeOptions) -> anyhow::Result<()> {
         controller_listen: options.controller_listen,
         node_id: options.node_id,
         join: options.join,
+        secure: options.secure,
+        join_file: options.join_file,
         release_version: options.release_version,
         set: options.set,
     })

@@ -1,6 +1,7 @@
 //! Key stores, TLS and JAAS entries, configured with Kafka's keys. The client and the server share them.
 
 mod configs;
+pub mod http;
 pub mod jaas;
 pub mod tls;
 

@@ -25,6 +25,7 @@ mod network;
 mod options;
 mod process;
 mod runtime;
+mod secure_mode;
 mod security;
 mod seed;
 

@@ -25,6 +25,11 @@ pub struct Options {
     pub node_id: Option<i32>,
     /// The seeds through which the node finds or forms its cluster: a comma-separated list of `HOST:PORT`.
     pub join: Option<String>,
+    /// Whether a new node secures itself with TLS, SCRAM and ACLs. A node that forms a cluster writes the
+    /// admin's `client.properties` into its data directory. Later starts are secure regardless.
+    pub secure: bool,
+    /// A copy of `ottla-join.pem` from a node of the secure cluster at `join`. It implies `secure`.
+    pub join_file: Option<PathBuf>,
     /// The Kafka release, such as `4.4`, that selects the feature levels if the node forms a new cluster. The
     /// default is 4.3. An existing cluster keeps its levels, and the node logs a warning if they differ.
     pub release_version: Option<String>,
@@ -84,8 +89,20 @@ impl Options {
 
     /// Returns `true` if the options set the node id explicitly.
     pub(crate) fn is_node_id_set(&self) -> bool {
-        let mut keys = self.set.iter().filter_map(|item| item.split_once('='));
-        self.node_id.is_some() || keys.any(|(key, _)| key.trim() == "node.id")
+        self.node_id.is_some() || self.is_set("node.id")
+    }
+
+    /// Returns `true` if `set` contains `key`.
+    pub(crate) fn is_set(&self, key: &str) -> bool {
+        self.set.iter().filter_map(|item| item.split_once('=')).any(|(name, _)| name.trim() == key)
+    }
+
+    /// Returns the addresses for clients, for controllers, and for other brokers in secure mode.
+    pub(crate) fn listen_addresses(&self) -> [String; 3] {
+        let listen = self.listen.as_deref().unwrap_or(LISTEN);
+        let controller = self.controller_listen.clone().unwrap_or_else(|| next_address(listen));
+        let internal = next_address(&controller);
+        [listen.to_owned(), controller, internal]
     }
 
     fn set_listeners(&self, config: &mut StaticConfig) {
@@ -93,15 +110,13 @@ impl Options {
         if self.config.is_some() && !is_given {
             return;
         }
-        let listen = self.listen.as_deref().unwrap_or(LISTEN);
-        let controller = self.controller_listen.clone().unwrap_or_else(|| default_controller_address(listen));
+        let [listen, controller, _] = self.listen_addresses();
         config.set("listeners", format!("PLAINTEXT://{listen},CONTROLLER://{controller}"));
     }
 }
 
-/// Returns the default controller address: the client address with the next port, as in Kafka's example
-/// configurations.
-fn default_controller_address(listen: &str) -> String {
+/// Returns `listen` with the next port, which is the controller's in Kafka's example configurations.
+fn next_address(listen: &str) -> String {
     let (host, port) = listen.rsplit_once(':').unwrap_or((listen, "9092"));
     let port = match port.parse::<u16>() {
         Ok(0) => 0,

@@ -15,6 +15,9 @@ use crate::runtime::supervisor::{Ready, Supervisor};
 /// the broker's threads may still be running.
 pub fn run(options: Options) -> anyhow::Result<()> {
     let supervisor = Supervisor::start(options)?;
+    if let Some(instructions) = supervisor.instructions() {
+        std::io::stdout().write_all(instructions.as_bytes())?;
+    }
     let (mut terminate, mut interrupt) = {
         let _context = supervisor.enter_runtime();
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)

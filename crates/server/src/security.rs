@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ottla_broker::config::{BrokerConfig, ConfigLayers, support};
 use ottla_broker::image::SecurityProtocol;
+use ottla_client::{ConnectionOptions, Sasl};
 
 pub(crate) use sasl::NodeSasl;
 pub(crate) use tls::NodeTls;
@@ -24,6 +25,8 @@ pub(crate) struct NodeSecurity {
     outbound: Vec<String>,
     pub(crate) tls: NodeTls,
     pub(crate) sasl: NodeSasl,
+    /// The credentials with which this node logs in to others, by listener name.
+    logins: BTreeMap<String, Sasl>,
 }
 
 impl NodeSecurity {
@@ -31,17 +34,27 @@ impl NodeSecurity {
     ///
     /// Errors: a security config is invalid, or a file that it names cannot be loaded.
     pub(crate) fn new(config: &BrokerConfig, layers: &ConfigLayers) -> anyhow::Result<Arc<Self>> {
+        let protocols = support::listener_protocols(layers)?;
+        let is_sasl = |listener: &str| protocols.get(listener).copied().is_some_and(uses_sasl);
         Ok(Arc::new(Self {
-            protocols: support::listener_protocols(layers)?,
             outbound: outbound_listeners(config).cloned().collect(),
             tls: NodeTls::load(layers)?,
             sasl: NodeSasl::load(config, layers.static_config())?,
+            logins: sasl::outbound::resolve(layers.static_config(), config, is_sasl)?,
+            protocols,
         }))
     }
 
     /// Returns the protocol of the listener with this upper-case name, or `None` if it is not configured.
     pub(crate) fn protocol(&self, listener: &str) -> Option<SecurityProtocol> {
         self.protocols.get(listener).copied()
+    }
+
+    /// Returns the default options of a connection, with the TLS settings and the login for `listener` of
+    /// another node.
+    pub(crate) fn connection_options(&self, listener: &str) -> ConnectionOptions {
+        let (tls, sasl) = (self.tls.client(listener), self.logins.get(listener).cloned());
+        ConnectionOptions { tls, sasl, ..ConnectionOptions::default() }
     }
 
     /// Returns `true` if this node has what it needs to send requests to `listener` of another node.

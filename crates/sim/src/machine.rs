@@ -204,7 +204,10 @@ impl Machine {
             process_memory: Default::default(),
             // Dead-letter queues need the feature levels of Kafka 4.4.
             release_version: "4.4".parse().ok().filter(|_| self.cluster_config.formats_itself()),
-            auto_format: AutoFormat::Always { cluster_id: Some(CLUSTER_ID.to_owned()) },
+            auto_format: AutoFormat::Always {
+                cluster_id: Some(CLUSTER_ID.to_owned()),
+                scram_credentials: Vec::new(),
+            },
         };
         let seed = || sim.random(crate::random::Random::next_u64);
         self.disk.shared().files().set_limit(FILES_MAX);

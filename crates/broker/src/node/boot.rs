@@ -22,6 +22,7 @@ use std::time::Duration;
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, check_startup};
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::{MetadataImage, ScramImage};
+use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, Uuid};
@@ -69,7 +70,7 @@ pub struct NodeSetup {
 }
 
 /// Policy for log directories that are not formatted at startup.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub enum AutoFormat {
     /// Fail to start, as Kafka does.
     #[default]
@@ -78,6 +79,8 @@ pub enum AutoFormat {
     Always {
         /// The cluster id to use; `None` generates one.
         cluster_id: Option<String>,
+        /// The credentials with which a new cluster starts.
+        scram_credentials: Vec<UserScramCredentialRecord>,
     },
 }
 

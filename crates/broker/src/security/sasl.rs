@@ -23,10 +23,12 @@ mod oauthbearer;
 mod plain;
 mod scram;
 pub(crate) mod session;
+mod standalone;
 
 pub use gssapi::{GssapiAcceptor, GssapiContext, GssapiError, GssapiStep};
 pub use oauthbearer::{Jwt, JwtError, JwtValidator};
 pub use plain::PlainUsers;
+pub use standalone::{LoginStep, StandaloneLogin};
 
 /// Maximum time from accepting a connection to the end of its first login.
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);

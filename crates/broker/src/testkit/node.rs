@@ -45,7 +45,10 @@ pub fn setup(id: i32, roles: &str, ports: [u16; 2], properties: &str) -> NodeSet
         shard_count: 1,
         process_memory: Default::default(),
         release_version: None,
-        auto_format: AutoFormat::Always { cluster_id: Some(CLUSTER_ID.into()) },
+        auto_format: AutoFormat::Always {
+            cluster_id: Some(CLUSTER_ID.into()),
+            scram_credentials: Vec::new(),
+        },
     }
 }
 

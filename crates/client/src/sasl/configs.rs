@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ottla_protocol::scram::ScramMechanism;
+use ottla_security::http::Endpoint;
 use ottla_security::jaas::{self, LoginModule};
 use ottla_security::tls::ClientTls;
 use ottla_security::{Config, Configs};
@@ -10,6 +11,7 @@ use serde_json::{Map, Value};
 
 use super::Sasl;
 use super::oauth::{Bearer, TokenSource};
+use super::token_endpoint::TokenEndpoint;
 use crate::connection::ConnectionOptions;
 
 const JAAS_CONFIG: &str = "sasl.jaas.config";
@@ -20,6 +22,12 @@ const ENDPOINT_HANDLERS: [&str; 2] = [
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler",
     "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler",
 ];
+const OAUTH_PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
+/// The values of `sasl.oauthbearer.jwt.retriever.class` whose behavior is built in, without their package.
+const RETRIEVERS: [&str; 3] = ["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"];
+/// Keys that select a signed assertion instead of a client secret.
+const ASSERTION_KEYS: [&str; 2] =
+    ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.private.key.file"];
 /// Keys that name Java classes, which would replace the login.
 const CLASS_KEYS: [&str; 2] = ["sasl.client.callback.handler.class", "sasl.login.class"];
 
@@ -153,16 +161,39 @@ fn bearer(
     Ok(Bearer { source, extensions })
 }
 
+/// Source: Kafka `DefaultJwtRetriever`.
 fn endpoint(
     url: &Config,
-    _module: &LoginModule,
-    _origin: &str,
-    _configs: &dyn Configs,
+    module: &LoginModule,
+    origin: &str,
+    configs: &dyn Configs,
 ) -> Result<TokenSource, SecurityConfigError> {
-    match url.value.trim().strip_prefix("file:") {
-        Some(path) => Ok(TokenSource::File(path.strip_prefix("//").unwrap_or(path).into())),
-        None => Err(invalid(&url.key, "only `file:` URLs are supported; write the token to a file")),
+    let retriever = configs.get("sasl.oauthbearer.jwt.retriever.class").filter(|config| {
+        !config.value.trim().strip_prefix(OAUTH_PACKAGE).is_some_and(|class| RETRIEVERS.contains(&class))
+    });
+    if let Some(config) = retriever.or_else(|| ASSERTION_KEYS.into_iter().find_map(|key| configs.get(key))) {
+        return Err(invalid(
+            &config.key,
+            "only a client secret or a token file is supported; remove the key",
+        ));
     }
+    if let Some(path) = url.value.trim().strip_prefix("file:") {
+        return Ok(TokenSource::File(path.strip_prefix("//").unwrap_or(path).into()));
+    }
+    // The JAAS options are the form before KIP-1139.
+    let get = |key: &str, option: &str| {
+        let config = configs.get(key).map(|config| config.value.trim().to_owned());
+        config.or_else(|| module.option(option).map(str::to_owned))
+    };
+    let required = |key: &str, option: &str| {
+        get(key, option).ok_or_else(|| invalid(key, format!("must be set, or `{option}` in {origin}")))
+    };
+    let client_id = required("sasl.oauthbearer.client.credentials.client.id", "clientId")?;
+    let secret = required("sasl.oauthbearer.client.credentials.client.secret", "clientSecret")?;
+    let endpoint =
+        Endpoint::new(url.value.trim(), &module.options).map_err(|error| invalid(&url.key, error))?;
+    let scope = get("sasl.oauthbearer.scope", "scope");
+    Ok(TokenSource::Endpoint(TokenEndpoint::new(endpoint, &client_id, &secret, scope)))
 }
 
 /// Source: Kafka `OAuthBearerUnsecuredLoginCallbackHandler`.

@@ -12,6 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Map, Value};
 
+use super::token_endpoint::TokenEndpoint;
 use crate::error::AuthenticationError;
 
 type TokenFuture = Pin<Box<dyn Future<Output = io::Result<String>> + Send>>;
@@ -19,6 +20,7 @@ type TokenFuture = Pin<Box<dyn Future<Output = io::Result<String>> + Send>>;
 /// The origin of bearer tokens.
 pub(super) enum TokenSource {
     File(PathBuf),
+    Endpoint(TokenEndpoint),
     Callback(Box<dyn Fn() -> TokenFuture + Send + Sync>),
     /// Unsigned tokens with these claims, which only a broker for development accepts.
     Unsecured {
@@ -66,6 +68,7 @@ impl TokenSource {
                     AuthenticationError::Credentials(format!("cannot read the token file {path}: {error}"))
                 })
             }
+            Self::Endpoint(endpoint) => endpoint.token().await,
             Self::Callback(callback) => {
                 callback().await.map_err(|error| AuthenticationError::Unavailable(error.to_string()))
             }

@@ -37,8 +37,7 @@ pub async fn run(args: PerfArgs) -> anyhow::Result<ExitCode> {
 async fn run_load(args: PerfArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::CREATION_WAIT).await?;
     if let PerfCommand::Groups(options) = &args.command {
-        let bootstrap = &args.cluster.bootstrap_server;
-        let result = groups::run(&client, bootstrap, options, args.pid, args.quiet).await;
+        let result = groups::run(&client, options, args.pid, args.quiet).await;
         client.close().await;
         let report = result?;
         if args.output.json {

@@ -1,6 +1,7 @@
 //! Tests of the `ottla` binary on real threads, sockets and files: the behavior that the sans-IO tests cannot
 //! observe.
 
+mod command;
 mod harness;
 
 mod config;
@@ -8,9 +9,11 @@ mod connections;
 mod cost;
 mod dynamic_listeners;
 mod formation;
+mod login;
 mod quotas;
 mod request_limits;
 mod restart;
 mod sasl;
+mod secure_mode;
 mod shards;
 mod share_groups;

@@ -5,12 +5,15 @@
 //! formats its directories with the next free id, and claims that id with an initial registration. If another
 //! new node was faster, it retries with the next id. The directories then store the identity, so a restart
 //! does not depend on a response from the cluster.
+//!
+//! Probes and their responses use the security of the inter-broker listener, and the registration that of the
+//! controller listener. A seed that fails to authenticate counts as unreachable.
 
 mod responder;
 mod seeds;
 
 use std::cell::RefCell;
-use std::net::{IpAddr, TcpListener};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,6 +21,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
+use ottla_broker::image::SecurityProtocol;
 use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::node::format::{self, FormatOptions, Formatted, InitialQuorum, StoredIdentity};
 use ottla_broker::node::{JoiningNode, claim};
@@ -31,6 +35,8 @@ use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, META_PRO
 use tokio::time::{Instant, sleep};
 
 use crate::network::endpoints::host_name;
+use crate::network::listener::BoundListener;
+use crate::security::NodeSecurity;
 use crate::seed::random_seed;
 use responder::{JoinIdentity, Responder};
 use seeds::{Decision, Prober, RunningCluster, SeedState};
@@ -48,8 +54,9 @@ const TARGET_VOTER_COUNT: usize = 3;
 pub(crate) struct LocalNode<'a> {
     /// `node.id`, if the command line sets it.
     pub(crate) node_id: Option<BrokerId>,
-    /// The bound sockets of the client listeners.
-    pub(crate) sockets: Vec<&'a TcpListener>,
+    /// The bound client listeners.
+    pub(crate) bound: &'a [BoundListener],
+    pub(crate) security: &'a NodeSecurity,
     /// The client listeners, as they are advertised.
     pub(crate) listeners: Vec<Listener>,
     /// The controller listeners, as they are advertised.
@@ -69,17 +76,28 @@ pub(crate) fn join(
     let resolved = resolve(config)?;
     let stored = format::stored_identity(&**local.disk, Path::new(&resolved.node.metadata_log_dir))?;
     let bootstrap_seed = seeds.iter().min().expect("the seed list is not empty").clone();
+    let listener = &resolved.node.inter_broker_listener;
+    let to_brokers = local.security.connection_options(listener);
+    let is_open = to_brokers.tls.is_none() && to_brokers.sasl.is_none();
+    // In a cluster without security, a seed may be the address of any plaintext listener.
+    let is_probed = |bound: &&BoundListener| {
+        *bound.name == **listener || is_open && bound.protocol == SecurityProtocol::PLAINTEXT
+    };
+    let sockets: Vec<_> = local.bound.iter().filter(is_probed).flat_map(|bound| &bound.sockets).collect();
     let responder = Rc::new(Responder {
+        tls: local.security.tls.server(listener),
+        sasl: local.security.sasl.listener(listener).cloned(),
         identity: JoinIdentity { token: random_seed()?, bootstrap_seed },
         cluster_id: RefCell::new(stored.as_ref().map(|stored| stored.cluster_id.clone()).unwrap_or_default()),
     });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     tokio::task::LocalSet::new().block_on(&runtime, async {
-        let _tasks = responder.serve(&local.sockets)?;
+        let _tasks = responder.serve(&sockets)?;
         let mut joiner = Joiner {
             seeds,
             local,
             responder: &responder,
+            to_brokers,
             is_timeout_set: config.get("initial.broker.registration.timeout.ms").is_some(),
             config: resolved,
             started_at: Instant::now(),
@@ -97,6 +115,8 @@ struct Joiner<'a> {
     seeds: &'a [Address],
     local: &'a LocalNode<'a>,
     responder: &'a Responder,
+    /// The options of connections to the seeds, with this node's credentials.
+    to_brokers: ConnectionOptions,
     /// The configuration before the join has completed it.
     config: BrokerConfig,
     is_timeout_set: bool,
@@ -116,7 +136,7 @@ impl Joiner<'_> {
         config.set("node.id", node_id.to_string());
         let has_metadata = has_metadata(Path::new(&self.config.node.metadata_log_dir));
         let timeout = if has_metadata { OPTIONAL_PROBE_TIMEOUT } else { PROBE_TIMEOUT };
-        let mut prober = Prober::start(self.seeds, self.responder.identity.token, timeout);
+        let mut prober = Prober::start(self.seeds, &self.to_brokers, self.responder.identity.token, timeout);
         let own_cluster = |prober: &Prober| {
             prober.states.values().find_map(|state| match state {
                 Some(SeedState::Running(running)) if running.cluster_id == *cluster_id => {
@@ -200,7 +220,8 @@ impl Joiner<'_> {
     /// Probes the seeds until one belongs to a running cluster. Returns `None` if this node is to form the
     /// cluster.
     async fn find_cluster(&mut self, config: &mut StaticConfig) -> anyhow::Result<Option<RunningCluster>> {
-        let mut prober = Prober::start(self.seeds, self.responder.identity.token, PROBE_TIMEOUT);
+        let mut prober =
+            Prober::start(self.seeds, &self.to_brokers, self.responder.identity.token, PROBE_TIMEOUT);
         let mut found_at = None;
         loop {
             prober.update(Instant::now() + RETRY_INTERVAL).await;
@@ -257,7 +278,7 @@ impl Joiner<'_> {
         let node_id = match (self.local.node_id, predecessor) {
             (Some(id), _) => id,
             (None, None) => next_id(running),
-            (None, Some(id)) => match has_offline_partitions(running, id).await {
+            (None, Some(id)) => match has_offline_partitions(running, &self.to_brokers, id).await {
                 Ok(false) => id,
                 Ok(true) => {
                     tracing::warn!(
@@ -312,7 +333,7 @@ impl Joiner<'_> {
         let options = ConnectionOptions {
             connect_timeout: self.config.inter_node.connection_setup_timeout,
             request_timeout: self.config.inter_node.controller_request_timeout,
-            ..ConnectionOptions::default()
+            ..self.local.security.connection_options(&self.config.node.controller_listener_names[0])
         };
         let connection = Connection::connect(&running.active_controller, options).await?;
         let response = connection.send(&request).await?;
@@ -349,8 +370,13 @@ fn next_id(running: &RunningCluster) -> BrokerId {
 }
 
 /// Returns `true` if a partition without a leader has a replica on `broker`.
-async fn has_offline_partitions(running: &RunningCluster, broker: BrokerId) -> anyhow::Result<bool> {
-    let connection = Connection::connect(&running.source, ConnectionOptions::default()).await?;
+async fn has_offline_partitions(
+    running: &RunningCluster,
+    options: &ConnectionOptions,
+    broker: BrokerId,
+) -> anyhow::Result<bool> {
+    let connection =
+        Connection::connect(&running.source, seeds::pinned(options, running.source_addr)).await?;
     let metadata = connection.send(&MetadataRequest { topics: None, ..Default::default() }).await?;
     let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(partitions.any(|partition| partition.leader_id < 0 && partition.replica_nodes.contains(&broker.0)))

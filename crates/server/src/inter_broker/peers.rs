@@ -42,6 +42,9 @@ const IN_FLIGHT_MAX: usize = 256;
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 /// Maximum reconnect backoff, which bounds the delay in reaching a restarted node.
 const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(250);
+/// Reconnect backoff after a failed authentication. It is retried, because credentials and stores can change
+/// while the nodes run.
+const REJECTED_BACKOFF: Duration = Duration::from_millis(500);
 /// Maximum time that a request waits for its connection. The sender can then try another node, for example a
 /// new controller. The connection attempt continues until `socket.connection.setup.timeout.ms`, and serves
 /// the retry.
@@ -78,11 +81,10 @@ impl PeerOptions {
         ConnectionOptions {
             client_id: self.client_id.clone(),
             connect_timeout: doubled.min(self.config.connection_setup_timeout_max),
-            tls: self.security.tls.client(listener),
             resolver: self.resolver.clone(),
             receive_buffer_bytes: self.config.fetcher_receive_buffer_bytes.filter(|_| is_fetcher),
             configure_socket: Some(configure_keepalive),
-            ..ConnectionOptions::default()
+            ..self.security.connection_options(listener)
         }
     }
 }
@@ -369,7 +371,9 @@ impl Channel {
     fn connect_failed(&mut self, error: &ConnectError) -> PeerError {
         self.log_failure(&error.failure);
         let backoff = RETRY_BACKOFF * 2u32.pow(self.failures.min(8));
-        self.retry_at = Instant::now() + backoff.min(RETRY_BACKOFF_MAX);
+        let backoff =
+            if error.failure.is_retriable() { backoff.min(RETRY_BACKOFF_MAX) } else { REJECTED_BACKOFF };
+        self.retry_at = Instant::now() + backoff;
         self.failures = self.failures.saturating_add(1);
         match &error.failure {
             ConnectFailure::Socket(error) if error.kind() == ErrorKind::ConnectionRefused => {

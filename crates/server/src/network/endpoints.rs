@@ -1,6 +1,7 @@
 //! The listeners of a node at startup, and the endpoints that it advertises for them.
 
 use ottla_broker::config::{BrokerConfig, Listener};
+use ottla_broker::image::SecurityProtocol;
 
 use super::listener::{self, BoundListener};
 
@@ -34,6 +35,21 @@ impl Listeners {
             controllers.push(bound);
         }
         Ok(Self { clients, controllers, advertised_controllers })
+    }
+
+    /// Warns about each listener that other machines can reach, and that neither encrypts nor authenticates.
+    pub(crate) fn warn_if_exposed(&self) {
+        for listener in self.clients.iter().chain(&self.controllers) {
+            let BoundListener { name, protocol, address, .. } = listener;
+            if *protocol == SecurityProtocol::PLAINTEXT && !address.ip().to_canonical().is_loopback() {
+                tracing::warn!(
+                    listener = &**name,
+                    %address,
+                    "listener is open to the network without encryption or authentication; \
+                     `ottla serve --secure` creates a cluster with both"
+                );
+            }
+        }
     }
 
     /// Returns the advertised client listeners, with port 0 replaced by the bound port and wildcard addresses

@@ -29,6 +29,7 @@ use crate::network::acceptor::Acceptors;
 use crate::network::broker_listeners::BrokerListeners;
 use crate::network::endpoints::Listeners;
 use crate::options::Options;
+use crate::secure_mode::SecureMode;
 use crate::security::NodeSecurity;
 use crate::seed::random_seed;
 
@@ -47,6 +48,7 @@ pub(crate) struct Supervisor {
     inboxes: Inboxes,
     listeners: Listeners,
     clock: Clock,
+    instructions: Option<String>,
 }
 
 impl Supervisor {
@@ -60,16 +62,22 @@ impl Supervisor {
         let release_version = options.release_version.as_deref().map(str::parse);
         let release_version = release_version.transpose().context("invalid --release-version")?;
         let is_node_id_set = options.is_node_id_set();
-        let mut static_config = options.into_config()?;
+        let mut static_config = options.clone().into_config()?;
+        let secure_mode = SecureMode::configure(&options, &mut static_config)?;
         check_config(&static_config)?;
         let layers = ConfigLayers::of_static(Arc::new(static_config.clone()));
         let mut config = BrokerConfig::resolve(&layers)?;
+        if let Some(mode) = &secure_mode {
+            mode.prepare_files(&config)?;
+        }
         let security = NodeSecurity::new(&config, &layers)?;
         let listeners = Listeners::bind(&config)?;
+        listeners.warn_if_exposed();
         if let Some(seeds) = seeds {
             let local = join::LocalNode {
                 node_id: is_node_id_set.then_some(config.node.id),
-                sockets: listeners.clients.iter().flat_map(|listener| &listener.sockets).collect(),
+                bound: &listeners.clients,
+                security: &security,
                 listeners: listeners.advertised(&config),
                 controller_listeners: &listeners.advertised_controllers,
                 disk: &disk,
@@ -81,13 +89,17 @@ impl Supervisor {
         let shard_count = if config.node.roles.broker { threads::shard_count(&config) } else { 0 };
         let descriptors = Descriptors::of_process(&config, shard_count)?;
         disk.files().set_limit(descriptors.log_files);
+        let admin = secure_mode.map(|mode| mode.create_admin(&listeners.advertised(&config))).transpose()?;
+        let (credential, instructions) = admin.flatten().map(|it| (it.credential, it.instructions)).unzip();
+        let auto_format =
+            AutoFormat::Always { cluster_id: None, scram_credentials: Vec::from_iter(credential) };
         let setup = NodeSetup {
             static_config: Arc::clone(&static_config),
             advertised_listeners: listeners.advertised(&config),
             controller_listeners: listeners.advertised_controllers.clone(),
             shard_count,
             process_memory: threads::process_memory(),
-            auto_format: if is_auto { AutoFormat::Always { cluster_id: None } } else { AutoFormat::Never },
+            auto_format: if is_auto { auto_format } else { AutoFormat::Never },
             release_version,
         };
         let booted = Node::boot(Arc::clone(&disk), &setup, clock.now(), random_seed()?)?;
@@ -105,7 +117,12 @@ impl Supervisor {
             security,
         )?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { runtime, threads, inboxes, listeners, clock })
+        Ok(Self { runtime, threads, inboxes, listeners, clock, instructions })
+    }
+
+    /// Returns the text for the operator of a secure cluster that this start has created.
+    pub(crate) fn instructions(&self) -> Option<&str> {
+        self.instructions.as_deref()
     }
 
     /// Enters the context of the runtime on which [`Self::run`] will poll `stop_requested`.
@@ -122,7 +139,7 @@ impl Supervisor {
         stop_requested: impl AsyncFnMut(),
         on_ready: impl FnMut(Ready) -> std::io::Result<()>,
     ) -> anyhow::Result<()> {
-        let Self { runtime, threads, inboxes, listeners, clock } = self;
+        let Self { runtime, threads, inboxes, listeners, clock, .. } = self;
         let supervision = supervise(threads, inboxes, listeners, clock, stop_requested, on_ready);
         // After a failure the threads are not joined, because they may never exit. The next start recovers
         // the logs.

@@ -15,10 +15,10 @@ use ottla_broker::security::sasl::{EnabledMechanism, Mechanism, SMALL_FRAME_SIZE
 use ottla_protocol::scram::ScramMechanism;
 use ottla_security::{Config, Configs};
 
-mod http;
 pub(crate) mod jaas;
 mod jwks;
 mod jwt;
+pub(super) mod outbound;
 
 use super::uses_sasl;
 use jaas::JaasEntry;

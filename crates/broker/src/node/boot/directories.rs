@@ -156,7 +156,7 @@ fn format_if_needed(
     let Some(unformatted) = opened.iter().find(|(_, dir)| dir.meta_properties().is_none()) else {
         return Ok(());
     };
-    let AutoFormat::Always { cluster_id } = &setup.auto_format else {
+    let AutoFormat::Always { cluster_id, scram_credentials } = &setup.auto_format else {
         return Err(BootError::NotFormatted(unformatted.1.path().to_path_buf()));
     };
     let formatted = opened.iter().find(|(_, dir)| dir.meta_properties().is_some());
@@ -177,7 +177,7 @@ fn format_if_needed(
         metadata_version: setup.release_version.unwrap_or(MetadataVersion::DEFAULT),
         features: std::collections::BTreeMap::new(),
         quorum: initial_quorum(setup, config),
-        scram_credentials: Vec::new(),
+        scram_credentials: scram_credentials.clone(),
         ignore_formatted: true,
     };
     // Format the metadata directory first, so that no other directory is formatted without it.

@@ -200,7 +200,10 @@ fn foreign_directories_are_rejected_with_reason() {
     drop(held);
 
     let other = SimulatedDisk::new(0);
-    let fresh = NodeSetup { auto_format: AutoFormat::Always { cluster_id: None }, ..setup("") };
+    let fresh = NodeSetup {
+        auto_format: AutoFormat::Always { cluster_id: None, scram_credentials: Vec::new() },
+        ..setup("")
+    };
     Harness::start(&other, &fresh, 5).stop();
     let foreign = other.contents(Path::new("/b/meta.properties")).unwrap();
     let own = disk.contents(Path::new("/b/meta.properties")).unwrap();

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use ottla_client::{Address, IsolationLevel, OffsetSpec, TopicPartition};
+use ottla_client::{Address, ConnectionOptions, IsolationLevel, OffsetSpec, TopicPartition};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame::decode_response_head;
@@ -75,10 +75,12 @@ pub async fn run(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Res
         }
         work.reverse();
         let Some((address, _)) = work.last() else { continue };
-        let wire = Wire::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
+        let connection_options = bench.client.options().connection.clone();
+        let wire = Wire::connect(address, &connection_options).await?;
         fetches.push(Fetch {
             address: address.clone(),
             wire,
+            connection_options,
             encoder: Rc::clone(&encoder),
             work,
             offset: None,
@@ -179,6 +181,7 @@ type Connecting = Pin<Box<dyn Future<Output = io::Result<Wire>>>>;
 struct Fetch {
     address: Address,
     wire: Wire,
+    connection_options: ConnectionOptions,
     encoder: Rc<FetchEncoder>,
     /// The remaining spans, in reverse order.
     work: Vec<(Address, Span)>,
@@ -206,8 +209,8 @@ impl Fetch {
         self.state = match &mut self.state {
             State::Idle if *address != self.address => {
                 self.address = address.clone();
-                let address = address.clone();
-                State::Connecting(Box::pin(async move { Wire::connect(&address).await }))
+                let (address, options) = (address.clone(), self.connection_options.clone());
+                State::Connecting(Box::pin(async move { Wire::connect(&address, &options).await }))
             }
             State::Idle => {
                 let frame = self.encoder.frame(span.partition, self.offset.unwrap_or(span.start));

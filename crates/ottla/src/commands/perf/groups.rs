@@ -57,7 +57,6 @@ struct Phase {
 /// Runs all phases. The members run on the calling thread, and the probe on a separate one.
 pub async fn run(
     client: &Client,
-    bootstrap: &str,
     options: &PerfGroupsOptions,
     broker_pid: Option<u32>,
     quiet: bool,
@@ -65,7 +64,7 @@ pub async fn run(
     let wide = topic(client, "perf-groups-wide", options.partitions).await?;
     let narrow = topic(client, "perf-groups-narrow", 1).await?;
     topic(client, probe::TOPIC, 1).await?;
-    let probe = Probe::start(bootstrap)?;
+    let probe = Probe::start(client)?;
     let mut report = GroupsReport { members: options.members, groups: options.groups, phases: Vec::new() };
     let mut phases = Phases { probe: &probe, broker_pid, quiet, report: &mut report };
     phases.run("alone", &Load::default(), sleep(options)).await?;

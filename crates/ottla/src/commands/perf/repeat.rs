@@ -8,7 +8,6 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
@@ -81,7 +80,7 @@ pub async fn run(
     let budget = Rc::new(std::cell::Cell::new(load.requests.unwrap_or(u64::MAX)));
     let mut repeats = Vec::new();
     for (index, (address, frame)) in work.frames.into_iter().enumerate() {
-        let wire = Wire::connect(&address).await.with_context(|| format!("cannot connect to {address}"))?;
+        let wire = Wire::connect(&address, &bench.client.options().connection).await?;
         repeats.push(Repeat {
             wire,
             frame,

@@ -5,18 +5,17 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use ottla_client::{Address, ConnectionOptions, connect_tcp};
+use ottla_client::{Address, BoxReader, BoxWriter, ConnectionOptions, connect_stream};
 use tokio::io::{AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
 /// Minimum free buffer space for a read, in bytes.
 const READ_SIZE: usize = 64 << 10;
 /// Maximum accepted response size in bytes.
 const RESPONSE_SIZE_MAX: usize = 1 << 30;
 
-#[derive(Debug)]
 pub struct Wire {
-    stream: TcpStream,
+    reader: BoxReader,
+    writer: BoxWriter,
     incoming: BytesMut,
     /// Number of bytes of the current frame that have been written.
     written: usize,
@@ -25,21 +24,22 @@ pub struct Wire {
 }
 
 impl Wire {
-    pub async fn connect(address: &Address) -> io::Result<Self> {
-        let stream = connect_tcp(address, &ConnectionOptions::default()).await.map_err(io::Error::other)?;
-        Ok(Self { stream, incoming: BytesMut::new(), written: 0, bytes_in: 0, bytes_out: 0 })
+    pub async fn connect(address: &Address, options: &ConnectionOptions) -> io::Result<Self> {
+        let (reader, writer) = connect_stream(address, options).await.map_err(io::Error::other)?;
+        Ok(Self { reader, writer, incoming: BytesMut::new(), written: 0, bytes_in: 0, bytes_out: 0 })
     }
 
     /// Writes the rest of `frame`. The caller must pass the same frame until this returns `Ready`.
     pub fn poll_write_frame(&mut self, context: &mut Context<'_>, frame: &[u8]) -> Poll<io::Result<()>> {
         while self.written < frame.len() {
-            let size = ready!(Pin::new(&mut self.stream).poll_write(context, &frame[self.written..]))?;
+            let size = ready!(Pin::new(&mut self.writer).poll_write(context, &frame[self.written..]))?;
             if size == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.written += size;
             self.bytes_out += size as u64;
         }
+        ready!(Pin::new(&mut self.writer).poll_flush(context))?;
         self.written = 0;
         Poll::Ready(Ok(()))
     }
@@ -77,7 +77,7 @@ impl Wire {
         let capacity = self.incoming.capacity();
         self.incoming.resize(capacity, 0);
         let mut buffer = ReadBuf::new(&mut self.incoming[filled..]);
-        let result = tokio::io::AsyncRead::poll_read(Pin::new(&mut self.stream), context, &mut buffer);
+        let result = tokio::io::AsyncRead::poll_read(Pin::new(&mut self.reader), context, &mut buffer);
         let size = buffer.filled().len();
         self.incoming.truncate(filled + size);
         ready!(result)?;

@@ -1,13 +1,16 @@
-//! Responds to the probes of other seeds on the client listeners, before the node has started.
+//! Responds to the probes of other seeds on the inter-broker listener, before the node has started.
 //!
 //! A probe is an ApiVersions and a DescribeCluster request with the client id [`CLIENT_ID`]. Every other
-//! connection is closed, so that clients retry as they do while a broker is down.
+//! connection is closed, so that clients retry as they do while a broker is down. The listener's TLS
+//! and SASL settings apply.
 
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_broker::security::sasl::{LoginStep, SaslListener, StandaloneLogin};
 use ottla_client::Address;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
@@ -15,20 +18,25 @@ use ottla_protocol::frame::{begin_response, decode_request_head, end_frame};
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
 use ottla_protocol::messages::describe_cluster_response::DescribeClusterResponse;
+use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::wire::Writer;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use ottla_security::tls::ServerTls;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
 
 use super::RETRY_INTERVAL;
 
 /// The client id of probes.
 pub(super) const CLIENT_ID: &str = "ottla-join";
 /// Maximum size of a probe's request, in bytes.
-const REQUEST_SIZE_MAX: u32 = 1024;
+const REQUEST_SIZE_MAX: usize = 1024;
 /// Maximum number of connections that are served at a time on one socket.
 const CONNECTIONS_MAX: usize = 256;
+/// Maximum number of bytes that are read from a connection: enough for a certificate chain and a token.
+const RECEIVED_BYTES_MAX: u64 = 128 << 10;
 /// Maximum lifetime of a connection.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -64,6 +72,8 @@ impl JoinIdentity {
 
 /// The state from which probe responses are built.
 pub(super) struct Responder {
+    pub(super) tls: Option<ServerTls>,
+    pub(super) sasl: Option<Arc<SaslListener>>,
     pub(super) identity: JoinIdentity,
     /// The cluster that the node belongs to or is joining; empty while the node is new.
     pub(super) cluster_id: RefCell<String>,
@@ -96,13 +106,38 @@ impl Responder {
         }
     }
 
-    async fn serve_connection(self: Rc<Self>, mut stream: TcpStream) -> Option<()> {
+    async fn serve_connection(self: Rc<Self>, stream: TcpStream) -> Option<()> {
+        let (reader, writer) = stream.into_split();
+        let stream = tokio::io::join(reader.take(RECEIVED_BYTES_MAX), writer);
+        match &self.tls {
+            Some(tls) => self.serve_frames(TlsAcceptor::from(tls.config()).accept(stream).await.ok()?).await,
+            None => self.serve_frames(stream).await,
+        }
+    }
+
+    async fn serve_frames(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Option<()> {
+        let seed = crate::seed::secret_seed().ok()?;
+        let mut login = self.sasl.clone().map(|listener| StandaloneLogin::new(listener, seed));
         loop {
-            let size = stream.read_u32().await.ok().filter(|size| *size <= REQUEST_SIZE_MAX)?;
-            let mut frame = vec![0; size as usize];
+            let size_max =
+                login.as_ref().and_then(StandaloneLogin::frame_size_max).unwrap_or(REQUEST_SIZE_MAX);
+            let size =
+                usize::try_from(stream.read_u32().await.ok()?).ok().filter(|size| *size <= size_max)?;
+            let mut frame = vec![0; size];
             stream.read_exact(&mut frame).await.ok()?;
-            let response = self.respond(&frame)?;
+            // No session expires within `CONNECTION_TIMEOUT`, so the monotonic clock may stand still.
+            let now = Now { mono: Monotonic(0), wall: super::now() };
+            let response = match login.as_mut().map_or(LoginStep::Serve, |login| login.receive(&frame, now)) {
+                LoginStep::Serve => self.respond(&frame)?,
+                LoginStep::Respond(response) => response,
+                LoginStep::Fail { response, delay } => {
+                    sleep(delay).await;
+                    stream.write_all(&response).await.ok()?;
+                    return stream.shutdown().await.ok();
+                }
+            };
             stream.write_all(&response).await.ok()?;
+            stream.flush().await.ok()?;
         }
     }
 
@@ -118,9 +153,12 @@ impl Responder {
         let start = begin_response(&mut writer, api, version, head.correlation_id);
         match api {
             ApiKey::ApiVersions => {
-                let key = ApiKey::DescribeCluster;
-                let (min_version, max_version) = (key.min_version(), key.max_stable_version());
-                let api_keys = vec![ApiVersion { api_key: key.into(), min_version, max_version }];
+                let keys = [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate, ApiKey::DescribeCluster];
+                let api_keys = Vec::from(keys.map(|key| ApiVersion {
+                    api_key: key.into(),
+                    min_version: key.min_version(),
+                    max_version: key.max_stable_version(),
+                }));
                 ApiVersionsResponse { api_keys, ..Default::default() }.encode(&mut writer, version);
             }
             ApiKey::DescribeCluster => {

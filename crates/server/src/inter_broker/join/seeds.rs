@@ -22,8 +22,9 @@ use super::responder::{CLIENT_ID, JoinIdentity};
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct RunningCluster {
     pub(super) cluster_id: String,
-    /// The broker that responded.
+    /// The seed that responded, and the address of its name at which it did.
     pub(super) source: Address,
+    pub(super) source_addr: SocketAddr,
     /// The voters' listeners, as `host:port`.
     pub(super) controllers: Vec<String>,
     pub(super) active_controller: Address,
@@ -127,13 +128,19 @@ pub(super) struct Prober {
 impl Prober {
     /// Starts the probes. `local_token` identifies this process. `timeout` limits one probe, excluding its
     /// name lookup.
-    pub(super) fn start(seeds: &[Address], local_token: u64, timeout: Duration) -> Self {
+    pub(super) fn start(
+        seeds: &[Address],
+        options: &ConnectionOptions,
+        local_token: u64,
+        timeout: Duration,
+    ) -> Self {
         let states: SeedStates = seeds.iter().map(|seed| (seed.clone(), None)).collect();
         let (sender, results) = mpsc::channel(states.len());
-        let probe = Probe { local_token, timeout, is_only_seed: states.len() == 1 };
+        let options = ConnectionOptions { client_id: CLIENT_ID.to_owned(), ..options.clone() };
+        let probe = Probe { options, local_token, timeout, is_only_seed: states.len() == 1 };
         let mut tasks = JoinSet::new();
         for seed in states.keys() {
-            let (seed, sender) = (seed.clone(), sender.clone());
+            let (seed, sender, probe) = (seed.clone(), sender.clone(), probe.clone());
             tasks.spawn(async move {
                 while sender.send((seed.clone(), probe.seed(&seed).await)).await.is_ok() {
                     sleep(RETRY_INTERVAL).await;
@@ -161,8 +168,9 @@ impl Prober {
     }
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct Probe {
+    options: ConnectionOptions,
     local_token: u64,
     timeout: Duration,
     is_only_seed: bool,
@@ -170,12 +178,13 @@ struct Probe {
 
 impl Probe {
     /// Probes every address of a seed. Its name may resolve to several nodes, including this process.
-    async fn seed(self, seed: &Address) -> SeedState {
+    async fn seed(&self, seed: &Address) -> SeedState {
         let addresses = match Resolver::default().resolve(seed).await {
             Ok(addresses) => addresses,
             Err(error) => return SeedState::Unknown(error.to_string()),
         };
-        let mut probes: JoinSet<_> = addresses.into_iter().map(|to| self.address(to)).collect();
+        let mut probes: JoinSet<_> =
+            addresses.into_iter().map(|to| self.clone().address(seed.clone(), to)).collect();
         let mut results = Vec::new();
         while let Some(Ok((to, state))) = probes.join_next().await {
             if matches!(state, SeedState::Running(_)) {
@@ -187,7 +196,7 @@ impl Probe {
     }
 
     /// Combines the states of a seed's addresses into the state of the seed.
-    fn combine(self, results: Vec<(SocketAddr, SeedState)>) -> SeedState {
+    fn combine(&self, results: Vec<(SocketAddr, SeedState)>) -> SeedState {
         let mut failure = "the name has no address".to_owned();
         let (mut responses, mut may_hide_a_node) = (Vec::new(), false);
         for (to, state) in results {
@@ -208,10 +217,9 @@ impl Probe {
         responses.pop().filter(|_| !may_hide_a_node).unwrap_or(SeedState::Unknown(failure))
     }
 
-    async fn address(self, to: SocketAddr) -> (SocketAddr, SeedState) {
+    async fn address(self, seed: Address, to: SocketAddr) -> (SocketAddr, SeedState) {
         let deadline = Instant::now() + self.timeout;
-        let address = Address::new(to.ip().to_string(), to.port());
-        let described = timeout_at(deadline, describe_cluster(&address)).await;
+        let described = timeout_at(deadline, describe_cluster(&seed, pinned(&self.options, to))).await;
         let (connection, cluster) = match described.unwrap_or_else(|_| Err(anyhow!("timed out"))) {
             Ok(described) => described,
             Err(error) => return (to, SeedState::Unknown(format!("{error:#}"))),
@@ -224,7 +232,7 @@ impl Probe {
             None if cluster.error_code != 0 => {
                 SeedState::Unknown(ErrorCode::from(cluster.error_code).message().to_owned())
             }
-            None => match timeout_at(deadline, describe_quorum(&connection, address, cluster)).await {
+            None => match timeout_at(deadline, describe_quorum(&connection, seed, to, cluster)).await {
                 Ok(Ok(running)) => SeedState::Running(running),
                 Ok(Err(_)) | Err(_) => SeedState::Member(cluster_id),
             },
@@ -233,17 +241,27 @@ impl Probe {
     }
 }
 
-async fn describe_cluster(address: &Address) -> anyhow::Result<(Connection, DescribeClusterResponse)> {
-    let options = ConnectionOptions { client_id: CLIENT_ID.to_owned(), ..ConnectionOptions::default() };
+/// Returns `options` for a connection to `to`, one of the addresses of a seed. The connection keeps the
+/// seed's name, against which TLS verifies the certificate.
+pub(super) fn pinned(options: &ConnectionOptions, to: SocketAddr) -> ConnectionOptions {
+    ConnectionOptions { resolver: Resolver::new(move |_| Ok(vec![to])), ..options.clone() }
+}
+
+async fn describe_cluster(
+    address: &Address,
+    options: ConnectionOptions,
+) -> anyhow::Result<(Connection, DescribeClusterResponse)> {
     let connection = Connection::connect(address, options).await.map_err(|error| error.failure)?;
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    let cluster = connection.send(&request).await?;
+    let cluster = connection.send(&request).await;
+    let cluster = cluster.context("a secured seed must be named by its inter-broker listener")?;
     Ok((connection, cluster))
 }
 
 async fn describe_quorum(
     connection: &Connection,
     source: Address,
+    source_addr: SocketAddr,
     cluster: DescribeClusterResponse,
 ) -> anyhow::Result<RunningCluster> {
     let partitions = vec![PartitionData { partition_index: 0 }];
@@ -268,6 +286,7 @@ async fn describe_quorum(
     Ok(RunningCluster {
         cluster_id: cluster.cluster_id,
         source,
+        source_addr,
         controllers,
         active_controller: active_controller.context("the active controller has no listener")?,
         voters: partition.current_voters.iter().map(|voter| BrokerId(voter.replica_id)).collect(),
@@ -293,6 +312,7 @@ mod tests {
         SeedState::Running(RunningCluster {
             cluster_id: cluster_id.into(),
             source: Address::new("b", 1),
+            source_addr: "10.0.0.2:1".parse().unwrap(),
             controllers: Vec::new(),
             active_controller: Address::new("b", 2),
             voters: BTreeSet::new(),
@@ -330,7 +350,12 @@ mod tests {
             (false, "10.0.0.2:1", new(2, "a"), false),
             (false, "10.0.0.2:1", Member("x".into()), false),
         ] {
-            let probe = Probe { local_token: 1, timeout: Duration::ZERO, is_only_seed };
+            let probe = Probe {
+                options: ConnectionOptions::default(),
+                local_token: 1,
+                timeout: Duration::ZERO,
+                is_only_seed,
+            };
             let results =
                 vec![("10.0.0.1:1".parse().unwrap(), Local), (other_address.parse().unwrap(), other)];
             assert_eq!(probe.combine(results.clone()) == Local, is_local, "{results:?}");

@@ -11,10 +11,10 @@ use std::{fs, thread};
 
 use anyhow::{Context, bail, ensure};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
+use ottla_security::http::Endpoint;
 use ottla_security::{Config, Configs};
 use serde_json::Value;
 
-use super::http::Endpoint;
 use super::jaas::{self, JaasEntry};
 use super::{SaslConfigs, list};
 
@@ -77,7 +77,7 @@ impl Jwks {
             configs.parse(&format!("sasl.oauthbearer.jwks.endpoint.{name}")).map(Duration::from_millis)
         };
         let fetcher = Fetcher {
-            endpoint: Endpoint::new(url, entry)?,
+            endpoint: Endpoint::new(url, &entry.module.options)?,
             refresh_interval: millis("refresh.ms")?.max(REFRESH_INTERVAL_MIN),
             backoff: millis("retry.backoff.ms")?,
             backoff_max: millis("retry.backoff.max.ms")?,
@@ -158,7 +158,7 @@ impl Fetcher {
         loop {
             match self.endpoint.get() {
                 Ok(body) => return parse(&body),
-                Err(error) if backoff.is_zero() || backoff > remaining => return Err(error),
+                Err(error) if backoff.is_zero() || backoff > remaining => return Err(error.into()),
                 Err(_) => thread::sleep(backoff),
             }
             remaining -= backoff;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use hdrhistogram::Histogram;
-use ottla_client::{Acks, Client, Consumer, Producer, Record, StartOffset};
+use ottla_client::{Acks, Client, ClientBuilder, ClientOptions, Consumer, Producer, Record, StartOffset};
 
 /// The topic of the probe.
 pub const TOPIC: &str = "perf-groups-probe";
@@ -39,16 +39,18 @@ pub struct Probe {
 
 impl Probe {
     /// Starts the probe, and waits until it has sent its first record.
-    pub fn start(bootstrap: &str) -> anyhow::Result<Self> {
+    pub fn start(client: &Client) -> anyhow::Result<Self> {
         let latencies = Arc::new(Mutex::new(Latencies::default()));
         let (stop, stopped) = tokio::sync::oneshot::channel();
         let (ready, is_ready) = mpsc::channel();
-        let (bootstrap, shared) = (bootstrap.to_owned(), Arc::clone(&latencies));
+        let brokers: Vec<_> = client.cluster().brokers.values().map(|it| it.address.to_string()).collect();
+        let options = ClientOptions { connection: client.options().connection.clone(), ..Default::default() };
+        let (builder, shared) = (Client::builder(brokers.join(",")).options(options), Arc::clone(&latencies));
         let thread = std::thread::Builder::new().name("probe".to_owned()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(async {
                 tokio::select! {
-                    result = measure(&bootstrap, &shared, &ready) => result,
+                    result = measure(builder, &shared, &ready) => result,
                     _ = stopped => Ok(()),
                 }
             })
@@ -81,11 +83,11 @@ impl Probe {
 }
 
 async fn measure(
-    bootstrap: &str,
+    builder: ClientBuilder,
     latencies: &Mutex<Latencies>,
     ready: &mpsc::Sender<()>,
 ) -> anyhow::Result<()> {
-    let client = Client::connect(bootstrap).await?;
+    let client = builder.connect().await?;
     let producer = Producer::builder(&client).acks(Acks::Leader).linger(Duration::ZERO).start();
     let mut consumer = Consumer::builder(&client.with_own_connections()).build();
     consumer.assign_topic(TOPIC, StartOffset::Latest).await?;

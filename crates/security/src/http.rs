@@ -1,4 +1,4 @@
-//! A blocking HTTP GET, with TLS configured like Kafka's: by the `ssl.*` options of the JAAS entry.
+//! Blocking HTTP requests to identity providers, with TLS configured like Kafka's.
 //!
 //! The HTTP client's own TLS support is off, because it cannot use Java's trust stores.
 
@@ -6,40 +6,56 @@ use std::io::{Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
-use ottla_security::tls::ClientTls;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use ureq::Agent;
+use ureq::http::Response;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector, Transport,
     TransportAdapter,
 };
+use ureq::{Agent, Body};
 
-use super::jaas::JaasEntry;
+use crate::Configs;
+use crate::tls::{ClientTls, TlsConfigError};
 
 /// Timeout of a whole request, from the name lookup to the end of the body.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum size of a response body in bytes.
 const BODY_SIZE_MAX: u64 = 1 << 20;
 
+/// An invalid endpoint, or a failed request.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The URL has an unsupported scheme.
+    #[error("the URL must start with https://, http:// or file:")]
+    Scheme,
+    /// The TLS options are invalid.
+    #[error("invalid TLS option in the JAAS entry: {0}")]
+    Tls(TlsConfigError),
+    /// The response has this error status.
+    #[error("HTTP status {0}")]
+    Status(u16),
+    /// No complete response was received.
+    #[error("{0}")]
+    Transport(String),
+}
+
 /// An `http` or `https` URL, with a client for it.
-pub(super) struct Endpoint {
+pub struct Endpoint {
     url: String,
     agent: Agent,
 }
 
 impl Endpoint {
+    /// Creates a client. `tls_options` are the `ssl.*` options of the JAAS entry.
+    ///
     /// Errors: the URL has another scheme, or the TLS options are invalid.
-    pub(super) fn new(url: &str, entry: &JaasEntry) -> anyhow::Result<Self> {
+    pub fn new(url: &str, tls_options: &dyn Configs) -> Result<Self, HttpError> {
         let tls = match url.split_once("://").map(|(scheme, _)| scheme.to_lowercase()).as_deref() {
             Some("http") => None,
-            Some("https") => {
-                let tls = ClientTls::from_configs(&entry.module.options);
-                Some(tls.with_context(|| format!("invalid TLS option in {}", entry.source))?.config())
-            }
-            _ => bail!("the URL must start with https://, http:// or file:"),
+            Some("https") => Some(ClientTls::from_configs(tls_options).map_err(HttpError::Tls)?.config()),
+            _ => return Err(HttpError::Scheme),
         };
         let config = Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
@@ -53,10 +69,23 @@ impl Endpoint {
     }
 
     /// Returns the response body. Errors: the request failed, or its status is an error.
-    pub(super) fn get(&self) -> anyhow::Result<Vec<u8>> {
-        let mut response = self.agent.get(&self.url).call()?;
-        Ok(response.body_mut().with_config().limit(BODY_SIZE_MAX).read_to_vec()?)
+    pub fn get(&self) -> Result<Vec<u8>, HttpError> {
+        read_body(self.agent.get(&self.url).call())
     }
+
+    /// Posts a form with this `Authorization` header, and returns the response body. Errors: as for `get`.
+    pub fn post_form(&self, authorization: &str, form: &[(&str, &str)]) -> Result<Vec<u8>, HttpError> {
+        let request = self.agent.post(&self.url).header("authorization", authorization);
+        read_body(request.header("accept", "application/json").send_form(form.iter().copied()))
+    }
+}
+
+fn read_body(response: Result<Response<Body>, ureq::Error>) -> Result<Vec<u8>, HttpError> {
+    let body = response.and_then(|mut it| it.body_mut().with_config().limit(BODY_SIZE_MAX).read_to_vec());
+    body.map_err(|error| match error {
+        ureq::Error::StatusCode(status) => HttpError::Status(status),
+        error => HttpError::Transport(error.to_string()),
+    })
 }
 
 /// The step of the connector chain that adds TLS to a TCP connection, if it has a config.

@@ -1,0 +1,57 @@
+//! The command-line options with which the client commands reach and log in to a cluster.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueHint};
+
+use super::Seconds;
+
+/// Options for connecting to a cluster.
+#[derive(Clone, Debug, Args)]
+pub struct ClusterOptions {
+    /// Comma-separated list of bootstrap brokers [default: bootstrap.servers of --command-config, or
+    /// localhost:9092]
+    #[arg(long, short = 'b', global = true, env = "OTTLA_BOOTSTRAP", value_name = "HOST:PORT,..")]
+    #[arg(help_heading = "Cluster")]
+    pub bootstrap_server: Option<String>,
+    /// Timeout of each operation, in seconds
+    #[arg(long, global = true, default_value = "30", value_name = "SECONDS", help_heading = "Cluster")]
+    pub timeout: Seconds,
+    /// Client ID sent to the brokers [default: client.id of --command-config, or ottla-cli]
+    #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
+    pub client_id: Option<String>,
+    /// A client.properties file with Kafka's security keys; the other options override it
+    #[arg(long, global = true, env = "OTTLA_COMMAND_CONFIG", value_name = "FILE")]
+    #[arg(value_hint = ValueHint::FilePath, help_heading = "Security")]
+    pub command_config: Option<PathBuf>,
+    /// Connect with TLS; the other --tls options imply it
+    #[arg(long, global = true, help_heading = "Security")]
+    pub tls: bool,
+    /// PEM file with the trusted CA certificates [default: those of the system]
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    #[arg(help_heading = "Security")]
+    pub tls_ca: Option<PathBuf>,
+    /// PEM file with the client's certificate chain, and its key unless --tls-key is given
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    #[arg(help_heading = "Security")]
+    pub tls_cert: Option<PathBuf>,
+    /// PEM file with the key of --tls-cert
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    #[arg(help_heading = "Security")]
+    pub tls_key: Option<PathBuf>,
+    /// Log in as this user. The password is taken from --sasl-password-file, OTTLA_SASL_PASSWORD or a prompt
+    #[arg(long, global = true, env = "OTTLA_SASL_USER", value_name = "NAME", help_heading = "Security")]
+    pub sasl_user: Option<String>,
+    /// File whose first line is the password of --sasl-user
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    #[arg(help_heading = "Security")]
+    pub sasl_password_file: Option<PathBuf>,
+    /// Mechanism of the login [default: sasl.mechanism of --command-config, or SCRAM-SHA-512]
+    #[arg(long, global = true, value_name = "NAME", help_heading = "Security", ignore_case = true)]
+    #[arg(value_parser = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])]
+    pub sasl_mechanism: Option<String>,
+    /// Log in with OAUTHBEARER and the token in this file
+    #[arg(long, global = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    #[arg(conflicts_with_all = ["sasl_user", "sasl_mechanism"], help_heading = "Security")]
+    pub sasl_token_file: Option<PathBuf>,
+}

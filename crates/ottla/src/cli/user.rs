@@ -1,0 +1,75 @@
+//! The command-line definition of `ottla user`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueHint};
+use ottla_client::ScramMechanism;
+
+use super::{ClusterOptions, OutputOptions};
+
+/// Arguments of `ottla user`.
+#[derive(Debug, Args)]
+pub struct UserArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: UserCommand,
+    /// Connection options.
+    #[command(flatten)]
+    pub cluster: ClusterOptions,
+    /// Output options.
+    #[command(flatten)]
+    pub output: OutputOptions,
+}
+
+/// Subcommands of `ottla user`.
+#[derive(Debug, Subcommand)]
+pub enum UserCommand {
+    /// Create a user that logs in with SCRAM.
+    #[command(after_help = "\
+The password is prompted for on a terminal, and otherwise read from standard input.
+
+Examples:
+  ottla user create alice
+  ottla user create billing --generate-password
+  ottla user create legacy --mechanism SCRAM-SHA-256 --password-file password.txt")]
+    Create(PasswordOptions),
+    /// Change the password of a user. Open connections stay logged in.
+    #[command(after_help = "\
+Examples:
+  ottla user alter alice
+  ottla user alter billing --generate-password --json")]
+    Alter(PasswordOptions),
+    /// List the users and their mechanisms.
+    List,
+    /// Delete the credentials of users. Their ACLs, quotas and open connections are kept.
+    Delete {
+        /// Names of the users
+        #[arg(required = true, value_name = "USER")]
+        users: Vec<String>,
+    },
+}
+
+/// Options of `ottla user create` and `ottla user alter`.
+#[derive(Debug, Args)]
+pub struct PasswordOptions {
+    /// Name of the user, without `User:`
+    #[arg(value_name = "USER")]
+    pub user: String,
+    /// File whose first line is the new password
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub password_file: Option<PathBuf>,
+    /// Generate a random password, and print it
+    #[arg(long, conflicts_with = "password_file")]
+    pub generate_password: bool,
+    /// SCRAM-SHA-256 or SCRAM-SHA-512; repeatable [default: those that the user has, or both]
+    #[arg(long, short, value_name = "NAME", value_parser = mechanism)]
+    pub mechanism: Vec<ScramMechanism>,
+    /// Number of iterations of the password's hash
+    #[arg(long, default_value_t = 8192, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u32).range(4096..=16384))]
+    pub iterations: u32,
+}
+
+fn mechanism(text: &str) -> Result<ScramMechanism, &'static str> {
+    ScramMechanism::from_name(&text.to_uppercase()).ok_or("expected SCRAM-SHA-256 or SCRAM-SHA-512")
+}

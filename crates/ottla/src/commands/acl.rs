@@ -1,0 +1,205 @@
+//! `ottla acl`: adds, removes, lists and explains ACLs.
+
+mod explain;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::process::ExitCode;
+
+use anyhow::{anyhow, ensure};
+use ottla_broker::authorizer;
+use ottla_client::{Acl, AclFilter, AclOperation, AclPermission, Admin, Error, PatternType, ResourceType};
+use ottla_protocol::error::ErrorCode;
+use serde_json::{Value, json};
+
+use super::output::{or_broken_pipe, print, print_json, print_table, table};
+use crate::cli::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
+
+/// Runs `ottla acl`.
+pub async fn run(args: AclArgs) -> anyhow::Result<ExitCode> {
+    let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
+    let acls = Acls { admin: client.admin(), is_json: args.output.json };
+    let result =
+        acls.run(args.command).await.map_err(|error| match error.downcast_ref().and_then(Error::code) {
+            Some(ErrorCode::SECURITY_DISABLED) => {
+                anyhow!("{error}\n  Every client may do everything until authorizer.class.name is set.")
+            }
+            _ => super::explain_timeout(error),
+        });
+    client.close().await;
+    or_broken_pipe(result)
+}
+
+struct Acls {
+    admin: Admin,
+    is_json: bool,
+}
+
+impl Acls {
+    async fn run(&self, command: AclCommand) -> anyhow::Result<ExitCode> {
+        match command {
+            AclCommand::Add(options) => {
+                let acls = to_acls(&options)?;
+                self.admin.create_acls(&acls).await?;
+                self.print("Added:\n", &acls)?;
+            }
+            AclCommand::Remove { acls, all } => {
+                let filters: Vec<_> = if all {
+                    let of = |principal| AclFilter { principal: Some(principal), ..AclFilter::default() };
+                    acls.principals.into_iter().map(of).collect()
+                } else {
+                    to_acls(&acls)?.into_iter().map(AclFilter::from).collect()
+                };
+                let removed = self.admin.delete_acls(&filters).await?;
+                ensure!(!removed.is_empty(), "no such ACL exists; `ottla acl list` shows the ACLs");
+                self.print("Removed:\n", &removed)?;
+            }
+            AclCommand::List { principal, resources } => {
+                let all = AclFilter { principal, ..AclFilter::default() };
+                let resources = to_resources(&resources);
+                let mut acls = BTreeSet::new();
+                for (resource_type, name) in &resources {
+                    acls.extend(
+                        self.admin.describe_acls(&covering(*resource_type, name, all.clone())).await?,
+                    );
+                }
+                if resources.is_empty() {
+                    acls.extend(self.admin.describe_acls(&all).await?);
+                }
+                self.print("", &Vec::from_iter(acls))?;
+            }
+            AclCommand::Explain { principal, access, resources, host } => {
+                return self.explain(&principal, host, &access, &resources).await;
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn print(&self, heading: &str, acls: &[Acl]) -> std::io::Result<()> {
+        if self.is_json {
+            return print_json(&acls.iter().map(to_json).collect());
+        }
+        let mut table = table(&["PRINCIPAL", "HOST", "PERMISSION", "OPERATION", "TYPE", "PATTERN", "NAME"]);
+        for acl in acls {
+            table.add_row([
+                acl.principal.clone(),
+                acl.host.clone(),
+                acl.permission.to_string(),
+                acl.operation.to_string(),
+                acl.resource_type.to_string(),
+                acl.pattern_type.to_string(),
+                acl.resource_name.clone(),
+            ]);
+        }
+        print(&heading)?;
+        print_table(&table)
+    }
+}
+
+fn to_json(acl: &Acl) -> Value {
+    json!({
+        "principal": acl.principal,
+        "host": acl.host,
+        "permission": acl.permission.to_string(),
+        "operation": acl.operation.to_string(),
+        "resource_type": acl.resource_type.to_string(),
+        "pattern_type": acl.pattern_type.to_string(),
+        "resource_name": acl.resource_name,
+    })
+}
+
+/// Restricts `filter` to the ACLs that apply to one resource.
+fn covering(resource_type: ResourceType, name: &str, filter: AclFilter) -> AclFilter {
+    let (resource_type, resource_name) = (Some(resource_type), Some(name.to_owned()));
+    AclFilter { resource_type, resource_name, pattern_type: Some(PatternType::MATCH), ..filter }
+}
+
+fn to_resources(options: &ResourceOptions) -> Vec<(ResourceType, &str)> {
+    let named = [
+        (ResourceType::TOPIC, &options.topic),
+        (ResourceType::GROUP, &options.group),
+        (ResourceType::TRANSACTIONAL_ID, &options.transactional_id),
+        (ResourceType::DELEGATION_TOKEN, &options.delegation_token),
+        (ResourceType::USER, &options.user_principal),
+    ];
+    let named =
+        named.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.as_str())));
+    named.chain(options.is_cluster.then_some((ResourceType::CLUSTER, Acl::CLUSTER_NAME))).collect()
+}
+
+/// Returns the operations that brokers check on resources of a type.
+fn operations_of(resource_type: ResourceType) -> Vec<AclOperation> {
+    let known = authorizer::ResourceType::from_code(resource_type.0).map_or(&[][..], |it| it.operations());
+    known.iter().map(|operation| AclOperation(*operation as i8)).collect()
+}
+
+/// Returns the operations that `access` selects on resources of a type. Source: Kafka `AclCommand`.
+///
+/// Errors: there is none, or one is meaningless for the type.
+fn selected_operations(access: &AccessOptions, kind: ResourceType) -> anyhow::Result<BTreeSet<AclOperation>> {
+    use AclOperation as Op;
+    let roles: [(bool, ResourceType, &[Op]); 4] = [
+        (access.producer, ResourceType::TOPIC, &[Op::WRITE, Op::DESCRIBE, Op::CREATE]),
+        (access.producer, ResourceType::TRANSACTIONAL_ID, &[Op::WRITE, Op::DESCRIBE]),
+        (access.consumer, ResourceType::TOPIC, &[Op::READ, Op::DESCRIBE]),
+        (access.consumer, ResourceType::GROUP, &[Op::READ]),
+    ];
+    let of_roles = roles.iter().filter(|role| role.0 && role.1 == kind).flat_map(|role| role.2);
+    let selected: BTreeSet<_> = of_roles.chain(&access.operation).copied().collect();
+    ensure!(!selected.is_empty(), "no operation is selected for {kind}: use --operation");
+    let valid = operations_of(kind);
+    for operation in &selected {
+        let names = || valid.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        ensure!(
+            *operation == Op::ALL || valid.contains(operation),
+            "{kind} has no {operation}, only {}",
+            names()
+        );
+    }
+    Ok(selected)
+}
+
+fn to_acls(options: &AclOptions) -> anyhow::Result<Vec<Acl>> {
+    let resources = to_resources(&options.resources);
+    ensure!(!resources.is_empty(), "no resource is selected: use --topic, --group or --cluster, for example");
+    let mut hosts = options.host.iter().map(|host| to_host(host)).collect::<anyhow::Result<Vec<_>>>()?;
+    if hosts.is_empty() {
+        hosts.push("*".to_owned());
+    }
+    let permission = if options.deny { AclPermission::DENY } else { AclPermission::ALLOW };
+    let mut acls = Vec::new();
+    for (resource_type, name) in resources {
+        let is_prefixed = options.prefixed && resource_type != ResourceType::CLUSTER;
+        ensure!(
+            !(is_prefixed && name.ends_with('*')),
+            "`*` is no wildcard in a prefix: omit it or --prefixed"
+        );
+        for operation in selected_operations(&options.access, resource_type)? {
+            for principal in &options.principals {
+                acls.extend(hosts.iter().map(|host| Acl {
+                    resource_type,
+                    resource_name: name.to_owned(),
+                    pattern_type: if is_prefixed { PatternType::PREFIXED } else { PatternType::LITERAL },
+                    principal: principal.clone(),
+                    host: host.clone(),
+                    operation,
+                    permission,
+                }));
+            }
+        }
+    }
+    Ok(acls)
+}
+
+/// Returns `host` as Java writes it, because brokers compare hosts as text.
+///
+/// Errors: `host` is a name, which would never match.
+fn to_host(host: &str) -> anyhow::Result<String> {
+    match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        Ok(IpAddr::V4(address)) => Ok(address.to_string()),
+        Ok(IpAddr::V6(address)) => Ok(address.segments().map(|segment| format!("{segment:x}")).join(":")),
+        // The broker validates a CIDR range.
+        Err(_) if host == "*" || host.contains('/') => Ok(host.to_owned()),
+        Err(_) => Err(anyhow!("--host takes an IP address, not `{host}`")),
+    }
+}

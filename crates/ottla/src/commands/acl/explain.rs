@@ -1,0 +1,131 @@
+//! `ottla acl explain`: runs the broker's own authorizer on the cluster's ACLs.
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use ottla_broker::authorizer::{self, Requester, Rule};
+use ottla_broker::config::AuthorizerConfig;
+use ottla_broker::image::{AclsImage, StandardAcl};
+use ottla_client::{Acl, AclFilter, AclOperation, ConfigResource};
+use serde_json::{Value, json};
+
+use super::{Acls, covering, operations_of, selected_operations, to_resources};
+use crate::cli::{AccessOptions, ResourceOptions};
+use crate::commands::output::{print_json, print_table, table};
+
+const SUPER_USERS: &str = "super.users";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+/// An address of the discard prefix (RFC 6666), which no client has.
+const UNNAMED_HOST: IpAddr = IpAddr::V6(Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1));
+
+impl Acls {
+    /// Prints the decision for each operation and resource. Fails if a selected operation is denied.
+    pub(super) async fn explain(
+        &self,
+        principal: &str,
+        host: Option<IpAddr>,
+        access: &AccessOptions,
+        resources: &ResourceOptions,
+    ) -> anyhow::Result<ExitCode> {
+        let user = principal.strip_prefix("User:").context("brokers authenticate only `User:` principals")?;
+        let requester = Requester { user, address: host.unwrap_or(UNNAMED_HOST) };
+        let resources = to_resources(resources);
+        ensure!(
+            !resources.is_empty(),
+            "no resource is selected: use --topic, --group or --cluster, for example"
+        );
+        let is_selective = access.producer || access.consumer || !access.operation.is_empty();
+        let (config, unknown_keys) = self.authorizer_config().await;
+        let mut table = table(&["TYPE", "NAME", "OPERATION", "RESULT", "REASON"]);
+        let (mut list, mut is_any_denied, mut depends_on_host) = (Vec::new(), false, false);
+        for (kind, name) in resources {
+            let acls = self.admin.describe_acls(&covering(kind, name, AclFilter::default())).await?;
+            depends_on_host |=
+                acls.iter().any(|it| it.host != "*" && [principal, "User:*"].contains(&&*it.principal));
+            let image: AclsImage = acls.into_iter().map(to_standard).collect();
+            let mut operations = operations_of(kind);
+            if is_selective {
+                let selected = selected_operations(access, kind)?;
+                operations.retain(|it| selected.contains(it) || selected.contains(&AclOperation::ALL));
+            }
+            let resource_type =
+                authorizer::ResourceType::from_code(kind.0).context("unknown resource type")?;
+            for operation in operations {
+                let checked =
+                    authorizer::AclOperation::from_code(operation.0).context("unknown operation")?;
+                let rule = authorizer::decide(&config, &image, requester, checked, resource_type, name);
+                is_any_denied |= !rule.is_allowed();
+                let (kind, reason) = (kind.to_string(), reason(rule, operation));
+                let result = if rule.is_allowed() { "allowed" } else { "denied" };
+                table.add_row([kind.as_str(), name, &operation.to_string(), result, &reason]);
+                list.push(json!({
+                    "resource_type": kind,
+                    "resource_name": name,
+                    "operation": operation.to_string(),
+                    "allowed": rule.is_allowed(),
+                    "reason": reason,
+                }));
+            }
+        }
+        if self.is_json {
+            print_json(&Value::Array(list))?;
+        } else {
+            print_table(&table)?;
+        }
+        for key in unknown_keys {
+            eprintln!("warning: the broker does not reveal {key}, which may allow more than is shown");
+        }
+        if depends_on_host && host.is_none() {
+            eprintln!("warning: some ACLs of {principal} apply only to certain hosts; use --host");
+        }
+        Ok(if is_selective && is_any_denied { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    }
+
+    /// Returns the authorizer's config on one broker, and the keys whose values the broker does not reveal.
+    /// Apache Kafka lists these keys only if they are set, and then hides their values.
+    async fn authorizer_config(&self) -> (AuthorizerConfig, Vec<&'static str>) {
+        let mut config = AuthorizerConfig { is_enabled: true, ..AuthorizerConfig::default() };
+        let entries = match self.admin.client().cluster().brokers.keys().next() {
+            Some(&id) => self.admin.describe_configs(&ConfigResource::Broker(id)).await.ok(),
+            None => None,
+        };
+        let Some(entries) = entries else { return (config, vec![SUPER_USERS, ALLOW_EVERYONE]) };
+        let mut unknown = Vec::new();
+        let mut value = |key: &'static str| {
+            let entry = entries.iter().find(|entry| entry.name == key)?;
+            unknown.extend(entry.value.is_none().then_some(key));
+            entry.value.as_deref()
+        };
+        let principals = value(SUPER_USERS).unwrap_or_default().split(';');
+        config.super_users =
+            principals.filter_map(|it| it.trim().strip_prefix("User:")).map(Into::into).collect();
+        config.allows_if_no_acl_found =
+            value(ALLOW_EVERYONE).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        (config, unknown)
+    }
+}
+
+fn reason(rule: Rule<'_>, operation: AclOperation) -> String {
+    match rule {
+        Rule::SuperUser => format!("the principal is in {SUPER_USERS}"),
+        Rule::Allow(acl) if ![operation.0, AclOperation::ALL.0].contains(&acl.operation) => {
+            format!("implied by {acl}")
+        }
+        Rule::Allow(acl) | Rule::Deny(acl) => acl.to_string(),
+        Rule::DefaultAllow => format!("the resource has no ACL, and {ALLOW_EVERYONE} is true"),
+        Rule::DefaultDeny => "no ACL allows it".to_owned(),
+    }
+}
+
+fn to_standard(acl: Acl) -> StandardAcl {
+    StandardAcl {
+        resource_type: acl.resource_type.0,
+        resource_name: acl.resource_name,
+        pattern_type: acl.pattern_type.0,
+        principal: acl.principal,
+        host: acl.host,
+        operation: acl.operation.0,
+        permission_type: acl.permission.0,
+    }
+}

@@ -1,0 +1,110 @@
+//! `ottla quota`: sets, lists and deletes client quotas.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::ensure;
+use ottla_client::{Admin, QuotaEntity};
+use serde_json::{Map, Value, json};
+
+use super::output::{align_right, bytes, or_broken_pipe, print_json, print_table, table};
+use crate::cli::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
+
+/// Runs `ottla quota`.
+pub async fn run(args: QuotaArgs) -> anyhow::Result<ExitCode> {
+    let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
+    let quotas = Quotas { admin: client.admin(), is_json: args.output.json };
+    let result = quotas.run(args.command).await.map_err(super::explain_timeout);
+    client.close().await;
+    or_broken_pipe(result.map(|()| ExitCode::SUCCESS))
+}
+
+struct Quotas {
+    admin: Admin,
+    is_json: bool,
+}
+
+impl Quotas {
+    async fn run(&self, command: QuotaCommand) -> anyhow::Result<()> {
+        match command {
+            QuotaCommand::Set { entity, limits } => {
+                let values = [
+                    (QuotaKind::Produce, limits.produce.map(|count| count.0 as f64)),
+                    (QuotaKind::Fetch, limits.fetch.map(|count| count.0 as f64)),
+                    (QuotaKind::RequestPercentage, limits.request_percentage),
+                    (QuotaKind::Mutations, limits.mutations),
+                    (QuotaKind::Connections, limits.connections.map(f64::from)),
+                ];
+                let given = values.into_iter().filter(|(_, value)| value.is_some());
+                let changes: Vec<_> = given.map(|(kind, value)| (kind.key(), value)).collect();
+                self.alter(&to_entity(entity), &changes).await
+            }
+            QuotaCommand::List => self.list().await,
+            QuotaCommand::Delete { entity, kinds } => {
+                let entity = to_entity(entity);
+                let existing = self.admin.describe_client_quotas().await?.remove(&entity).unwrap_or_default();
+                let is_selected = |key: &&String| kinds.is_empty() || kinds.iter().any(|it| it.key() == *key);
+                let changes: Vec<_> =
+                    existing.keys().filter(is_selected).map(|key| (key.as_str(), None)).collect();
+                ensure!(!changes.is_empty(), "{} has no such quota", describe(&entity));
+                self.alter(&entity, &changes).await
+            }
+        }
+    }
+
+    async fn alter(&self, entity: &QuotaEntity, changes: &[(&str, Option<f64>)]) -> anyhow::Result<()> {
+        self.admin.alter_client_quotas(entity, changes).await?;
+        if self.is_json {
+            let quotas: Map<_, _> =
+                changes.iter().map(|&(key, value)| (key.to_owned(), json!(value))).collect();
+            return Ok(print_json(&json!({ "entity": entity, "quotas": quotas }))?);
+        }
+        let (mut out, entity) = (std::io::stdout(), describe(entity));
+        for &(key, value) in changes {
+            match value {
+                Some(value) => writeln!(out, "Set {key} of {entity} to {}.", format_value(key, value))?,
+                None => writeln!(out, "Deleted {key} of {entity}.")?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn list(&self) -> anyhow::Result<()> {
+        let all = self.admin.describe_client_quotas().await?;
+        if self.is_json {
+            let list = all.iter().map(|(entity, quotas)| json!({ "entity": entity, "quotas": quotas }));
+            return Ok(print_json(&list.collect::<Value>())?);
+        }
+        let mut table = table(&["ENTITY", "QUOTA", "VALUE"]);
+        for (entity, quotas) in &all {
+            for (key, &value) in quotas {
+                table.add_row([describe(entity), key.clone(), format_value(key, value)]);
+            }
+        }
+        align_right(&mut table, &[2]);
+        Ok(print_table(&table)?)
+    }
+}
+
+fn to_entity(options: EntityOptions) -> QuotaEntity {
+    let parts = [
+        ("user", options.user, options.default_user),
+        ("client-id", options.client, options.default_client),
+        ("ip", options.ip, options.default_ip),
+    ];
+    let given = parts.into_iter().filter(|(_, name, is_default)| name.is_some() || *is_default);
+    given.map(|(kind, name, _)| (kind.to_owned(), name)).collect()
+}
+
+/// Formats an entity with the user first, such as ``user `alice`, default client-id``.
+fn describe(entity: &QuotaEntity) -> String {
+    let parts = entity.iter().rev().map(|(kind, name)| match name {
+        Some(name) => format!("{kind} `{name}`"),
+        None => format!("default {kind}"),
+    });
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+fn format_value(key: &str, value: f64) -> String {
+    if key.ends_with("_byte_rate") { format!("{}/s", bytes(value as u64)) } else { value.to_string() }
+}

@@ -1,0 +1,121 @@
+//! `ottla user`: manages the SCRAM credentials of users.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::{bail, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ottla_client::{Admin, ScramCredential, ScramMechanism};
+use serde_json::{Value, json};
+
+use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
+use super::password;
+use crate::cli::{PasswordOptions, UserArgs, UserCommand};
+
+/// Runs `ottla user`.
+pub async fn run(args: UserArgs) -> anyhow::Result<ExitCode> {
+    let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
+    let users = Users { admin: client.admin(), is_json: args.output.json };
+    let result = users.run(args.command).await.map_err(super::explain_timeout);
+    client.close().await;
+    or_broken_pipe(result.map(|()| ExitCode::SUCCESS))
+}
+
+struct Users {
+    admin: Admin,
+    is_json: bool,
+}
+
+impl Users {
+    async fn run(&self, command: UserCommand) -> anyhow::Result<()> {
+        let credentials = self.admin.describe_scram_credentials().await?;
+        let mechanisms_of = |user: &str| -> Vec<ScramMechanism> {
+            credentials.iter().filter(|it| it.user == user).map(|it| it.mechanism).collect()
+        };
+        match command {
+            UserCommand::Create(options) => {
+                let user = &options.user;
+                ensure!(!user.starts_with("User:"), "give the name without `User:`");
+                if !mechanisms_of(user).is_empty() {
+                    bail!("user `{user}` already exists; `ottla user alter` changes its password");
+                }
+                self.set_password(&options, &[ScramMechanism::Sha256, ScramMechanism::Sha512], "Created")
+                    .await
+            }
+            UserCommand::Alter(options) => {
+                let (user, existing) = (&options.user, mechanisms_of(&options.user));
+                ensure!(!existing.is_empty(), "user `{user}` does not exist; `ottla user create` creates it");
+                self.set_password(&options, &existing, "Changed the password of").await?;
+                let is_kept =
+                    |it: &&ScramMechanism| !options.mechanism.is_empty() && !options.mechanism.contains(it);
+                for kept in existing.iter().filter(is_kept) {
+                    eprintln!("warning: the previous password stays valid with {}", kept.name());
+                }
+                Ok(())
+            }
+            UserCommand::List => self.list(&credentials),
+            UserCommand::Delete { users } => {
+                if let Some(user) = users.iter().find(|user| mechanisms_of(user).is_empty()) {
+                    bail!("user `{user}` does not exist");
+                }
+                for credential in credentials.iter().filter(|it| users.contains(&it.user)) {
+                    self.admin.delete_scram_credential(&credential.user, credential.mechanism).await?;
+                }
+                if self.is_json {
+                    return Ok(print_json(&json!({ "deleted": users }))?);
+                }
+                Ok(users.iter().try_for_each(|user| writeln!(std::io::stdout(), "Deleted user `{user}`."))?)
+            }
+        }
+    }
+
+    /// Sets the password for the mechanisms of `options`, or else for `defaults`.
+    async fn set_password(
+        &self,
+        options: &PasswordOptions,
+        defaults: &[ScramMechanism],
+        verb: &str,
+    ) -> anyhow::Result<()> {
+        let user = &options.user;
+        let password = if options.generate_password {
+            let mut random = [0; 24];
+            getrandom::fill(&mut random)?;
+            URL_SAFE_NO_PAD.encode(random)
+        } else {
+            password::for_new_credential(user, options.password_file.as_deref())?
+        };
+        let mechanisms = if options.mechanism.is_empty() { defaults } else { &options.mechanism };
+        // Brokers reject a request that changes one user twice.
+        for &mechanism in mechanisms {
+            let credential =
+                ScramCredential { user: user.clone(), mechanism, iterations: options.iterations };
+            self.admin.set_scram_credential(&credential, &password).await?;
+        }
+        let names: Vec<_> = mechanisms.iter().map(|mechanism| mechanism.name()).collect();
+        let generated = options.generate_password.then_some(password);
+        if self.is_json {
+            return Ok(print_json(&json!({ "user": user, "mechanisms": names, "password": generated }))?);
+        }
+        let mut out = std::io::stdout();
+        writeln!(out, "{verb} user `{user}` ({}).", names.join(", "))?;
+        Ok(generated.map_or(Ok(()), |password| writeln!(out, "Password: {password}"))?)
+    }
+
+    fn list(&self, credentials: &[ScramCredential]) -> anyhow::Result<()> {
+        if self.is_json {
+            return Ok(print_json(&credentials.iter().map(to_json).collect::<Value>())?);
+        }
+        let mut table = table(&["USER", "MECHANISM", "ITERATIONS"]);
+        for it in credentials {
+            table.add_row([it.user.as_str(), it.mechanism.name(), &it.iterations.to_string()]);
+        }
+        align_right(&mut table, &[2]);
+        Ok(print_table(&table)?)
+    }
+}
+
+fn to_json(credential: &ScramCredential) -> Value {
+    let ScramCredential { user, mechanism, iterations } = credential;
+    json!({ "user": user, "mechanism": mechanism.name(), "iterations": iterations })
+}

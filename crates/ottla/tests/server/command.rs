@@ -1,0 +1,49 @@
+//! Runs the client commands of the `ottla` binary.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use crate::harness::eventually;
+
+/// The environment in which commands run, such as `OTTLA_COMMAND_CONFIG`.
+#[derive(Clone, Default)]
+pub struct Shell(Vec<(String, String)>);
+
+impl Shell {
+    /// Returns a copy with one more environment variable.
+    pub fn with(&self, name: &str, value: impl ToString) -> Self {
+        Self(self.0.iter().cloned().chain([(name.to_owned(), value.to_string())]).collect())
+    }
+
+    /// Runs `ottla` with the words of `line`, and `input` as its standard input. Returns standard output
+    /// followed by standard error, as an error if the command fails.
+    pub fn run(&self, line: &str, input: &str) -> Result<String, String> {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        command.args(line.split_whitespace()).env_clear().envs(self.0.iter().cloned());
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        // A command that fails early does not read its input.
+        let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+        let output = child.wait_with_output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    /// Runs a command that must fail with a message that contains `expected`.
+    #[track_caller]
+    pub fn fails(&self, line: &str, expected: &str) {
+        let error = self.run(line, "input\n").unwrap_err();
+        assert!(error.contains(expected), "`{line}` failed without `{expected}`:\n{error}");
+    }
+
+    /// Repeats a command until it succeeds and prints `expected`, because brokers apply metadata changes
+    /// asynchronously.
+    pub async fn prints(&self, line: &str, input: &str, expected: &str) {
+        let is_printed = async || {
+            let result = self.run(line, input);
+            eprintln!("{line}: {result:?}");
+            result.ok().filter(|output| output.contains(expected))
+        };
+        eventually(&format!("`{line}` prints `{expected}`"), is_printed).await;
+    }
+}

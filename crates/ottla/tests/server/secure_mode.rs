@@ -1,0 +1,170 @@
+//! `ottla serve --secure`, and the commands that administer a secured cluster.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use rustix::process::Signal;
+
+use crate::command::Shell;
+use crate::harness::{Server, eventually, free_ports};
+
+/// Returns a node with `--secure` that is not started yet, and the address of its inter-broker listener.
+fn secure_node() -> (Server, String) {
+    let (mut node, port) = (Server::new(2).set("offsets.topic.num.partitions", "2"), free_ports());
+    node.arguments.extend(["--controller-listen".into(), format!("127.0.0.1:{port}"), "--secure".into()]);
+    (node, format!("localhost:{}", port + 1))
+}
+
+/// Returns a node that joins `seed` with the join file of `issuer`.
+fn joining_node(seed: &str, issuer: &Server) -> Server {
+    let (mut node, _) = secure_node();
+    let join_file = issuer.path("data/ottla-join.pem").display().to_string();
+    node.arguments.extend(["--join".into(), seed.into(), "--join-file".into(), join_file]);
+    node
+}
+
+fn admin(node: &Server) -> Shell {
+    Shell::default().with("OTTLA_COMMAND_CONFIG", node.path("data/client.properties").display())
+}
+
+async fn assert_start_fails(node: &mut Server, expected: &str) {
+    node.spawn();
+    assert!(!node.wait_for_exit().await.success());
+    assert!(node.output().contains(expected), "{expected}");
+}
+
+#[tokio::test]
+async fn secure_node_denies_by_default_and_stays_secure_without_flag() {
+    let (mut node, internal) = secure_node();
+    node.start().await;
+    for secret in ["client.properties", "ottla-node.pem", "ottla-join.pem"] {
+        assert_eq!(fs::metadata(node.path("data").join(secret)).unwrap().permissions().mode() & 0o777, 0o600);
+        assert!(node.output().contains(secret));
+    }
+    let admin = admin(&node);
+    assert_eq!(admin.run("topic list", "").map(|output| output.contains("warning")), Ok(false));
+    admin.run("topic create orders", "").unwrap();
+    admin.run("user create alice", "s3cret\n").unwrap();
+    let alice = admin.with("OTTLA_SASL_USER", "alice").with("OTTLA_SASL_PASSWORD", "s3cret");
+    alice.prints("topic list --json --sasl-mechanism scram-sha-256", "", "[]").await;
+    alice.prints("topic list --json", "", "[]").await;
+    alice.fails("produce orders", "TOPIC_AUTHORIZATION_FAILED");
+    alice.fails("user list", "CLUSTER_AUTHORIZATION_FAILED");
+    admin.run("acl add alice --producer --consumer --topic orders --group billing", "").unwrap();
+    alice.prints("produce orders", "apples\n", "").await;
+    alice.prints("perf produce orders --requests 3 --json", "", "\"errors\":0").await;
+
+    node.stop(Signal::KILL).await;
+    node.arguments.retain(|argument| argument != "--secure");
+    node.start().await;
+    alice.prints("consume orders --group billing --count 1", "", "").await;
+    alice.with("OTTLA_SASL_PASSWORD", "wrong").fails("topic list", "the broker rejected the login");
+    alice.fails("topic list --sasl-mechanism PLAIN", "use SCRAM-SHA-512 or SCRAM-SHA-256");
+    let anonymous = Shell::default().with("OTTLA_BOOTSTRAP", node.address());
+    let trusting = format!("topic list --tls-ca {}", node.path("data/ottla-ca.pem").display());
+    anonymous.fails("topic list", "TLS");
+    anonymous.fails("topic list --tls", "add the broker's CA");
+    anonymous.fails(&trusting, "requires a SASL login with SCRAM-SHA-512");
+    anonymous.fails(&format!("{trusting} -b {internal}"), "requires a client certificate");
+    let as_node =
+        format!("{trusting} -b {internal} --tls-cert {}", node.path("data/ottla-node.pem").display());
+    anonymous.prints(&as_node, "", "orders").await;
+
+    node.stop(Signal::TERM).await;
+    Shell::default().run(&format!("doctor {}", node.path("data").display()), "").unwrap();
+    fs::write(node.path("server.properties"), "process.roles=broker,controller\n").unwrap();
+    node.arguments.extend(["--config".into(), node.path("server.properties").display().to_string()]);
+    assert_start_fails(&mut node, "was created with --secure").await;
+}
+
+#[tokio::test]
+async fn commands_manage_users_acls_and_quotas() {
+    let (mut node, _) = secure_node();
+    node.start().await;
+    let admin = admin(&node);
+    let created = admin.run("user create bob --generate-password --mechanism scram-sha-512", "").unwrap();
+    let password = created.split_once("Password: ").unwrap().1.trim();
+    let bob = admin.with("OTTLA_SASL_USER", "bob").with("OTTLA_SASL_PASSWORD", password);
+    bob.prints("topic list", "", "").await;
+    admin.fails("user create bob", "already exists");
+    admin.run("user alter bob", "changed\n").unwrap();
+    bob.with("OTTLA_SASL_PASSWORD", "changed").prints("topic list", "", "").await;
+    admin.run("user delete bob", "").unwrap();
+    let only_admin = r#"[{"iterations":4096,"mechanism":"SCRAM-SHA-512","user":"admin"}]"#;
+    admin.prints("user list --json", "", only_admin).await;
+
+    admin.run("acl add bob -o read,write --topic app- --prefixed", "").unwrap();
+    admin.run("acl add * --deny -o write --topic app-audit --host ::1", "").unwrap();
+    admin.prints("acl list --topic app-audit", "", "0:0:0:0:0:0:0:1").await;
+    admin.prints("acl explain bob --topic app-x", "", "implied by ALLOW User:bob").await;
+    admin.prints("acl explain bob -o write --topic app-audit", "", "use --host").await;
+    admin.prints("acl explain admin -o delete --topic app-x", "", "super.users").await;
+    admin.fails("acl explain bob -o write --topic app-audit --host ::1", "DENY User:*");
+    admin.fails("acl explain bob --producer --topic other", "no ACL allows it");
+    admin.fails("acl add bob -o write --group g", "GROUP has no WRITE");
+    admin.run("acl remove bob --all", "").unwrap();
+    admin.run("acl remove * --deny -o write --topic app-audit --host ::1", "").unwrap();
+    admin.prints("acl list --json", "", "[]").await;
+
+    admin.run("quota set --user bob --default-client --produce 1MB --fetch 2MB", "").unwrap();
+    admin.prints("quota list", "", "1.0 MB/s").await;
+    admin.run("quota delete --user bob --default-client produce", "").unwrap();
+    let left = r#"[{"entity":{"client-id":null,"user":"bob"},"quotas":{"consumer_byte_rate":2000000.0}}]"#;
+    admin.prints("quota list --json", "", left).await;
+
+    let file = node.path("data/client.properties");
+    fs::write(&file, fs::read_to_string(&file).unwrap() + "ssl.truststore.locaton=x\n").unwrap();
+    admin.prints("topic list", "", "warning: ssl.truststore.locaton in").await;
+}
+
+#[tokio::test]
+async fn three_secure_nodes_replicate_and_node_of_another_ca_cannot_join() {
+    let ((mut first, seed), (mut foreign, _)) = (secure_node(), secure_node());
+    first.start().await;
+    foreign.start().await;
+    let mut intruder = joining_node(&seed, &foreign).set("initial.broker.registration.timeout.ms", "3000");
+    assert_start_fails(&mut intruder, "TLS handshake failed").await;
+    assert!(!intruder.path("data/meta.properties").exists());
+    drop(foreign);
+
+    let mut others = [joining_node(&seed, &first), joining_node(&seed, &first)];
+    for node in &mut others {
+        node.start().await;
+        assert!(!node.path("data/client.properties").exists());
+    }
+    let admin = admin(&first).with("OTTLA_BOOTSTRAP", others[0].address());
+    admin.prints("topic create orders --replica-assignment 1:2:3 --if-not-exists", "", "").await;
+    admin.run("produce orders", "apples\n").unwrap();
+    let mut options = ottla_client::ClientOptions::default();
+    let properties = fs::read_to_string(first.path("data/client.properties")).unwrap();
+    let properties = ottla_protocol::properties::parse_properties(&properties).unwrap();
+    options.connection.configure_security(&std::collections::BTreeMap::from_iter(properties)).unwrap();
+    let client = ottla_client::Client::builder(others[0].address()).options(options).connect().await.unwrap();
+    eventually("all nodes vote", async || {
+        client.admin().describe_quorum().await.ok().filter(|quorum| quorum.voters.len() == 3)
+    })
+    .await;
+    first.stop(Signal::TERM).await;
+    admin.prints("user create alice", "s3cret\n", "Created").await;
+    admin.prints("consume orders", "", "apples").await;
+}
+
+#[tokio::test]
+async fn secure_is_rejected_for_insecure_directory_and_for_join_without_file() {
+    let mut node = Server::new(1);
+    node.arguments[3] = format!("0.0.0.0:{}", node.port);
+    node.start().await;
+    assert!(node.output().contains("open to the network without encryption"));
+    let shell = Shell::default().with("OTTLA_BOOTSTRAP", node.address());
+    shell.with("OTTLA_SASL_PASSWORD", "x").fails("topic list --sasl-user a", "does not use SASL");
+    shell.fails("topic list --tls", "check that the port uses TLS");
+    shell.fails("acl list", "authorizer.class.name");
+    node.stop(Signal::TERM).await;
+    node.arguments.push("--secure".into());
+    assert_start_fails(&mut node, "created without --secure").await;
+    assert!(!node.path("data/ottla-join.pem").exists());
+
+    let (mut node, seed) = secure_node();
+    node.arguments.extend(["--join".into(), seed]);
+    assert_start_fails(&mut node, "needs --join-file").await;
+}

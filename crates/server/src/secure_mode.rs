@@ -1,0 +1,211 @@
+//! `ottla serve --secure`: a complete security configuration, and the files that it needs
+//! (docs/decisions/0041).
+//!
+//! | listener | protocol | used by |
+//! |---|---|---|
+//! | `CLIENT` | TLS and SCRAM | clients |
+//! | `CONTROLLER`, `INTERNAL` | mutual TLS | other nodes |
+//!
+//! The mode only sets Kafka's configs. Its files are in the metadata log directory, where Apache Kafka
+//! ignores them, and their presence enables the mode at every later start.
+
+mod admin;
+mod authority;
+mod files;
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use ottla_broker::authorizer::STANDARD_AUTHORIZER;
+use ottla_broker::config::{BrokerConfig, StaticConfig};
+use ottla_security::jaas::SCRAM_MODULE;
+use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
+
+use crate::network::endpoints::host_name;
+use crate::options::Options;
+use authority::{Authority, NODE_NAME};
+
+/// The CA's certificate, for trust stores.
+const CA_FILE: &str = "ottla-ca.pem";
+/// The CA's key and certificate, with which a node issues its own certificate.
+const JOIN_FILE: &str = "ottla-join.pem";
+/// The node's key and certificate.
+const NODE_FILE: &str = "ottla-node.pem";
+
+const CLIENT_LISTENER: &str = "CLIENT";
+const INTERNAL_LISTENER: &str = "INTERNAL";
+
+/// The secure mode of one node.
+pub(crate) struct SecureMode {
+    /// The directory of the files.
+    dir: PathBuf,
+    join_file: Option<PathBuf>,
+    has_seeds: bool,
+    /// Whether no log directory has ever been used.
+    is_new: bool,
+}
+
+impl SecureMode {
+    /// Completes `config` if the options or the node's directory select the secure mode. Keys that are set
+    /// are kept. Nothing is written.
+    ///
+    /// Errors: the options contradict the state of the directory.
+    pub(crate) fn configure(options: &Options, config: &mut StaticConfig) -> anyhow::Result<Option<Self>> {
+        let is_requested = options.secure || options.join_file.is_some();
+        let dirs = log_dirs(config);
+        let has = |dir: &PathBuf, names: [&str; 2]| names.iter().any(|name| dir.join(name).exists());
+        let secured = dirs.iter().find(|dir| has(dir, [NODE_FILE, JOIN_FILE]));
+        let used = dirs.iter().find(|dir| has(dir, [META_PROPERTIES, CLUSTER_METADATA_DIR]));
+        if options.config.is_some() {
+            ensure!(
+                !is_requested,
+                "--secure cannot be combined with --config; use --set for further configs"
+            );
+            let has_authorizer =
+                config.get("authorizer.class.name").is_some_and(|name| !name.trim().is_empty());
+            if let Some(dir) = secured.filter(|_| !has_authorizer) {
+                bail!(
+                    "{} was created with --secure, and the configuration file would open it to every client: \
+                     start without --config, or set authorizer.class.name and secure listeners",
+                    dir.display()
+                );
+            }
+            return Ok(None);
+        }
+        let dir = match (secured, used) {
+            (Some(dir), _) => dir,
+            (None, _) if !is_requested => return Ok(None),
+            (None, None) => dirs.first().context("log.dirs is empty")?,
+            (None, Some(dir)) => bail!(
+                "{} holds a node that was created without --secure: use an empty --data-dir, or secure this \
+                 cluster with TLS and SASL listeners in a configuration file",
+                dir.display()
+            ),
+        };
+        let mode = Self {
+            dir: dir.clone(),
+            join_file: options.join_file.clone(),
+            has_seeds: options.join.is_some(),
+            is_new: used.is_none(),
+        };
+        if !options.is_set("listeners") {
+            let [client, controller, internal] = options.listen_addresses();
+            let listeners = format!(
+                "{CLIENT_LISTENER}://{client},CONTROLLER://{controller},{INTERNAL_LISTENER}://{internal}"
+            );
+            config.set("listeners", listeners);
+        }
+        mode.set_defaults(config);
+        Ok(Some(mode))
+    }
+
+    fn set_defaults(&self, config: &mut StaticConfig) {
+        let path = |name| self.dir.join(name).display().to_string();
+        let scram = format!("{SCRAM_MODULE} required;");
+        for (key, value) in [
+            ("listener.security.protocol.map", "CLIENT:SASL_SSL,CONTROLLER:SSL,INTERNAL:SSL"),
+            ("inter.broker.listener.name", INTERNAL_LISTENER),
+            ("ssl.keystore.type", "PEM"),
+            ("ssl.keystore.location", &path(NODE_FILE)),
+            ("ssl.truststore.type", "PEM"),
+            ("ssl.truststore.location", &path(CA_FILE)),
+            ("listener.name.controller.ssl.client.auth", "required"),
+            ("listener.name.internal.ssl.client.auth", "required"),
+            ("sasl.enabled.mechanisms", "SCRAM-SHA-512,SCRAM-SHA-256"),
+            ("listener.name.client.scram-sha-512.sasl.jaas.config", &scram),
+            ("listener.name.client.scram-sha-256.sasl.jaas.config", &scram),
+            ("authorizer.class.name", STANDARD_AUTHORIZER),
+            ("super.users", &format!("User:{}", admin::NAME)),
+        ] {
+            if config.get(key).is_none() {
+                config.set(key, value);
+            }
+        }
+        complete_advertised_listeners(config);
+        let super_users = format!("{};User:CN={NODE_NAME}", config.get("super.users").unwrap_or_default());
+        config.set("super.users", super_users);
+    }
+
+    /// Creates or loads the CA, and issues a certificate for the names that `config` advertises. This happens
+    /// at every start, so that the certificate follows address changes and does not expire.
+    ///
+    /// Errors: a file cannot be read or written, or the join file is missing or belongs to another cluster.
+    pub(crate) fn prepare_files(&self, config: &BrokerConfig) -> anyhow::Result<()> {
+        // The operator has moved the CA's key to a safer place. The node keeps its certificate.
+        let Some(authority) = self.authority()? else { return Ok(()) };
+        let node = &config.node;
+        let listeners = [&node.listeners, &node.advertised_listeners, &node.advertised_controller_listeners];
+        let hosts = listeners
+            .into_iter()
+            .flatten()
+            .map(|it| if it.is_wildcard() { host_name() } else { it.host.clone() });
+        // The seeds of `--join` may name this machine differently than its listeners do.
+        let local = [host_name(), "localhost".into(), "127.0.0.1".into(), "::1".into()];
+        let names: BTreeSet<_> = hosts.chain(local).collect();
+        let certificate = authority.issue_node_certificate(names.into_iter().collect())?;
+        files::create_private_dir(&self.dir)?;
+        files::write(&self.dir.join(JOIN_FILE), &authority.to_pem(), files::OWNER_ONLY)?;
+        files::write(&self.dir.join(CA_FILE), authority.certificate(), files::PUBLIC)?;
+        files::write(&self.dir.join(NODE_FILE), &certificate, files::OWNER_ONLY)
+    }
+
+    fn authority(&self) -> anyhow::Result<Option<Authority>> {
+        let stored = read_authority(&self.dir.join(JOIN_FILE))?;
+        let given = self.join_file.as_deref().map(read_authority).transpose()?.flatten();
+        if !self.is_new {
+            let trusted = files::read(&self.dir.join(CA_FILE)).ok();
+            if let (Some(given), Some(trusted)) = (&given, trusted) {
+                let dir = self.dir.display();
+                ensure!(given.certificate() == trusted, "--join-file belongs to another cluster than {dir}");
+            }
+            return Ok(stored.or(given));
+        }
+        if !self.has_seeds {
+            ensure!(self.join_file.is_none(), "--join-file needs --join, with the address of a node");
+            return Authority::generate().map(Some);
+        }
+        match (given.or(stored), &self.join_file) {
+            (Some(authority), _) => Ok(Some(authority)),
+            (None, Some(path)) => bail!("--join-file {} does not exist", path.display()),
+            (None, None) => bail!(
+                "a secure node needs --join-file to join: start the first node without --join, and copy \
+                 {JOIN_FILE} from its data directory"
+            ),
+        }
+    }
+}
+
+/// Advertises the listeners for other nodes under the clients' host name, if only that one is set.
+fn complete_advertised_listeners(config: &mut StaticConfig) {
+    let Some(advertised) = config.get("advertised.listeners").filter(|list| !list.contains(',')) else {
+        return;
+    };
+    let client = advertised.split_once("://").and_then(|(_, address)| address.rsplit_once(':'));
+    let Some((host, _)) = client else { return };
+    let others = config.get("listeners").unwrap_or_default().split(',').filter_map(|listener| {
+        let (name, address) =
+            listener.trim().split_once("://").filter(|(name, _)| *name != CLIENT_LISTENER)?;
+        Some(format!(",{name}://{host}:{}", address.rsplit_once(':')?.1))
+    });
+    let completed = advertised.to_owned() + &others.collect::<String>();
+    config.set("advertised.listeners", completed);
+}
+
+/// Returns `None` if the file does not exist.
+fn read_authority(path: &Path) -> anyhow::Result<Option<Authority>> {
+    let authority = match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        text => text.map_err(Into::into).and_then(|text| Authority::from_pem(&text)),
+    };
+    authority.map(Some).with_context(|| format!("cannot read the join file {}", path.display()))
+}
+
+/// Returns the node's directories, starting with that of the metadata log. `config` cannot be resolved yet,
+/// because its listeners may be incomplete.
+fn log_dirs(config: &StaticConfig) -> Vec<PathBuf> {
+    let data = config.get("log.dirs").or(config.get("log.dir")).unwrap_or_default().split(',');
+    let all = config.get("metadata.log.dir").into_iter().chain(data).map(str::trim);
+    all.filter(|dir| !dir.is_empty()).map(PathBuf::from).collect()
+}

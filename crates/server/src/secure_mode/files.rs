@@ -1,0 +1,42 @@
+//! File operations for secrets, which are never readable by other users, not even briefly.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+
+use anyhow::Context;
+
+/// The mode of a file with a secret.
+pub(super) const OWNER_ONLY: u32 = 0o600;
+/// The mode of a file without a secret.
+pub(super) const PUBLIC: u32 = 0o644;
+
+/// Creates `dir` for its owner only, because the metadata log contains credentials. An existing directory
+/// keeps its mode.
+pub(super) fn create_private_dir(dir: &Path) -> anyhow::Result<()> {
+    let create = || {
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        File::open(dir.join(".."))?.sync_all()
+    };
+    if dir.is_dir() { Ok(()) } else { create().with_context(|| format!("cannot create {}", dir.display())) }
+}
+
+pub(super) fn read(path: &Path) -> anyhow::Result<String> {
+    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// Replaces the file atomically and durably.
+pub(super) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
+    let temporary = path.with_added_extension("tmp");
+    let replace = || -> io::Result<()> {
+        // A leftover file would keep its mode. If it cannot be removed, `create_new` fails.
+        let _ = fs::remove_file(&temporary);
+        let mut file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)?;
+        File::open(path.with_file_name("."))?.sync_all()
+    };
+    replace().with_context(|| format!("cannot write {}", path.display()))
+}
