@@ -8,6 +8,7 @@
 mod amplification;
 mod jaas;
 mod record_targets;
+mod tls_targets;
 mod watchdog;
 
 use std::panic::{self, AssertUnwindSafe};
@@ -52,6 +53,7 @@ struct Arguments {
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let targets = TARGETS.iter().chain(record_targets::TARGETS).chain(ottla_broker::fuzzing::TARGETS);
+    let targets = targets.chain(tls_targets::TARGETS);
     let all: Vec<Target> = targets.copied().chain([jaas::TARGET, amplification::TARGET]).collect();
     if arguments.list {
         all.iter().for_each(|target| println!("{}", target.name));

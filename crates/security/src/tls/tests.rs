@@ -1,1 +1,320 @@
-//! Tests with stores that `keytool` and `openssl` wrote.
+//! Tests with stores that `keytool` and `openssl` wrote (tests/fixtures/tls/generate.sh).
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::Arc;
+
+use rustls::sign::CertifiedKey;
+use rustls::{Connection, ProtocolVersion};
+
+use super::replacement::handshake;
+use super::trust::TrustStore;
+use super::*;
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tls");
+const BROKER: &str = "keystore.location=@broker.pem truststore.location=@ca.pem";
+const TRUSTS_CA: &str = "truststore.location=@ca.pem";
+const VERSIONS: [&str; 2] = ["enabled.protocols=TLSv1.2", "enabled.protocols=TLSv1.3"];
+
+/// Parses blank-separated configs without their `ssl.` prefix. `@NAME` is the path of a fixture, and `<NAME`
+/// its text on one line.
+fn configs(text: &str) -> BTreeMap<String, String> {
+    let config = |config: &str| {
+        let (key, value) = config.split_once('=').unwrap();
+        let value = match value.split_at_checked(1) {
+            Some(("@", name)) => format!("{FIXTURES}/{name}"),
+            Some(("<", name)) => fs::read_to_string(format!("{FIXTURES}/{name}")).unwrap().replace('\n', " "),
+            _ => value.to_owned(),
+        };
+        (format!("ssl.{key}"), value)
+    };
+    text.split_whitespace().map(config).collect()
+}
+
+fn stores(text: &str) -> Stores {
+    Stores::load(&configs(text)).unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+fn server(text: &str) -> Result<ServerTls, TlsConfigError> {
+    ServerTls::new(&configs(text), &Stores::load(&configs(text))?)
+}
+
+fn connect(client: &str, listener: &str, host: &str) -> Result<Connection, String> {
+    let client = ClientTls::from_configs(&configs(client)).unwrap();
+    handshake(client.config(), server(listener).unwrap().config(), host).map_err(|error| error.to_string())
+}
+
+/// Returns the principal name of `client` at a listener that requires certificates.
+fn principal(client: &ClientTls, listener: &str) -> Result<String, String> {
+    let server = server(&format!("{BROKER} client.auth=required {listener}")).unwrap();
+    let connection = handshake(client.config(), server.config(), "localhost").map_err(|e| e.to_string())?;
+    server.principal_name(&connection.peer_certificates().unwrap()[0])
+}
+
+fn client_with(name: &str) -> ClientTls {
+    ClientTls::from_configs(&configs(&format!("{TRUSTS_CA} keystore.location=@{name}.pem"))).unwrap()
+}
+
+#[test]
+fn key_store_loads_in_every_format_whatever_its_declared_type() {
+    let expected = stores(BROKER).keys[0].cert.clone();
+    for text in [
+        "keystore.type=PEM keystore.key=<broker.pem keystore.certificate.chain=<broker.pem",
+        "keystore.key=<broker-3des.pem keystore.certificate.chain=<broker.pem key.password=key-secret",
+        "keystore.location=@broker-pbes2.pem key.password=key-secret",
+        "keystore.location=@broker-3des.pem key.password=key-secret",
+        "keystore.location=@broker-openssl.p12 keystore.password=store-secret keystore.type=JKS",
+        "keystore.location=@broker-legacy.p12 keystore.password=store-secret key.password=store-secret",
+        "keystore.location=@broker-keytool.p12 keystore.password=store-secret keystore.type=pkcs12",
+        "keystore.location=@broker-two-passwords.p12 keystore.password=store-secret key.password=key-secret",
+        "keystore.location=@broker.jks keystore.password=store-secret key.password=key-secret \
+         keystore.type=PKCS12",
+    ] {
+        let keys = stores(text).keys;
+        assert_eq!((keys.len(), &keys[0].cert), (1, &expected), "{text}");
+    }
+    let chained = stores("keystore.location=@v3-by-intermediate.p12 keystore.password=store-secret");
+    assert_eq!(chained.keys[0].cert, stores("keystore.location=@v3-by-intermediate.pem").keys[0].cert);
+}
+
+#[test]
+fn trust_store_loads_in_every_format() {
+    for text in [
+        "truststore.certificates=<ca.pem",
+        "truststore.location=@trust.jks",
+        "truststore.location=@trust.jks truststore.password=store-secret",
+        "truststore.location=@trust.p12 truststore.password=store-secret",
+        // The certificate of a key entry is trusted, and the key's password is not needed.
+        "truststore.location=@broker.jks truststore.password=store-secret",
+        "truststore.location=@broker-two-passwords.p12 truststore.password=store-secret",
+    ] {
+        assert_eq!(connect(text, BROKER, "localhost").err(), None, "{text}");
+    }
+    assert!(connect("", BROKER, "localhost").unwrap_err().contains("UnknownIssuer"), "public roots");
+}
+
+#[test]
+fn invalid_config_is_reported_with_key_and_file_but_without_secret() {
+    let wrong_store_password = "the store password is wrong";
+    for (text, key, reason) in [
+        ("keystore.location=@missing", "keystore.location", "missing: No such file"),
+        ("keystore.location=/dev/zero", "keystore.location", "not a regular file"),
+        ("keystore.location=@odd-subject.txt", "keystore.location", "not a JKS, PKCS12 or PEM store"),
+        (
+            "keystore.location=@broker.jks keystore.password=x-secret",
+            "keystore.location",
+            wrong_store_password,
+        ),
+        (
+            "keystore.location=@broker-legacy.p12 keystore.password=x",
+            "keystore.location",
+            wrong_store_password,
+        ),
+        ("keystore.location=@broker.jks keystore.password=store-secret", "keystore.location", "key.password"),
+        (
+            "keystore.location=@broker-keytool.p12 keystore.password=store-secret key.password=x-secret",
+            "keystore.location",
+            "broker-keytool.p12: the private key cannot be decrypted",
+        ),
+        ("keystore.location=@broker-3des.pem key.password=x-secret", "keystore.location", "be decrypted"),
+        ("keystore.location=@broker-pbes2.pem", "keystore.location", "set ssl.key.password"),
+        ("keystore.location=@broker.pem key.password=key-secret", "keystore.location", "not encrypted"),
+        (
+            "keystore.location=@broker.pem keystore.password=x-secret",
+            "keystore.location",
+            "no store password",
+        ),
+        ("keystore.location=@alice-sec1.pem", "keystore.location", "PKCS#8"),
+        (
+            "keystore.location=@trust.jks keystore.password=store-secret",
+            "keystore.location",
+            "no private key",
+        ),
+        ("keystore.key=<alice.pem keystore.certificate.chain=<broker.pem", "keystore.key", "does not match"),
+        ("keystore.key=<alice.pem", "keystore.key", "ssl.keystore.certificate.chain must also be set"),
+        ("keystore.key=<alice.pem keystore.location=@alice.pem", "keystore.location", "cannot be combined"),
+        ("keystore.type=PKCS11", "keystore.type", "not supported"),
+        (TRUSTS_CA, "keystore.location", "needs a key store"),
+        ("truststore.location=@trust.p12", "truststore.location", "set its password"),
+        ("truststore.location=@trust.jks truststore.password=x", "truststore.location", wrong_store_password),
+        (
+            "truststore.location=@trust-openssl.p12 truststore.password=store-secret",
+            "truststore.location",
+            "no trusted certificate",
+        ),
+        ("keystore.location=@broker.pem enabled.protocols=TLSv1,TLSv1.1", "enabled.protocols", "TLSv1.2"),
+        (
+            "keystore.location=@broker.pem cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA",
+            "cipher.suites",
+            "add one",
+        ),
+        ("keystore.location=@broker.pem principal.mapping.rules=RULE:a", "principal.mapping.rules", "rule 1"),
+        ("keystore.location=@broker.pem engine.factory.class=a.Factory", "engine.factory.class", "plugin"),
+    ] {
+        let error = server(text).expect_err(text);
+        assert_eq!(error.key, format!("ssl.{key}"), "{text}");
+        assert!(error.reason.contains(reason) && !error.reason.contains("-secret"), "{text}: {error}");
+    }
+}
+
+#[test]
+fn truncated_store_is_rejected() {
+    let passwords = Passwords { store: Some("store-secret"), key: None };
+    for name in ["trust.jks", "fuzz-3des.p12"] {
+        let bytes = fs::read(format!("{FIXTURES}/{name}")).unwrap();
+        let is_accepted = |size| StoreContents::parse_key_store(&bytes[..size], passwords).is_ok();
+        assert_eq!((0..=bytes.len()).find(|size| is_accepted(*size)), Some(bytes.len()), "{name}");
+    }
+}
+
+#[test]
+fn client_certificate_is_accepted_or_rejected_as_in_java() {
+    for version in VERSIONS {
+        for (name, expected) in [
+            ("alice", Ok("CN=alice,O=Ottla")),
+            ("v1", Ok("CN=v1")),
+            ("v1-by-intermediate", Ok("CN=v1")),
+            ("v3-by-intermediate", Ok("CN=v3")),
+            ("intermediate", Ok("CN=intermediate")),
+            ("any-usage", Ok("CN=any-usage")),
+            ("self-signed", Err("no certificates")),
+            ("server-only", Err("InvalidPurpose")),
+            ("v1-expired", Err("Expired")),
+            ("v3-expired", Err("Expired")),
+            ("v1-by-forged-ca", Err("UnknownIssuer")),
+            ("v3-by-forged-ca", Err("BadSignature")),
+            ("v1-by-alice", Err("UnknownIssuer")),
+            ("v3-by-alice", Err("invalid peer certificate")),
+            ("v1-by-v1", Err("UnknownIssuer")),
+            ("v1-by-too-deep", Err("UnknownIssuer")),
+            ("v3-by-too-deep", Err("invalid peer certificate")),
+            ("v1-by-constrained", Err("UnhandledCriticalExtension")),
+        ] {
+            match (principal(&client_with(name), version), expected) {
+                (Err(error), Err(reason)) if error.contains(reason) => {}
+                (Ok(actual), Ok(expected)) if actual == expected => {}
+                (actual, _) => panic!("{name} with {version}: {actual:?}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn trusted_leaf_is_accepted_but_cannot_issue() {
+    let own = principal(&client_with("self-signed"), "truststore.location=@self-signed.pem");
+    assert_eq!(own.as_deref(), Ok("CN=self-signed"));
+    for (trusted, issued) in [("alice", "v3-by-alice"), ("alice", "v1-by-alice"), ("v1", "v1-by-v1")] {
+        let chain = |name| stores(&format!("keystore.location=@{name}.pem")).keys[0].cert.clone();
+        let store = TrustStore::new(chain(trusted)[..1].to_vec()).unwrap();
+        let verify = |name| {
+            let (chain, now) = (chain(name), rustls::pki_types::UnixTime::now());
+            store.verify(&chain[0], &chain[1..], trust::Role::Client, now).is_ok()
+        };
+        assert_eq!((verify(trusted), verify(issued)), (true, false), "{issued}");
+    }
+}
+
+#[test]
+fn certificate_without_its_private_key_is_rejected() {
+    for (version, (victim, thief)) in
+        VERSIONS.into_iter().flat_map(|v| [(v, ("v1", "broker")), (v, ("alice", "any-usage"))])
+    {
+        let entry = |name| Arc::clone(&stores(&format!("keystore.location=@{name}.pem")).keys[0]);
+        let stolen = CertifiedKey::new(entry(victim).cert.clone(), Arc::clone(&entry(thief).key));
+        let stores = Stores { keys: vec![Arc::new(stolen)], ..stores(TRUSTS_CA) };
+        let error = principal(&ClientTls::new(&configs(""), &stores).unwrap(), version).unwrap_err();
+        assert!(error.contains("BadSignature"), "{victim} with {version}: {error}");
+    }
+}
+
+#[test]
+fn requested_certificate_may_be_missing_but_not_invalid() {
+    let listener = format!("{BROKER} client.auth=requested");
+    assert_eq!(connect(TRUSTS_CA, &listener, "localhost").unwrap().peer_certificates(), None);
+    assert!(
+        connect(&format!("{TRUSTS_CA} keystore.location=@v3-expired.pem"), &listener, "localhost").is_err()
+    );
+    assert!(connect(TRUSTS_CA, &format!("{BROKER} client.auth=required"), "localhost").is_err());
+}
+
+#[test]
+fn server_certificate_must_be_trusted_and_name_host() {
+    for version in VERSIONS {
+        for (name, host, is_trusted, has_name) in [
+            ("broker", "localhost", true, true),
+            ("broker", "127.0.0.1", true, true),
+            ("broker", "broker", true, false),
+            ("broker", "127.0.0.2", true, false),
+            ("localhost-v1", "LOCALHOST", true, true),
+            ("localhost-v1", "127.0.0.1", true, false),
+            ("localhost-with-other-name", "localhost", true, false),
+            ("broker-forged", "localhost", false, true),
+            ("v1-by-constrained", "localhost", false, true),
+            ("alice", "alice", false, true),
+        ] {
+            let listener = format!("keystore.location=@{name}.pem {version}");
+            let unverified = format!("{TRUSTS_CA} endpoint.identification.algorithm=");
+            let results = [TRUSTS_CA, &unverified].map(|client| connect(client, &listener, host).is_ok());
+            assert_eq!(results, [is_trusted && has_name, is_trusted], "{name} as {host} with {version}");
+        }
+    }
+}
+
+#[test]
+fn subject_is_formatted_as_in_java_and_then_mapped() {
+    let in_java = fs::read_to_string(format!("{FIXTURES}/odd-subject.txt")).unwrap();
+    assert_eq!(principal(&client_with("odd-subject"), ""), Ok(in_java));
+    let rules = "principal.mapping.rules=RULE:^CN=([^,]*),O=Ottla$/$1/U";
+    assert_eq!(principal(&client_with("alice"), rules).as_deref(), Ok("ALICE"));
+    assert!(principal(&client_with("odd-subject"), rules).unwrap_err().contains("no rule"));
+}
+
+#[test]
+fn only_listed_protocols_and_cipher_suites_are_negotiated() {
+    let negotiated = |client: &str, listener: &str| {
+        let connection =
+            connect(&format!("{TRUSTS_CA} {client}"), &format!("{BROKER} {listener}"), "localhost");
+        let connection = connection.ok()?;
+        Some((connection.protocol_version()?, connection.negotiated_cipher_suite()?.suite().as_str()?))
+    };
+    let suite = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
+    assert_eq!(
+        negotiated("", &format!("cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA,{suite}")),
+        Some((ProtocolVersion::TLSv1_2, suite))
+    );
+    assert_eq!(
+        negotiated("", "cipher.suites=TLS_CHACHA20_POLY1305_SHA256,TLS_AES_256_GCM_SHA384"),
+        Some((ProtocolVersion::TLSv1_3, "TLS13_CHACHA20_POLY1305_SHA256"))
+    );
+    assert_eq!(negotiated("protocol=TLSv1.2", "").unwrap().0, ProtocolVersion::TLSv1_2);
+    assert_eq!(negotiated("enabled.protocols=TLSv1.3", "enabled.protocols=TLSv1.1,TLSv1.2"), None);
+}
+
+#[test]
+fn replacement_must_keep_subject_names_and_stores() {
+    for (text, expected) in [
+        ("keystore.location=@broker-renewed.pem", None),
+        ("keystore.location=@broker-other-subject.pem", Some("from CN=broker to CN=other")),
+        ("keystore.location=@broker-other-subject.pem allow.dn.changes=true", None),
+        ("keystore.location=@broker-lost-name.pem", Some("lacks the alternative name")),
+        ("keystore.location=@broker-lost-name.pem allow.san.changes=true", None),
+        ("keystore.location=", Some("number of keys")),
+        ("truststore.location=", Some("trust store cannot be added")),
+    ] {
+        let text = format!("{BROKER} {text}");
+        match (check_replacement(&configs(&text), &stores(BROKER), &stores(&text)), expected) {
+            (Ok(()), None) => {}
+            (Err(error), Some(reason)) if error.reason.contains(reason) => {}
+            (result, _) => panic!("{text}: {result:?}"),
+        }
+    }
+}
+
+#[test]
+fn handshake_check_needs_trust_in_client_only_with_client_auth() {
+    let (trusted, forged) =
+        (stores(BROKER), stores(&format!("{BROKER} keystore.location=@broker-forged.pem")));
+    assert!(check_handshake(&configs(""), &trusted, &forged).is_err());
+    assert_eq!(check_handshake(&configs(""), &forged, &trusted), Ok(()));
+    assert!(check_handshake(&configs("client.auth=required"), &forged, &trusted).is_err());
+}
