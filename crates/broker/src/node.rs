@@ -50,6 +50,7 @@ use crate::quota::mutation::MutationQuotas;
 use crate::request::ShardId;
 use crate::security::authorizer::Authorizer;
 use api::DelayedResponse;
+use api::tls_validation::TlsValidations;
 use boot::{
     Directories, Identity, NodeParts, booted_log_dirs, check_no_duplicate_replicas, inventory_or_offline,
     take_inventory,
@@ -145,6 +146,7 @@ pub struct Node {
     published: Arc<MetadataImage>,
     /// Has the ACLs of `published`, once that has reached the high watermark.
     authorizer: Authorizer,
+    tls_validations: TlsValidations,
     /// Responses that wait for their records to commit, ordered by the offset that they wait for.
     delayed: VecDeque<DelayedResponse>,
     phase: Phase,
@@ -201,6 +203,7 @@ impl Node {
             log_dirs: Vec::new(),
             published,
             authorizer: Authorizer::unloaded(&config),
+            tls_validations: TlsValidations::default(),
             delayed: VecDeque::new(),
             phase,
             shards_ready: BTreeSet::new(),
@@ -320,6 +323,7 @@ impl Node {
             NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard }) => {
                 self.allocate_producer_ids(shard)
             }
+            NodeInput::TlsValidated { request, result } => self.on_tls_validated(*request, result),
             NodeInput::JobDone(done) => self.job_done(done),
             NodeInput::PeerResponse(response) => self.on_peer_response(&response),
             NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection }) => {

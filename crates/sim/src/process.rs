@@ -418,6 +418,7 @@ impl Process {
                     }
                 }
                 NodeEffect::SetLogFilter(_) => {}
+                NodeEffect::ValidateTls { .. } => unreachable!("no simulated listener uses TLS"),
                 NodeEffect::Ready => {
                     sim.log(|| format!("node {} is ready", self.machine + 1));
                     self.is_ready = true;

@@ -10,6 +10,7 @@ mod features;
 mod limits;
 mod quorum;
 mod reassignments;
+pub(super) mod tls_validation;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -216,6 +217,9 @@ impl Node {
             self.effects.push_back(rejection);
             return Ok(());
         }
+        if let Some(layers) = self.tls_change(&request, is_from_client) {
+            return self.validate_tls(request, layers);
+        }
         let is_served_here = is_active
             || is_served_by_any_node(api)
             || (is_from_client && self.responds_without_controller(&request));
@@ -381,7 +385,8 @@ impl Node {
         let control = self.control();
         let is_active = control.is_active();
         let layers = control.layers(if is_active { control.controller.image() } else { &published });
-        configs::Local { node_id, is_from_client, is_active, layers, log_levels, access }
+        let tls_error = self.tls_validations.result.clone().and_then(Result::err);
+        configs::Local { tls_error, node_id, is_from_client, is_active, layers, log_levels, access }
     }
 
     /// Unwraps a request that another broker has forwarded, and handles it as if the client had sent it to

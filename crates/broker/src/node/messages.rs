@@ -13,7 +13,8 @@ use ottla_storage::StorageError;
 use super::boot::BootError;
 use super::controller::{ActivationError, ReplayFailure};
 use super::job::{NodeJob, NodeJobDone};
-use crate::message::{BootedLogDir, NodeMessage, NodeResponse, ProducerIdBlock};
+use crate::config::ConfigLayers;
+use crate::message::{BootedLogDir, NodeMessage, NodeRequest, NodeResponse, ProducerIdBlock};
 use crate::node::metadata_log::{MetadataReadError, QuorumError};
 use crate::peer::{PeerRequest, PeerResponse};
 use crate::request::ShardId;
@@ -27,6 +28,13 @@ pub enum NodeInput {
     JobDone(NodeJobDone),
     /// The result of a [`NodeEffect::SendToPeer`].
     PeerResponse(PeerResponse),
+    /// The result of a [`NodeEffect::ValidateTls`].
+    TlsValidated {
+        /// The request of the effect.
+        request: Box<NodeRequest>,
+        /// The error is the message for the client.
+        result: Result<(), String>,
+    },
     /// A shard's thread or a sync of the metadata log has been blocked for too long, or no longer is.
     /// Meanwhile the broker sends no heartbeats, so that the controller fences it and moves its leaderships.
     Stalled {
@@ -47,6 +55,14 @@ pub enum NodeEffect {
     Run(NodeJob),
     /// Send a request to another node, and pass the result back as [`NodeInput::PeerResponse`].
     SendToPeer(PeerRequest),
+    /// Check that the TLS listeners could switch to new configs, without applying them, and pass the result
+    /// back as [`NodeInput::TlsValidated`]. Emitted only if a listener uses TLS.
+    ValidateTls {
+        /// The request that proposes the configs.
+        request: Box<NodeRequest>,
+        /// The layers that the node would have.
+        layers: Box<ConfigLayers>,
+    },
     /// Start the shards, which then report [`NodeMessage::ShardReady`]. Emitted in cluster mode, once the
     /// broker has caught up with the metadata log. The shards must receive every later image.
     StartShards(Box<BrokerStart>),

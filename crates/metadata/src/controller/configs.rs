@@ -391,9 +391,13 @@ impl Controller {
 }
 
 /// Validates one broker resource of an IncrementalAlterConfigs request on the broker that received it.
+/// Returns all dynamic configs that the resource would have.
 ///
 /// Errors: those of [`validate::broker_update`], or the changes are malformed.
-pub fn check_broker_changes(layers: &ConfigLayers, request: &AlterConfigsResource) -> Result<(), ApiError> {
+pub fn check_broker_changes(
+    layers: &ConfigLayers,
+    request: &AlterConfigsResource,
+) -> Result<validate::Configs, ApiError> {
     let resource = resource_of(request.resource_type, &request.resource_name)?;
     let per_broker = !resource.name.is_empty();
     let existing = if per_broker { layers.broker() } else { layers.cluster_default() };
@@ -405,7 +409,7 @@ pub fn check_broker_changes(layers: &ConfigLayers, request: &AlterConfigsResourc
             None => all.remove(&name),
         };
     }
-    validate::broker_update(layers, &all, per_broker)
+    validate::broker_update(layers, &all, per_broker).map(|()| all)
 }
 
 fn changes_of(request: &AlterConfigsResource) -> Result<Vec<ConfigChange>, ApiError> {

@@ -48,7 +48,7 @@ async fn listener_changes_take_effect_and_survive_restart() {
         .set("listener.security.protocol.map", PROTOCOLS);
     server.start().await;
     let connection = connect(old).await.unwrap();
-    assert_eq!(set_listeners(&connection, listeners(&server, "TLS", new)).await, ErrorCode::INVALID_CONFIG);
+    assert_eq!(set_listeners(&connection, listeners(&server, "TLS", new)).await, ErrorCode::INVALID_REQUEST);
 
     let occupant = TcpListener::bind(("127.0.0.1", new)).unwrap();
     assert_eq!(set_listeners(&connection, listeners(&server, "NEW", new)).await, ErrorCode::NONE);

@@ -17,3 +17,4 @@ mod sasl;
 mod secure_mode;
 mod shards;
 mod share_groups;
+mod tls;

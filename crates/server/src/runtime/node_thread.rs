@@ -124,6 +124,11 @@ impl NodeHost {
             }
             // The supervisor drops its receiver only when the broker ends.
             NodeEffect::SendToPeer(request) => drop(self.to_peers.send(request)),
+            NodeEffect::ValidateTls { request, layers } => {
+                let to_self = self.to_self.clone();
+                let report = move |result| drop(to_self.send(NodeInput::TlsValidated { request, result }));
+                self.tls_reloader.validate(*layers, report);
+            }
             NodeEffect::Publish { image, changes } => {
                 if changes.has_broker_configs()
                     && let Ok(config) = self.config_resolver.broker(&image)

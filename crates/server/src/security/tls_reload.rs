@@ -131,7 +131,7 @@ impl Reloader {
                     if running.is_some() {
                         tracing::error!(listener, %error, "failed to reload TLS stores; keeping the old ones");
                     } else {
-                        tracing::error!(listener, %error, "failed to load TLS stores; rejecting connections");
+                        tracing::error!(listener, %error, "failed to load TLS stores; rejecting clients");
                     }
                 }
             }

@@ -123,6 +123,8 @@ pub(super) struct Local {
     pub(super) layers: ConfigLayers,
     pub(super) log_levels: Arc<LogLevels>,
     pub(super) access: ClientAccess,
+    /// The reason that the host has rejected the TLS settings that the request proposes for this node.
+    pub(super) tls_error: Option<String>,
 }
 
 impl Local {
@@ -142,6 +144,7 @@ impl Local {
     fn check(&self, resource: &AlterConfigsResource) -> Result<(), ApiError> {
         if self.validates(resource.resource_type, &resource.resource_name)? {
             check_broker_changes(&self.layers, resource)?;
+            self.check_tls(&resource.resource_name)?;
         }
         Ok(())
     }
@@ -149,11 +152,40 @@ impl Local {
     /// Like [`Self::check`], for AlterConfigs, whose values replace all values of the resource.
     fn check_legacy(&self, resource: &LegacyResource) -> Result<(), ApiError> {
         if self.validates(resource.resource_type, &resource.resource_name)? {
-            // The controller rejects null values.
-            let values = resource.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?)));
-            validate::broker_update(&self.layers, &values.collect(), !resource.resource_name.is_empty())?;
+            validate::broker_update(
+                &self.layers,
+                &legacy_values(resource),
+                !resource.resource_name.is_empty(),
+            )?;
+            self.check_tls(&resource.resource_name)?;
         }
         Ok(())
+    }
+
+    fn check_tls(&self, resource_name: &str) -> Result<(), ApiError> {
+        let error = self.tls_error.clone().filter(|_| !resource_name.is_empty());
+        error.map_or(Ok(()), |reason| Err(ApiError::invalid_request(reason)))
+    }
+
+    /// Returns the dynamic configs that `request` proposes for this node, if the change is authorized and
+    /// passes all checks that need no file.
+    pub(super) fn proposed(&self, request: &IncrementalAlterConfigsRequest) -> Option<validate::Configs> {
+        let own =
+            request.resources.iter().find(|it| self.may_change_own(it.resource_type, &it.resource_name))?;
+        check_broker_changes(&self.layers, own).ok()
+    }
+
+    /// Like [`Self::proposed`], for AlterConfigs.
+    pub(super) fn proposed_legacy(&self, request: &AlterConfigsRequest) -> Option<validate::Configs> {
+        let own =
+            request.resources.iter().find(|it| self.may_change_own(it.resource_type, &it.resource_name))?;
+        self.check_legacy(own).ok().map(|()| legacy_values(own))
+    }
+
+    fn may_change_own(&self, resource_type: i8, name: &str) -> bool {
+        resource_type == ConfigResourceType::Broker.id()
+            && name.parse() == Ok(self.node_id.0)
+            && self.may_change(resource_type, name)
     }
 
     /// Returns `true` if this node must validate the resource: it is the node itself, or a client sent the
@@ -173,6 +205,11 @@ impl Local {
             "Not altered, because the broker rejected another resource of the request.",
         ))
     }
+}
+
+/// Returns the values of an AlterConfigs resource, without the null values, which the controller rejects.
+fn legacy_values(resource: &LegacyResource) -> validate::Configs {
+    resource.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect()
 }
 
 /// Decides an IncrementalAlterConfigs request. Logger levels change at once and are not persisted.
