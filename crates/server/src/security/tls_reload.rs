@@ -129,7 +129,7 @@ impl Reloader {
                 Err(error) => {
                     self.failed.insert(listener.clone(), (source, Instant::now()));
                     if running.is_some() {
-                        tracing::error!(listener, %error, "failed to reload TLS stores; keeping the old ones");
+                        tracing::error!(listener, %error, "failed to reload TLS stores; using the old ones");
                     } else {
                         tracing::error!(listener, %error, "failed to load TLS stores; rejecting clients");
                     }
