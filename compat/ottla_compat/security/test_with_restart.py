@@ -21,7 +21,7 @@ BAD_CONFIGS = {
     ),
     "wrong-password": (
         {"listener.name.pkcs12.ssl.keystore.password": "wrong-secret-1"},
-        ["listener.name.pkcs12.ssl.keystore.password", "node.p12"],
+        ["listener.name.pkcs12.ssl.keystore.", "node.p12", "password is wrong"],
     ),
     "malformed-mapping-rule": (
         {"listener.name.mapped.ssl.principal.mapping.rules": "RULE:unfinished"},
