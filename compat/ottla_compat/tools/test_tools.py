@@ -62,10 +62,6 @@ def difference(case, output, kind):
             expected = file.read()
     except FileNotFoundError:
         return [f"nothing is recorded in {file_of(case)}"]
-    if case.view == "apis":
-        # Ottla does not serve every API yet, but those it serves must have Kafka's version range.
-        wanted = set(expected.splitlines())
-        return [f"+{line}" for line in output.splitlines() if line not in wanted]
     return list(
         difflib.unified_diff(expected.splitlines(), output.splitlines(), "kafka", kind, lineterm="", n=2)
     )

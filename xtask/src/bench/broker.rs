@@ -86,6 +86,7 @@ impl Broker {
         let tls_configs = [
             format!("listeners={listeners},CONTROLLER://127.0.0.1:{}", port + 1),
             format!("advertised.listeners={listeners}"),
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT".to_owned(),
             "ssl.keystore.type=PEM".to_owned(),
             format!("ssl.keystore.location={pki}/node.pem"),
         ];
