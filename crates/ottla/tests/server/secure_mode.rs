@@ -57,7 +57,7 @@ async fn secure_node_denies_by_default_and_stays_secure_without_flag() {
     node.stop(Signal::KILL).await;
     node.arguments.retain(|argument| argument != "--secure");
     node.start().await;
-    alice.prints("consume orders --group billing --count 1", "", "").await;
+    alice.prints("consume orders --count 1", "", "apples").await;
     alice.with("OTTLA_SASL_PASSWORD", "wrong").fails("topic list", "the broker rejected the login");
     alice.fails("topic list --sasl-mechanism PLAIN", "use SCRAM-SHA-512 or SCRAM-SHA-256");
     let anonymous = Shell::default().with("OTTLA_BOOTSTRAP", node.address());
@@ -98,7 +98,7 @@ async fn commands_manage_users_acls_and_quotas() {
     admin.prints("acl list --topic app-audit", "", "0:0:0:0:0:0:0:1").await;
     admin.prints("acl explain bob --topic app-x", "", "implied by ALLOW User:bob").await;
     admin.prints("acl explain bob -o write --topic app-audit", "", "use --host").await;
-    admin.prints("acl explain admin -o delete --topic app-x", "", "super.users").await;
+    admin.prints("acl explain admin --topic app-x", "", "does not reveal super.users").await;
     admin.fails("acl explain bob -o write --topic app-audit --host ::1", "DENY User:*");
     admin.fails("acl explain bob --producer --topic other", "no ACL allows it");
     admin.fails("acl add bob -o write --group g", "GROUP has no WRITE");

@@ -83,7 +83,7 @@ impl Acls {
     }
 
     /// Returns the authorizer's config on one broker, and the keys whose values the broker does not reveal.
-    /// Apache Kafka lists these keys only if they are set, and then hides their values.
+    /// Ottla and Apache Kafka list these keys only if they are set, and then hide their values.
     async fn authorizer_config(&self) -> (AuthorizerConfig, Vec<&'static str>) {
         let mut config = AuthorizerConfig { is_enabled: true, ..AuthorizerConfig::default() };
         let entries = match self.admin.client().cluster().brokers.keys().next() {
