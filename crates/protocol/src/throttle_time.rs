@@ -78,13 +78,12 @@ fn first_version(api: ApiKey) -> Option<i16> {
         | ApiKey::ReadShareGroupStateSummary => None,
         ApiKey::ApiVersions
         | ApiKey::FindCoordinator
-        | ApiKey::JoinGroup
         | ApiKey::Heartbeat
         | ApiKey::LeaveGroup
         | ApiKey::SyncGroup
         | ApiKey::DescribeGroups
         | ApiKey::ListGroups => Some(1),
-        ApiKey::ListOffsets => Some(2),
+        ApiKey::ListOffsets | ApiKey::JoinGroup => Some(2),
         ApiKey::Metadata | ApiKey::OffsetCommit | ApiKey::OffsetFetch => Some(3),
         _ => Some(0),
     }
