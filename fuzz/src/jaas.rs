@@ -1,10 +1,27 @@
-//! Fuzz target for the parser of JAAS entries and files.
+//! Fuzz targets for the parsers of JAAS entries and files, and of Kerberos name rules.
 
 use ottla_protocol::fuzzing::{Random, Target};
 use ottla_security::jaas;
+use ottla_security::kerberos::ShortNameRules;
 
 pub const TARGET: Target =
     Target { name: "jaas", run, seed, memory_max: |size| (1 << 20) + 256 * size as u64 };
+
+/// Its memory bound is that of the regular expressions, each of which may compile to 1 MiB.
+pub const KERBEROS_TARGET: Target = Target {
+    name: "kerberos-rules",
+    run: |input| {
+        // Mutations can repeat a rule thousands of times, and each copy would be compiled.
+        let input = &input[..input.len().min(1024)];
+        let rules = ShortNameRules::parse(&String::from_utf8_lossy(input), Some("A.COM"));
+        rules.is_ok_and(|rules| ["é@A.COM", "app/host@B.COM"].map(|name| rules.apply(name)) != [None, None])
+    },
+    seed: |random| {
+        let rule = [r"RULE:[2:$1@$0](.*@B\.COM)s/@(.)[A-Z.]*/-$1/g/L", "RULE:[1:x$1]s/x//U"][random.below(2)];
+        format!("{rule},DEFAULT").into_bytes()
+    },
+    memory_max: |_| 64 << 20,
+};
 
 const OPTIONS: [&str; 6] = [
     "username=admin",

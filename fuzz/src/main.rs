@@ -54,7 +54,8 @@ fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let targets = TARGETS.iter().chain(record_targets::TARGETS).chain(ottla_broker::fuzzing::TARGETS);
     let targets = targets.chain(tls_targets::TARGETS);
-    let all: Vec<Target> = targets.copied().chain([jaas::TARGET, amplification::TARGET]).collect();
+    let all: Vec<Target> =
+        targets.copied().chain([jaas::TARGET, jaas::KERBEROS_TARGET, amplification::TARGET]).collect();
     if arguments.list {
         all.iter().for_each(|target| println!("{}", target.name));
         return Ok(());

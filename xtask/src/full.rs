@@ -42,6 +42,14 @@ pub const SUITES: &[Suite] = &[
     long("crashes", "a million crashes of a log on a simulated disk", &["cargo xtask crashes"]),
     long("fuzz", "every fuzz target", &["cargo xtask fuzz"]),
     long(
+        "kerberos",
+        "the feature gssapi, against MIT's KDC and kcat (see HACKING.md)",
+        &[
+            "cargo clippy -p ottla -p ottla-server --all-targets --features ottla/gssapi -- -D warnings",
+            "cargo test -p ottla --features gssapi --test server sasl::kerberos",
+        ],
+    ),
+    long(
         "text-matrix",
         "100 MB of text through seven clients",
         &["pytest compat/ottla_compat/text_matrix -m full"],

@@ -16,7 +16,11 @@ const SUITES: &[Suite] = &[
         "lints",
         20,
         "clippy",
-        &["cargo clippy --workspace --all-targets --all-features -- -D warnings"],
+        // Every feature but `gssapi`, which needs Kerberos headers. The other packages enable the test
+        // features.
+        &[
+            "cargo clippy --workspace --all-targets --features ottla-replication/planted-bugs,ottla-sim/planted-bugs -- -D warnings",
+        ],
     ),
     Suite::new(
         "tests",

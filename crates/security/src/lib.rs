@@ -3,6 +3,8 @@
 mod configs;
 pub mod http;
 pub mod jaas;
+mod java_regex;
+pub mod kerberos;
 pub mod tls;
 
 pub use configs::{Config, Configs};

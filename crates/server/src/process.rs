@@ -10,11 +10,19 @@ use crate::runtime::supervisor::{Ready, Supervisor};
 /// Runs a broker on the calling thread until SIGTERM or SIGINT has shut it down.
 ///
 /// Prints `ready NAME://ADDRESS,.. after N ms` to standard output when the broker starts to accept clients.
+/// With GSSAPI, the process may first execute itself again, to pass the key table to the Kerberos library.
 ///
 /// Errors: the broker cannot start, or has failed. The caller should then exit the process, because some of
 /// the broker's threads may still be running.
 pub fn run(options: Options) -> anyhow::Result<()> {
-    let supervisor = Supervisor::start(options)?;
+    let supervisor = Supervisor::start(options);
+    #[cfg(feature = "gssapi")]
+    if let Err(error) = &supervisor
+        && let Some(missing) = error.downcast_ref::<crate::security::MissingEnvironment>()
+    {
+        return Err(missing.restart_process());
+    }
+    let supervisor = supervisor?;
     if let Some(instructions) = supervisor.instructions() {
         std::io::stdout().write_all(instructions.as_bytes())?;
     }

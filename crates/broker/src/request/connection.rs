@@ -64,8 +64,8 @@ impl ConnectionState {
         self.principal = principal;
     }
 
-    /// Returns the maximum number of bytes that the host should read at once. It is small during a SASL login,
-    /// so that an unauthenticated client cannot occupy memory.
+    /// Returns the maximum number of bytes that the host should read at once. It is small during a SASL
+    /// login, so that an unauthenticated client cannot occupy memory.
     #[must_use]
     pub fn read_size_max(&self) -> usize {
         self.sasl.as_ref().and_then(|session| session.lock().frame_size_max()).unwrap_or(usize::MAX)
@@ -74,8 +74,8 @@ impl ConnectionState {
     /// Returns the number of bytes that the host must pass to the shard of a frame of `size` bytes, or `None`
     /// if it must close the connection.
     ///
-    /// The result is less than `size` only for an oversized frame during a SASL login. The start of that frame
-    /// suffices for an error response, and no later frame is served.
+    /// The result is less than `size` only for an oversized frame during a SASL login. The start of that
+    /// frame suffices for an error response, and no later frame is served.
     #[must_use]
     pub fn accepted_size(&self, size: usize) -> Option<usize> {
         self.sasl.as_ref().map_or(Some(size), |session| session.lock().accepted_size(size))

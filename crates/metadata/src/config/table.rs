@@ -20,7 +20,7 @@ use super::definition::{ConfigDef, ConfigType, DefaultValue, Status, UpdateMode,
 const CLIENT_TAGS: &str = "the task assignor does not use client tags yet";
 const LIMITS: &str = "this limit is not enforced yet";
 const PREALLOCATE: &str = "segment files grow as they are written";
-const SASL: &str = "SASL is not supported yet";
+const SASL: &str = "this option for the node's own SASL logins is not supported yet";
 const TELEMETRY: &str = "client telemetry is not collected yet";
 const TIERED: &str = "tiered storage is not served yet";
 const UNSTABLE: &str = "unstable versions are not supported yet";
@@ -338,7 +338,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("sasl.jaas.config", Password, Null, Any, PerBroker, "JAAS of one listener+mechanism", Implemented),
     key("sasl.kerberos.kinit.cmd", String, Text("/usr/bin/kinit"), Any, PerBroker, "Kerberos: kinit cmd", NotYet(SASL)),
     key("sasl.kerberos.min.time.before.relogin", Long, Text("60000"), Any, PerBroker, "Kerberos: min time before relogin", NotYet(SASL)),
-    key("sasl.kerberos.principal.to.local.rules", List, Text("DEFAULT"), ListOf(AllowEmpty, &[]), PerBroker, "Kerberos name rules", NotYet(SASL)),
+    key("sasl.kerberos.principal.to.local.rules", List, Text("DEFAULT"), ListOf(AllowEmpty, &[]), PerBroker, "Kerberos name rules", Implemented),
     key("sasl.kerberos.service.name", String, Null, Any, PerBroker, "Kerberos: service name", NotYet(SASL)),
     key("sasl.kerberos.ticket.renew.jitter", Double, Text("0.05"), Any, PerBroker, "Kerberos: ticket renew jitter", NotYet(SASL)),
     key("sasl.kerberos.ticket.renew.window.factor", Double, Text("0.8"), Any, PerBroker, "Kerberos: ticket renew window factor", NotYet(SASL)),

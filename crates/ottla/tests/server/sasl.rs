@@ -1,5 +1,7 @@
 //! SASL on real sockets: JAAS entries and files, startup errors, and hostile clients.
 
+#[cfg(feature = "gssapi")]
+mod kerberos;
 mod oauthbearer;
 
 use std::fs;
@@ -168,6 +170,8 @@ async fn invalid_sasl_config_stops_start_with_key_and_file() {
     ] {
         check_startup_error(with_plain().0.set(key, &value), &expected).await;
     }
+    #[cfg(not(feature = "gssapi"))]
+    check_startup_error(with_sasl("GSSAPI").0, &["--features gssapi"]).await;
     let mut server = with_sasl("PLAIN").0;
     let path = server.path("jaas.conf").display().to_string();
     fs::write(&path, format!("KafkaServer {{ {jndi} required; }};")).unwrap();

@@ -2,9 +2,7 @@
 //!
 //! Source: KIP-371; Kafka `SslPrincipalMapper`.
 
-mod java_regex;
-
-use java_regex::Substitution;
+use crate::java_regex::Substitution;
 
 /// A list of rules, of which the first that matches a subject is applied.
 #[derive(Debug)]

@@ -15,6 +15,8 @@ use ottla_broker::security::sasl::{EnabledMechanism, Mechanism, SMALL_FRAME_SIZE
 use ottla_protocol::scram::ScramMechanism;
 use ottla_security::{Config, Configs};
 
+#[cfg(feature = "gssapi")]
+pub(crate) mod gssapi;
 pub(crate) mod jaas;
 mod jwks;
 mod jwt;
@@ -34,10 +36,11 @@ const KAFKA_PACKAGE: &str = "org.apache.kafka.common.security.";
 pub(crate) struct NodeSasl(BTreeMap<String, Arc<SaslListener>>);
 
 impl NodeSasl {
-    /// Resolves the mechanisms of every SASL listener, and loads their users and keys. It may block for seconds
-    /// while it fetches a JWKS.
+    /// Resolves the mechanisms of every SASL listener, and loads their users and keys. It may block for
+    /// seconds while it fetches a JWKS.
     ///
-    /// Errors: a config is missing or unsupported, or a file or URL cannot be read. The message names the key.
+    /// Errors: a config is missing or unsupported, or a file or URL cannot be read. The message names the
+    /// key.
     pub(crate) fn load(config: &BrokerConfig, static_config: &StaticConfig) -> anyhow::Result<Self> {
         let listeners = config.node.listeners.iter().filter(|listener| uses_sasl(listener.security_protocol));
         let resolved = listeners.map(|it| Ok((it.name.clone(), resolve(static_config, &it.name)?)));
@@ -87,9 +90,15 @@ fn enable(configs: &SaslConfigs<'_>, name: &str) -> anyhow::Result<EnabledMechan
             Mechanism::Scram(scram)
         }
         ("OAUTHBEARER", _) => Mechanism::OAuthBearer(jwt::validator(configs, &entry()?)?),
+        #[cfg(feature = "gssapi")]
+        ("GSSAPI", _) => {
+            configs.callback_handler(&["authenticator.SaslServerCallbackHandler"])?;
+            Mechanism::Gssapi(gssapi::acceptor(configs, &entry()?)?)
+        }
+        #[cfg(not(feature = "gssapi"))]
         ("GSSAPI", _) => bail!(
-            "this build of Ottla has no Kerberos support. Set sasl.enabled.mechanisms, whose default is GSSAPI, \
-             to other mechanisms"
+            "this build of Ottla has no Kerberos support. Build it with `--features gssapi`, or set \
+             sasl.enabled.mechanisms, whose default is GSSAPI, to other mechanisms"
         ),
         _ => bail!("the mechanisms are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI"),
     };

@@ -212,7 +212,8 @@ fn respond_api_versions(
     Some(Dispatch::Done)
 }
 
-/// Returns the response to a request that interrupts a login. It is empty if the request is malformed or large.
+/// Returns the response to a request that interrupts a login. It is empty if the request is malformed or
+/// large.
 fn illegal_state_response(connection: &mut ConnectionState, frame: &[u8]) -> ResponseSink {
     let mut sink = ResponseSink::default();
     if frame.len() <= REJECTED_REQUEST_SIZE_MAX

@@ -34,7 +34,9 @@ struct Signer {
 
 impl Signer {
     fn ec(id: &'static str) -> Self {
-        let key = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
+        let key = EncodingKey::from_ec_der(
+            &rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der(),
+        );
         Self { id, algorithm: Algorithm::ES256, key }
     }
 

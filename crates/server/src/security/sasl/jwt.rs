@@ -87,7 +87,8 @@ impl SignedValidator {
 
 /// Returns the expected value of `claim` (`issuer` or `audience`), and whether it may be left unverified.
 ///
-/// Kafka 4.4 does not start if neither is configured. Older files must keep working, so that is only a warning.
+/// Kafka 4.4 does not start if neither is configured. Older files must keep working, so that is only a
+/// warning.
 fn expected(configs: &SaslConfigs<'_>, claim: &str) -> anyhow::Result<(Option<String>, bool)> {
     let key = format!("sasl.oauthbearer.expected.{claim}");
     let value = configs.get(&key).map(|config| config.value).filter(|value| !value.is_empty());

@@ -13,7 +13,7 @@ const POSIX_CLASSES: [&str; 13] = [
 
 /// A pattern and its replacement.
 #[derive(Debug)]
-pub(super) struct Substitution {
+pub(crate) struct Substitution {
     pattern: Regex,
     /// `pattern`, anchored at both ends.
     whole: Regex,
@@ -51,10 +51,16 @@ impl Substitution {
 
     /// Replaces every match. Returns `None` if a group has split a character.
     pub fn replace_all(&self, text: &str) -> Option<String> {
+        self.replace(text, usize::MAX)
+    }
+
+    /// Like [`Self::replace_all`], for only the first `count` matches.
+    pub fn replace(&self, text: &str, mut count: usize) -> Option<String> {
         let bytes = text.as_bytes();
         let (mut result, mut copied, mut start) = (Vec::new(), 0, 0);
         // Unlike the crate's iterator, Java reports an empty match directly after another match.
-        while start <= bytes.len()
+        while count > 0
+            && start <= bytes.len()
             && let Some(groups) = self.pattern.captures_at(bytes, start)
         {
             let found = groups.get(0)?;
@@ -65,6 +71,7 @@ impl Substitution {
                     Piece::Group(index) => result.extend(groups.get(index).iter().flat_map(|m| m.as_bytes())),
                 }
             }
+            count -= 1;
             copied = found.end();
             start = copied + usize::from(found.is_empty());
             while start < bytes.len() && !text.is_char_boundary(start) {
