@@ -48,7 +48,7 @@ impl EmbeddedBroker {
         let stop_requested = Arc::clone(&stop);
         let (to_caller, ready) = mpsc::channel();
         let thread = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
-            Supervisor::start(options)?.run(
+            Supervisor::start(&options)?.run(
                 async || stop_requested.notified().await,
                 |ready| {
                     let (_, address) = ready.listeners.first().ok_or(std::io::ErrorKind::AddrNotAvailable)?;

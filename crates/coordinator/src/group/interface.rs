@@ -213,6 +213,7 @@ pub enum GroupResponse {
 
 /// An input of the group coordinator.
 #[derive(Clone, Debug, PartialEq)]
+#[allow(clippy::large_enum_variant, reason = "an input is handled at once, and never stored")]
 pub enum Input {
     /// A request arrived.
     Request {

@@ -11,7 +11,7 @@ pub struct Shell(Vec<(String, String)>);
 
 impl Shell {
     /// Returns a copy with one more environment variable.
-    pub fn with(&self, name: &str, value: impl ToString) -> Self {
+    pub fn with(&self, name: &str, value: impl std::fmt::Display) -> Self {
         Self(self.0.iter().cloned().chain([(name.to_owned(), value.to_string())]).collect())
     }
 

@@ -53,7 +53,7 @@ async fn connect(port: u16, identity: Option<&str>) -> Result<Connection, Connec
 
 async fn client(server: &Server, identity: Option<&str>) -> Client {
     let options = ClientOptions { connection: options(identity), ..ClientOptions::default() };
-    Client::builder(&server.address()).options(options).connect().await.unwrap()
+    Client::builder(server.address()).options(options).connect().await.unwrap()
 }
 
 /// Returns `true` if the connection's principal is a super user.

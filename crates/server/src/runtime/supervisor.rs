@@ -54,7 +54,7 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     /// Validates the configuration, binds the listeners, joins the cluster if there are seeds, boots the node
     /// and starts its threads.
-    pub(crate) fn start(options: Options) -> anyhow::Result<Self> {
+    pub(crate) fn start(options: &Options) -> anyhow::Result<Self> {
         let clock = Clock::start();
         let is_auto = options.config.is_none();
         let disk: Arc<dyn Disk> = Arc::new(PosixDisk);
@@ -63,7 +63,7 @@ impl Supervisor {
         let release_version = release_version.transpose().context("invalid --release-version")?;
         let is_node_id_set = options.is_node_id_set();
         let mut static_config = options.clone().into_config()?;
-        let secure_mode = SecureMode::configure(&options, &mut static_config)?;
+        let secure_mode = SecureMode::configure(options, &mut static_config)?;
         check_config(&static_config)?;
         let layers = ConfigLayers::of_static(Arc::new(static_config.clone()));
         let mut config = BrokerConfig::resolve(&layers)?;
