@@ -48,7 +48,8 @@ use stream::Stream;
 pub struct ConnectionOptions {
     /// The name that identifies this client in broker logs, metrics and quotas (`client.id`).
     pub client_id: String,
-    /// Total timeout for name resolution, TCP connect, the TLS handshake, version negotiation and login (10 s).
+    /// Total timeout for name resolution, TCP connect, the TLS handshake, version negotiation and login (10
+    /// s).
     pub connect_timeout: Duration,
     /// Maximum time to wait for a response (`request.timeout.ms`, 30 s), after any throttle time.
     pub request_timeout: Duration,

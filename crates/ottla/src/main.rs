@@ -25,7 +25,7 @@ fn main() -> ExitCode {
 
 fn serve(options: ServeOptions) -> anyhow::Result<()> {
     ottla_server::log_filter::init();
-    ottla_server::run(ottla_server::Options {
+    ottla_server::run(&ottla_server::Options {
         config: options.config,
         data_dir: options.data_dir,
         listen: options.listen,

@@ -14,8 +14,8 @@ use crate::runtime::supervisor::{Ready, Supervisor};
 ///
 /// Errors: the broker cannot start, or has failed. The caller should then exit the process, because some of
 /// the broker's threads may still be running.
-pub fn run(options: Options) -> anyhow::Result<()> {
-    let supervisor = Supervisor::start(&options);
+pub fn run(options: &Options) -> anyhow::Result<()> {
+    let supervisor = Supervisor::start(options);
     #[cfg(feature = "gssapi")]
     if let Err(error) = &supervisor
         && let Some(missing) = error.downcast_ref::<crate::security::MissingEnvironment>()

@@ -83,8 +83,8 @@ impl Authorizer {
 
     /// Checks that the request can be decided yet.
     ///
-    /// Errors: `UNKNOWN_SERVER_ERROR`, as for Kafka's `AuthorizerNotReadyException`, if the ACLs are not loaded
-    /// and the principal is not a super user.
+    /// Errors: `UNKNOWN_SERVER_ERROR`, as for Kafka's `AuthorizerNotReadyException`, if the ACLs are not
+    /// loaded and the principal is not a super user.
     pub fn check_ready(&self, context: &RequestContext) -> Result<(), ErrorCode> {
         match self.policy(context) {
             Some(Policy { acls: None, config, .. }) if !config.is_super_user(context.principal.name()) => {
@@ -114,8 +114,8 @@ impl Authorizer {
         self.check(&Event { context, operation, resource_type, name: Some(name) }, AuditLog::access)
     }
 
-    /// Like [`Self::authorize`], for filtering a list or for a permission that has an alternative. A denial is
-    /// no failed access, so the decision is logged at TRACE.
+    /// Like [`Self::authorize`], for filtering a list or for a permission that has an alternative. A denial
+    /// is no failed access, so the decision is logged at TRACE.
     pub fn is_allowed(
         &self,
         context: &RequestContext,
