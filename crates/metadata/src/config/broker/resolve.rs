@@ -17,6 +17,7 @@ use crate::config::{
     ConfigLayers, ConfigValue, Listener, StaticConfigError, TokenSecret, TopicConfig, broker_def,
     parse_listeners,
 };
+use crate::image::SecurityProtocol;
 use crate::topic_name::INTERNAL_TOPICS;
 
 impl BrokerConfig {
@@ -183,6 +184,9 @@ impl Keys<'_> {
         let listeners = parse_listeners("listeners", &listeners, &protocols)?;
         let controller_listener_names: Vec<_> = names.iter().map(|name| name.to_uppercase()).collect();
         check_controller_listeners(roles, &controller_listener_names, &listeners)?;
+        if !self.is_set("listener.security.protocol.map") {
+            check_default_protocols(&controller_listener_names, &listeners)?;
+        }
         let is_controller_listener = |listener: &Listener| controller_listener_names.contains(&listener.name);
         let (controller_listeners, advertised_listeners): (Vec<_>, Vec<_>) =
             match self.list("advertised.listeners") {
@@ -707,13 +711,30 @@ fn parse_voter(item: &str) -> Result<QuorumVoter, StaticConfigError> {
     })
 }
 
+/// Rejects a controller listener that would default to PLAINTEXT on a node with a secured listener.
+///
+/// Source: Kafka `AbstractKafkaConfig.effectiveListenerSecurityProtocolMap`.
+fn check_default_protocols(
+    controller_names: &[String],
+    listeners: &[Listener],
+) -> Result<(), StaticConfigError> {
+    let is_secured =
+        listeners.iter().any(|listener| listener.security_protocol != SecurityProtocol::PLAINTEXT);
+    match controller_names.iter().find(|name| SecurityProtocol::from_name(name).is_none()) {
+        Some(name) if is_secured => Err(StaticConfigError::Conflict(format!(
+            "No security protocol defined for listener {name}. Set listener.security.protocol.map, because \
+             another listener uses TLS or SASL."
+        ))),
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
     use super::*;
     use crate::config::StaticConfig;
-    use crate::image::SecurityProtocol;
 
     const COMBINED: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
                             listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n";
@@ -774,6 +795,10 @@ mod tests {
                 "controller.listener.names must only contain values appearing",
             ),
             ("process.roles=broker", "controller.listener.names must not contain a value appearing"),
+            (
+                "listeners=SSL://:9092,CONTROLLER://:9093",
+                "No security protocol defined for listener CONTROLLER",
+            ),
             ("listeners=CONTROLLER://:9093", "There must be at least one broker advertised listener"),
             (
                 "advertised.listeners=SSL://h:1",
