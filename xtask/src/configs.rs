@@ -21,6 +21,9 @@ const READERS: &[&str] = &[
     "crates/metadata/src/controller.rs",
     "crates/coordinator/src",
     "crates/broker/src",
+    "crates/security/src",
+    // A node logs in to other nodes with the client.
+    "crates/client/src/sasl/configs.rs",
     "crates/server/src",
     "crates/ottla/src",
 ];
@@ -223,7 +226,7 @@ fn collect(path: &Path, sources: &mut Vec<String>) -> anyhow::Result<()> {
         return paths.iter().try_for_each(|path| collect(path, sources));
     }
     let source = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let code = source.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
+    let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     sources.push(code.to_owned());
     Ok(())
 }

@@ -73,14 +73,12 @@ impl Jwks {
     }
 
     fn from_endpoint(url: &str, configs: &SaslConfigs<'_>, entry: &JaasEntry) -> anyhow::Result<Self> {
-        let millis = |name| {
-            configs.parse(&format!("sasl.oauthbearer.jwks.endpoint.{name}")).map(Duration::from_millis)
-        };
+        let millis = |key| configs.parse(key).map(Duration::from_millis);
         let fetcher = Fetcher {
             endpoint: Endpoint::new(url, &entry.module.options)?,
-            refresh_interval: millis("refresh.ms")?.max(REFRESH_INTERVAL_MIN),
-            backoff: millis("retry.backoff.ms")?,
-            backoff_max: millis("retry.backoff.max.ms")?,
+            refresh_interval: millis("sasl.oauthbearer.jwks.endpoint.refresh.ms")?.max(REFRESH_INTERVAL_MIN),
+            backoff: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms")?,
+            backoff_max: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")?,
         };
         let keys = Arc::new(RwLock::new(fetcher.fetch()?));
         let ((to_fetcher, requests), shared) = (mpsc::sync_channel(1), Arc::clone(&keys));

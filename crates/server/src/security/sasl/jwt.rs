@@ -65,8 +65,16 @@ impl SignedValidator {
         if !matches!(name, Some("DefaultJwtValidator" | "BrokerJwtValidator")) {
             bail!("{} names the unsupported class {}. Remove the key", class.key, class.value);
         }
-        let (issuer, _) = expected(configs, "issuer")?;
-        let (audiences, is_any_audience_allowed) = expected(configs, "audience")?;
+        let (issuer, _) = expected(
+            configs,
+            "sasl.oauthbearer.expected.issuer",
+            "sasl.oauthbearer.allow.unverified.issuer",
+        )?;
+        let (audiences, is_any_audience_allowed) = expected(
+            configs,
+            "sasl.oauthbearer.expected.audience",
+            "sasl.oauthbearer.allow.unverified.audience",
+        )?;
         let audiences = audiences.map(|audiences| list(&audiences).map(str::to_owned).collect());
         Ok(Self {
             issuer,
@@ -85,14 +93,13 @@ impl SignedValidator {
     }
 }
 
-/// Returns the expected value of `claim` (`issuer` or `audience`), and whether it may be left unverified.
+/// Returns the value of `key`, which a claim must have, and whether `allow_key` lets it be left unverified.
 ///
 /// Kafka 4.4 does not start if neither is configured. Older files must keep working, so that is only a
 /// warning.
-fn expected(configs: &SaslConfigs<'_>, claim: &str) -> anyhow::Result<(Option<String>, bool)> {
-    let key = format!("sasl.oauthbearer.expected.{claim}");
-    let value = configs.get(&key).map(|config| config.value).filter(|value| !value.is_empty());
-    let allow = configs.get(&format!("sasl.oauthbearer.allow.unverified.{claim}"));
+fn expected(configs: &SaslConfigs<'_>, key: &str, allow_key: &str) -> anyhow::Result<(Option<String>, bool)> {
+    let value = configs.get(key).map(|config| config.value).filter(|value| !value.is_empty());
+    let allow = configs.get(allow_key);
     let is_allowed = allow.as_ref().is_some_and(|allow| allow.value.eq_ignore_ascii_case("true"));
     match (&value, allow) {
         (Some(_), _) => {}
