@@ -29,8 +29,19 @@ const READERS: &[&str] = &[
 ];
 
 /// Keys that are read for only one of their values or purposes. Their marks in the table explain that.
-const PARTLY: &[&str] =
-    &["remote.storage.enable", "inter.broker.listener.name", "security.inter.broker.protocol"];
+const PARTLY: &[&str] = &[
+    "remote.storage.enable",
+    "inter.broker.listener.name",
+    "security.inter.broker.protocol",
+    // These are read only to be rejected when a connection would use them.
+    "sasl.client.callback.handler.class",
+    "sasl.login.class",
+    "sasl.oauthbearer.assertion.file",
+    "sasl.oauthbearer.assertion.private.key.file",
+    "ssl.engine.factory.class",
+    "ssl.keymanager.algorithm",
+    "ssl.trustmanager.algorithm",
+];
 
 /// Returns one message for each key whose mark contradicts the code. Errors: a file is unreadable.
 pub fn check() -> anyhow::Result<Vec<String>> {
