@@ -33,6 +33,12 @@ use crate::image::{DelegationToken, DelegationTokensImage};
 const USER: &str = "User";
 /// Maximum length of a principal in bytes. A `DelegationTokenRecord` cannot hold more.
 const PRINCIPAL_LENGTH_MAX: usize = 32_767;
+/// Maximum size in bytes of the tokens that one user has requested: about 5,000 ordinary ones. Creation needs
+/// no ACL, and the control plane encodes all of a user's tokens for each DescribeDelegationToken.
+const REQUESTER_BYTES_MAX: usize = 1 << 20;
+/// Size in bytes of a described token without its principals, and of a principal without its name.
+const TOKEN_OVERHEAD: usize = 128;
+const PRINCIPAL_OVERHEAD: usize = 16;
 /// Maximum number of tokens that one step of the sweep removes.
 const REMOVALS_PER_STEP_MAX: usize = 1_000;
 
@@ -88,7 +94,8 @@ impl Controller {
     ///
     /// Errors: `INVALID_PRINCIPAL_TYPE` for an owner or a renewer that is not a user;
     /// `DELEGATION_TOKEN_AUTH_DISABLED` without a secret key; `UNSUPPORTED_VERSION` before `metadata.version`
-    /// 3.6-IV2; `INVALID_REQUEST` for a principal that is too long.
+    /// 3.6-IV2; `INVALID_REQUEST` for a principal that is too long; `POLICY_VIOLATION` if the requester's
+    /// tokens would exceed 1 MiB.
     #[must_use]
     pub fn create_delegation_token(
         &self,
@@ -203,14 +210,20 @@ impl Controller {
         let config = &self.tokens.config;
         let max_timestamp = now_ms.saturating_add(at_most(request.max_lifetime_ms, config.lifetime_ms_max));
         let renewers = request.renewers.iter().map(|it| user((&it.principal_type, &it.principal_name)));
-        Ok(DelegationToken {
+        let token = DelegationToken {
             owner: user(token_owner(request, requester))?,
             requester: user((USER, requester))?,
             renewers: renewers.collect::<Result<_, _>>()?,
             issue_timestamp: now_ms,
             max_timestamp,
             expiration_timestamp: max_timestamp.min(now_ms.saturating_add(config.renew_period_ms_max)),
-        })
+        };
+        let tokens = self.latest.delegation_tokens.by_id.values();
+        let used: usize = tokens.filter(|it| it.requester == token.requester).map(|it| token_size(it)).sum();
+        if used + token_size(&token) > REQUESTER_BYTES_MAX {
+            return Err(ErrorCode::POLICY_VIOLATION);
+        }
+        Ok(token)
     }
 
     fn token_secret(&self) -> Result<&TokenSecret, ErrorCode> {
@@ -225,6 +238,12 @@ impl Controller {
         let found = id.and_then(|id| Some((&**id, &**self.latest.delegation_tokens.by_id.get(id)?)));
         found.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)
     }
+}
+
+/// Returns the approximate size of a token's description, in bytes.
+fn token_size(token: &DelegationToken) -> usize {
+    let principals = token.renewers.iter().chain([&token.owner, &token.requester]);
+    TOKEN_OVERHEAD + principals.map(|name| PRINCIPAL_OVERHEAD + name.len()).sum::<usize>()
 }
 
 /// Returns the type and the name of the principal for which the user `requester` requests a token.

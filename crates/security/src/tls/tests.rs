@@ -318,3 +318,26 @@ fn handshake_check_needs_trust_in_client_only_with_client_auth() {
     assert_eq!(check_handshake(&configs(""), &forged, &trusted), Ok(()));
     assert!(check_handshake(&configs("client.auth=required"), &forged, &trusted).is_err());
 }
+
+#[test]
+fn certificate_without_dns_name_cannot_escape_name_constraints() {
+    use rcgen::{BasicConstraints, CertificateParams, DnType, GeneralSubtree, IsCa, Issuer, KeyPair};
+
+    let mut ca = CertificateParams::default();
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let permitted_subtrees = vec![GeneralSubtree::DnsName("team.example".into())];
+    ca.name_constraints = Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+    let (ca_key, dir) = (KeyPair::generate().unwrap(), tempfile::tempdir().unwrap());
+    let (ca_path, path) = (dir.path().join("ca.pem"), dir.path().join("leaf.pem"));
+    fs::write(&ca_path, ca.self_signed(&ca_key).unwrap().pem()).unwrap();
+    let issuer = Issuer::new(ca, ca_key);
+    let is_accepted = |names: Vec<String>| {
+        let (mut leaf, key) = (CertificateParams::new(names).unwrap(), KeyPair::generate().unwrap());
+        leaf.distinguished_name.push(DnType::CommonName, "localhost");
+        fs::write(&path, key.serialize_pem() + &leaf.signed_by(&key, &issuer).unwrap().pem()).unwrap();
+        let client = configs(&format!("{TRUSTS_CA} keystore.location={}", path.display()));
+        let listener = format!("truststore.location={}", ca_path.display());
+        principal(&ClientTls::from_configs(&client).unwrap(), &listener).is_ok()
+    };
+    assert_eq!([vec!["a.team.example".to_owned()], vec![]].map(is_accepted), [true, false]);
+}

@@ -15,7 +15,7 @@ use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DistinguishedName, Error, RootCertStore};
-use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate, X509Version};
+use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate, X509Version};
 
 use super::der::Element;
 use super::store_format::StoreError;
@@ -93,6 +93,10 @@ impl TrustStore {
         if intermediates.len() > INTERMEDIATE_COUNT_MAX {
             return Err(CertificateError::UnknownIssuer.into());
         }
+        // webpki applies name constraints only to alternative names, but a host name falls back to the CN.
+        if !has_dns_name(&certificate) && self.has_name_constraints(&certificate, intermediates) {
+            return Err(CertificateError::UnhandledCriticalExtension.into());
+        }
         let has_any_usage = matches!(certificate.extended_key_usage(), Ok(Some(usage)) if usage.value.any);
         if certificate.version() == X509Version::V1 || certificate.is_ca() || has_any_usage {
             return Ok(self.verify_path(certificate, intermediates, now)?);
@@ -105,6 +109,19 @@ impl TrustStore {
                 verify_server_cert_signed_by_trust_anchor(&leaf, &self.roots, intermediates, now, algorithms)
             }
         }
+    }
+
+    /// Returns `true` if one of the intermediates, or a root that the chain names as an issuer, has name
+    /// constraints.
+    fn has_name_constraints(&self, leaf: &X509Certificate<'_>, intermediates: &[CertificateDer<'_>]) -> bool {
+        let is_constrained = |certificate: &X509Certificate<'_>| {
+            let issuer = Element::parse(certificate.issuer().as_raw()).map(|name| name.content);
+            let mut roots = self.roots.roots.iter().filter(|root| issuer == Some(root.subject.as_ref()));
+            !matches!(certificate.name_constraints(), Ok(None))
+                || roots.any(|root| root.name_constraints.is_some())
+        };
+        is_constrained(leaf)
+            || intermediates.iter().any(|der| parse_certificate(der).map_or(true, |it| is_constrained(&it)))
     }
 
     /// Follows the issuers of `leaf` to a root. Each intermediate is tried as issuer at most once, which
@@ -228,4 +245,9 @@ fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), Certificate
         _ => !extension.critical,
     });
     if is_handled { Ok(()) } else { Err(CertificateError::UnhandledCriticalExtension) }
+}
+
+fn has_dns_name(certificate: &X509Certificate<'_>) -> bool {
+    let names = certificate.subject_alternative_name().ok().flatten();
+    names.is_some_and(|it| it.value.general_names.iter().any(|name| matches!(name, GeneralName::DNSName(_))))
 }

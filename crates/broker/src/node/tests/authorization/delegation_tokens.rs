@@ -155,3 +155,13 @@ fn token_survives_restart_but_not_change_of_secret_key() {
     let describe = DescribeDelegationTokenRequest { owners: None };
     assert_eq!(call(&mut harness, Via::Broker, &alice, &describe).error_code, 61);
 }
+
+#[test]
+fn tokens_of_one_requester_are_limited_in_size() {
+    let harness = &mut start(TOKENS);
+    let large = creation("", &format!("User:{}", "x".repeat(32_000)));
+    let codes: Vec<_> =
+        (0..33).map(|_| call(harness, Via::Broker, &user("alice"), &large).error_code).collect();
+    assert_eq!((&codes[..32], codes[32], token_count(harness)), (&[0; 32][..], 44, 32));
+    assert_eq!(call(harness, Via::Broker, &user("bob"), &large).error_code, 0);
+}
