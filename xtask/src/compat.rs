@@ -117,7 +117,7 @@ const SUITES: &[Suite] = &[
     ),
     Suite::new(
         "examples",
-        15,
+        25,
         "the messaging and event-sourcing examples",
         &["cargo xtask example messaging", "cargo xtask example event-sourcing"],
     ),
