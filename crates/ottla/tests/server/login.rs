@@ -54,6 +54,7 @@ async fn seeds_form_cluster_with_sasl_and_renew_their_sessions() {
     let options = client.options().connection.clone();
     let connection = Connection::connect(&nodes[0].address().parse().unwrap(), options).await.unwrap();
     let producer = Producer::builder(&client).start();
+    // The sessions of real processes expire in real time, so the traffic must outlast them.
     for _ in 0..24 {
         producer.send(Record::new("orders").value("x")).await.unwrap().await.unwrap();
         connection.send(&DescribeClusterRequest::default()).await.unwrap();
