@@ -45,7 +45,7 @@ pub const SUITES: &[Suite] = &[
         "kerberos",
         "the feature gssapi, against MIT's KDC and kcat (see HACKING.md)",
         &[
-            "cargo clippy -p ottla -p ottla-server --all-targets --features ottla/gssapi -- -D warnings",
+            "cargo clippy -p ottla -p ottla-server -p ottla-client --all-targets -F ottla/gssapi -- -Dwarnings",
             "cargo test -p ottla --features gssapi --test server sasl::kerberos",
         ],
     ),

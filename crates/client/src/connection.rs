@@ -166,7 +166,8 @@ impl Connection {
     /// Errors: name resolution failed, the connection was refused or lost, or the peer does not implement the
     /// Kafka protocol.
     pub async fn connect(address: &Address, options: ConnectionOptions) -> Result<Self, ConnectError> {
-        establish(address, &options, |reader, writer| Self::over(reader, writer, options.clone())).await
+        let open = |reader, writer| Self::open(reader, writer, &address.host, options.clone());
+        establish(address, &options, open).await
     }
 
     /// Negotiates versions and logs in over an established byte stream, such as a Unix socket or a pipe.
@@ -175,7 +176,16 @@ impl Connection {
         writer: impl AsyncWrite + Unpin + Send + 'static,
         options: ConnectionOptions,
     ) -> Result<Self, ConnectFailure> {
-        let opening = Stream::open(Box::new(reader), Box::new(writer), &options);
+        Self::open(Box::new(reader), Box::new(writer), "localhost", options).await
+    }
+
+    async fn open(
+        reader: BoxReader,
+        writer: BoxWriter,
+        host: &str,
+        options: ConnectionOptions,
+    ) -> Result<Self, ConnectFailure> {
+        let opening = Stream::open(reader, writer, host, &options);
         let opened = tokio::time::timeout(options.request_timeout, opening).await;
         let (stream, versions) = opened.unwrap_or(Err(ConnectFailure::TimedOut(options.request_timeout)))?;
         let shared = Arc::new(Shared {
@@ -310,7 +320,8 @@ pub async fn connect_stream(
     options: &ConnectionOptions,
 ) -> Result<(BoxReader, BoxWriter), ConnectError> {
     let (stream, _) =
-        establish(address, options, |reader, writer| Stream::open(reader, writer, options)).await?;
+        establish(address, options, |reader, writer| Stream::open(reader, writer, &address.host, options))
+            .await?;
     Ok((stream.reader, stream.writer))
 }
 

@@ -1,7 +1,9 @@
-//! The client side of the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER: credentials, and the messages of one
-//! login. `connection::stream` carries the messages.
+//! The client side of the SASL mechanisms PLAIN, SCRAM, OAUTHBEARER and GSSAPI: credentials, and the messages
+//! of one login. `connection::stream` carries the messages.
 
 mod configs;
+#[cfg(feature = "gssapi")]
+mod gssapi;
 mod oauth;
 mod scram;
 mod token_endpoint;
@@ -11,6 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_protocol::scram::ScramMechanism;
+use ottla_security::kerberos::EnvironmentError;
 
 pub use self::configs::SecurityConfigError;
 use self::oauth::{Bearer, TokenSource};
@@ -32,9 +35,14 @@ use crate::error::AuthenticationError;
 pub struct Sasl(Arc<Credentials>);
 
 enum Credentials {
-    Plain { username: String, password: String },
+    Plain {
+        username: String,
+        password: String,
+    },
     Scram(Scram),
     Bearer(Bearer),
+    #[cfg(feature = "gssapi")]
+    Kerberos(Arc<gssapi::Kerberos>),
 }
 
 impl Sasl {
@@ -91,11 +99,26 @@ impl Sasl {
             Credentials::Plain { .. } => "PLAIN",
             Credentials::Scram(scram) => scram.mechanism.name(),
             Credentials::Bearer(_) => "OAUTHBEARER",
+            #[cfg(feature = "gssapi")]
+            Credentials::Kerberos(_) => "GSSAPI",
         }
     }
 
-    /// Starts a login, and returns its first message.
-    pub(crate) async fn start(&self) -> Result<(Login<'_>, Vec<u8>), AuthenticationError> {
+    /// Checks that the process has the environment variables that these credentials need. Only GSSAPI needs
+    /// any, because the Kerberos library finds its key table through them.
+    ///
+    /// Errors: a variable is not set, or names another file.
+    pub fn check_environment(&self) -> Result<(), EnvironmentError> {
+        #[cfg(feature = "gssapi")]
+        if let Credentials::Kerberos(kerberos) = &*self.0 {
+            return kerberos.check_environment();
+        }
+        Ok(())
+    }
+
+    /// Starts a login to the broker on `host`, and returns its first message.
+    #[cfg_attr(not(feature = "gssapi"), expect(unused_variables))]
+    pub(crate) async fn start(&self, host: &str) -> Result<(Login<'_>, Vec<u8>), AuthenticationError> {
         let (login, message) = match &*self.0 {
             Credentials::Plain { username, password } => (Login::Plain, format!("\0{username}\0{password}")),
             Credentials::Scram(scram) => {
@@ -103,6 +126,11 @@ impl Sasl {
                 (Login::Scram(login), message)
             }
             Credentials::Bearer(bearer) => (Login::Bearer { rejection: None }, bearer.message().await?),
+            #[cfg(feature = "gssapi")]
+            Credentials::Kerberos(kerberos) => {
+                let (login, message) = kerberos.start(host).await?;
+                return Ok((Login::Kerberos(login), message));
+            }
         };
         Ok((login, message.into_bytes()))
     }
@@ -114,11 +142,15 @@ impl fmt::Debug for Sasl {
     }
 }
 
-/// A login in progress. It ends after at most two messages.
+/// A login in progress.
 pub(crate) enum Login<'a> {
     Plain,
     Scram(ScramLogin<'a>),
-    Bearer { rejection: Option<String> },
+    Bearer {
+        rejection: Option<String>,
+    },
+    #[cfg(feature = "gssapi")]
+    Kerberos(gssapi::KerberosLogin),
 }
 
 impl Login<'_> {
@@ -129,6 +161,8 @@ impl Login<'_> {
     ) -> Result<Option<Vec<u8>>, AuthenticationError> {
         match self {
             Self::Plain => Ok(None),
+            #[cfg(feature = "gssapi")]
+            Self::Kerberos(login) => login.on_challenge(challenge),
             Self::Scram(login) => Ok(login.on_challenge(challenge).await?.map(String::into_bytes)),
             Self::Bearer { rejection: Some(reason) } => Err(AuthenticationError::Rejected(reason.clone())),
             Self::Bearer { .. } if challenge.is_empty() => Ok(None),

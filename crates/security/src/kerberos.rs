@@ -1,7 +1,13 @@
-//! `sasl.kerberos.principal.to.local.rules`: the mapping from a Kerberos principal to a user name.
+//! Kerberos: the mapping from a principal to a user name (`sasl.kerberos.principal.to.local.rules`), and the
+//! environment of the system's library.
 //!
 //! Source: Kafka `KerberosShortNamer`, `KerberosRule`.
 
+mod environment;
+
+pub use self::environment::{
+    CLIENT_KEYTAB, EnvironmentError, MissingEnvironment, SERVER_KEYTAB, check_environment,
+};
 use crate::java_regex::Substitution;
 
 /// A list of rules, of which the first that applies to a principal gives its short name.

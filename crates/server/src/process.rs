@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use ottla_security::kerberos::EnvironmentError;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::options::Options;
@@ -16,11 +17,10 @@ use crate::runtime::supervisor::{Ready, Supervisor};
 /// the broker's threads may still be running.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let supervisor = Supervisor::start(options);
-    #[cfg(feature = "gssapi")]
     if let Err(error) = &supervisor
-        && let Some(missing) = error.downcast_ref::<crate::security::MissingEnvironment>()
+        && let Some(EnvironmentError::Missing(missing)) = error.downcast_ref()
     {
-        return Err(missing.restart_process());
+        return Err(missing.restart_process().into());
     }
     let supervisor = supervisor?;
     if let Some(instructions) = supervisor.instructions() {

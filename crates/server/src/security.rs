@@ -13,8 +13,6 @@ use ottla_broker::image::SecurityProtocol;
 use ottla_client::{ConnectionOptions, Sasl};
 
 pub(crate) use sasl::NodeSasl;
-#[cfg(feature = "gssapi")]
-pub(crate) use sasl::gssapi::MissingEnvironment;
 pub(crate) use tls::NodeTls;
 pub(crate) use tls_reload::TlsReloader;
 

@@ -43,7 +43,7 @@ impl Pipeline {
     ///
     /// Errors: as for [`Connection::connect`](super::Connection::connect).
     pub async fn connect(address: &Address, options: &ConnectionOptions) -> Result<Self, ConnectError> {
-        let open = |reader, writer| Stream::open(reader, writer, options);
+        let open = |reader, writer| Stream::open(reader, writer, &address.host, options);
         let (stream, versions) = establish(address, options, open).await?;
         Ok(Self {
             correlation_id: stream.correlation_id,

@@ -38,6 +38,8 @@ pub(super) struct Stream {
     /// expire.
     pub(super) renew_at: Option<Instant>,
     client_id: String,
+    /// The broker's host name, which is part of its Kerberos principal.
+    host: String,
     /// The credentials, and the version of SaslAuthenticate.
     sasl: Option<(Sasl, i16)>,
 }
@@ -47,6 +49,7 @@ impl Stream {
     pub(super) async fn open(
         reader: BoxReader,
         writer: BoxWriter,
+        host: &str,
         options: &ConnectionOptions,
     ) -> Result<(Self, ApiVersions), ConnectFailure> {
         let mut stream = Self {
@@ -56,6 +59,7 @@ impl Stream {
             correlation_id: 0,
             renew_at: None,
             client_id: options.client_id.clone(),
+            host: host.to_owned(),
             sasl: None,
         };
         let versions = stream.negotiate().await?;
@@ -92,7 +96,7 @@ impl Stream {
 
     async fn authenticate(&mut self) -> Result<(), AuthenticationError> {
         let Some((sasl, version)) = self.sasl.clone() else { return Ok(()) };
-        let (mut login, mut message) = sasl.start().await?;
+        let (mut login, mut message) = sasl.start(&self.host).await?;
         let mechanism = sasl.mechanism();
         let request = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
         let response = self.send(&request, HANDSHAKE_VERSION).await?;

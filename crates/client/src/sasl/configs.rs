@@ -84,9 +84,15 @@ impl Sasl {
         match mechanism {
             "PLAIN" => Ok(jaas::PLAIN_MODULE),
             "OAUTHBEARER" => Ok(jaas::OAUTHBEARER_MODULE),
+            "GSSAPI" if cfg!(feature = "gssapi") => Ok(jaas::KERBEROS_MODULE),
+            "GSSAPI" => Err(SecurityConfigError(
+                "cannot log in with GSSAPI, because this build lacks the feature `gssapi`; set PLAIN, \
+                 SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+                    .to_owned(),
+            )),
             _ if ScramMechanism::from_name(mechanism).is_some() => Ok(jaas::SCRAM_MODULE),
             _ => Err(SecurityConfigError(format!(
-                "cannot log in with {mechanism}; set PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+                "cannot log in with {mechanism}; set PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI"
             ))),
         }
     }
@@ -122,6 +128,10 @@ impl Sasl {
         if class == jaas::OAUTHBEARER_MODULE {
             return bearer(module, origin, handler.is_some(), configs).map(Self::bearer);
         }
+        #[cfg(feature = "gssapi")]
+        if class == jaas::KERBEROS_MODULE {
+            return kerberos(module, origin, configs);
+        }
         let (username, password) =
             (required(module, origin, "username")?, required(module, origin, "password")?);
         let is_token = module.option("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
@@ -142,6 +152,33 @@ fn required<'a>(module: &'a LoginModule, origin: &str, name: &str) -> Result<&'a
 fn prefixed<'a>(module: &'a LoginModule, prefix: &'a str) -> impl Iterator<Item = (String, &'a str)> {
     let options = module.options.iter();
     options.filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.as_str())))
+}
+
+/// Source: Java `Krb5LoginModule`; Kafka `KerberosLogin.getServiceName`.
+#[cfg(feature = "gssapi")]
+fn kerberos(module: &LoginModule, origin: &str, configs: &dyn Configs) -> Result<Sasl, SecurityConfigError> {
+    const SERVICE_NAME: &str = "sasl.kerberos.service.name";
+    let configured = configs.get(SERVICE_NAME).map(|config| config.value.trim().to_owned());
+    let service_name = match (configured, module.option("serviceName")) {
+        (Some(name), Some(option)) if name != option => {
+            return Err(invalid(SERVICE_NAME, format!("differs from `serviceName` in {origin}")));
+        }
+        (Some(name), _) => name,
+        (None, Some(option)) => option.to_owned(),
+        (None, None) => return Err(invalid(SERVICE_NAME, "must be set for GSSAPI, usually to `kafka`")),
+    };
+    if module.option("ticketCache").is_some() {
+        return Err(invalid(origin, "remove the option `ticketCache`, and set the variable KRB5CCNAME"));
+    }
+    let uses_keytab = module.option("useKeyTab").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let keytab = uses_keytab.then(|| required(module, origin, "keyTab")).transpose()?.map(str::to_owned);
+    if let Some(path) = &keytab {
+        std::fs::File::open(path.trim_start_matches("FILE:"))
+            .map_err(|error| invalid(origin, format!("cannot read the key table {path}: {error}")))?;
+    }
+    let principal = module.option("principal").map(str::to_owned);
+    let kerberos = super::gssapi::Kerberos { service_name, principal, keytab };
+    Ok(Sasl(super::Credentials::Kerberos(kerberos.into()).into()))
 }
 
 fn bearer(
@@ -234,7 +271,7 @@ mod tests {
             base.iter().chain(more).map(|&(key, value)| (key.into(), value.into())).collect();
         let mut options = ConnectionOptions::default();
         match options.configure_security(&configs) {
-            Ok(()) => String::from_utf8(options.sasl.unwrap().start().await.unwrap().1).unwrap(),
+            Ok(()) => String::from_utf8(options.sasl.unwrap().start("broker").await.unwrap().1).unwrap(),
             Err(error) => error.to_string(),
         }
     }
@@ -250,7 +287,7 @@ mod tests {
             ("PLAIN", &plain, &[][..], "\0a\0secret"),
             ("SCRAM-SHA-512", &token, &[], ",tokenauth=true"),
             ("OAUTHBEARER", &unsigned, &[], ".\x01x=y\x01\x01"),
-            ("GSSAPI", &plain, &[], "sasl.mechanism: cannot log in with GSSAPI"),
+            ("NTLM", &plain, &[], "sasl.mechanism: cannot log in with NTLM"),
             ("OAUTHBEARER", &plain, &[], "sasl.jaas.config: OAUTHBEARER needs the login module"),
             ("OAUTHBEARER", &oauth(""), &[], "sasl.jaas.config: OAUTHBEARER has no token"),
             ("PLAIN", &plain.replace("username", "user"), &[], "needs the option `username`"),

@@ -27,6 +27,7 @@ const UNSTABLE: &str = "unstable versions are not supported yet";
 const WARMUP: &str = "warm-up tasks are not assigned yet";
 
 const EARLY_START: &str = "only controller listeners open early, for super users until the ACLs are loaded";
+const TICKETS: &str = "the Kerberos library renews tickets from the key table when a login needs them";
 const JVM: &str = "it tunes a part of the Java broker that Ottla does not have";
 const LOAD_BUFFER: &str = "coordinator logs are loaded incrementally, regardless of their size";
 const METRICS: &str = "metrics are served over HTTP, not through Java reporters";
@@ -336,12 +337,12 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("sasl.client.callback.handler.class", Class, Null, Any, ReadOnly, "client callback class", NotApplicable(PLUGIN)),
     key("sasl.enabled.mechanisms", List, Text("GSSAPI"), ListOf(AllowEmpty, &[]), PerBroker, "mechanisms offered", Implemented),
     key("sasl.jaas.config", Password, Null, Any, PerBroker, "JAAS of one listener+mechanism", Implemented),
-    key("sasl.kerberos.kinit.cmd", String, Text("/usr/bin/kinit"), Any, PerBroker, "Kerberos: kinit cmd", NotYet(SASL)),
-    key("sasl.kerberos.min.time.before.relogin", Long, Text("60000"), Any, PerBroker, "Kerberos: min time before relogin", NotYet(SASL)),
+    key("sasl.kerberos.kinit.cmd", String, Text("/usr/bin/kinit"), Any, PerBroker, "Kerberos: kinit cmd", NotApplicable(TICKETS)),
+    key("sasl.kerberos.min.time.before.relogin", Long, Text("60000"), Any, PerBroker, "Kerberos: min time before relogin", NotApplicable(TICKETS)),
     key("sasl.kerberos.principal.to.local.rules", List, Text("DEFAULT"), ListOf(AllowEmpty, &[]), PerBroker, "Kerberos name rules", Implemented),
-    key("sasl.kerberos.service.name", String, Null, Any, PerBroker, "Kerberos: service name", NotYet(SASL)),
-    key("sasl.kerberos.ticket.renew.jitter", Double, Text("0.05"), Any, PerBroker, "Kerberos: ticket renew jitter", NotYet(SASL)),
-    key("sasl.kerberos.ticket.renew.window.factor", Double, Text("0.8"), Any, PerBroker, "Kerberos: ticket renew window factor", NotYet(SASL)),
+    key("sasl.kerberos.service.name", String, Null, Any, PerBroker, "first component of the other nodes' Kerberos principals", Implemented),
+    key("sasl.kerberos.ticket.renew.jitter", Double, Text("0.05"), Any, PerBroker, "Kerberos: ticket renew jitter", NotApplicable(TICKETS)),
+    key("sasl.kerberos.ticket.renew.window.factor", Double, Text("0.8"), Any, PerBroker, "Kerberos: ticket renew window factor", NotApplicable(TICKETS)),
     key("sasl.login.callback.handler.class", Class, Null, Any, ReadOnly, "login: callback handler class", Implemented),
     key("sasl.login.class", Class, Null, Any, ReadOnly, "login: class", NotApplicable(PLUGIN)),
     key("sasl.login.connect.timeout.ms", Int, Null, Any, ReadOnly, "login: connect timeout ms", NotYet(SASL)),

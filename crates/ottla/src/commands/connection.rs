@@ -10,6 +10,7 @@ use ottla_client::{
     AuthenticationError, Client, ClientOptions, ConnectError, ConnectFailure, Error, Sasl, ScramMechanism,
 };
 use ottla_protocol::properties::{parse_properties, properties_text};
+use ottla_security::kerberos::EnvironmentError;
 use ottla_security::{Config, Configs};
 
 use super::password;
@@ -36,6 +37,10 @@ pub async fn connect(options: &ClusterOptions, unknown_topic_wait: Duration) -> 
         None => error.into(),
     })?;
     connection.sasl = sasl.or(connection.sasl.take());
+    match connection.sasl.as_ref().map_or(Ok(()), Sasl::check_environment) {
+        Err(EnvironmentError::Missing(missing)) => return Err(missing.restart_process().into()),
+        checked => checked?,
+    }
     if let Some(path) = file {
         for key in properties.unused_keys() {
             eprintln!("warning: {key} in {} has no effect", path.display());

@@ -83,7 +83,7 @@ async fn seeds_with_different_credentials_do_not_form_cluster() {
 async fn node_that_cannot_log_in_to_other_nodes_does_not_start() {
     let without_login = format!("{PLAIN_MODULE} required user_a=b;");
     for (key, value, expected) in [
-        ("sasl.mechanism.controller.protocol", "GSSAPI", "sasl.mechanism.controller.protocol=GSSAPI"),
+        ("sasl.mechanism.controller.protocol", "NTLM", "sasl.mechanism.controller.protocol=NTLM"),
         ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-256", "sasl.enabled.mechanisms"),
         ("listener.name.controller.plain.sasl.jaas.config", &without_login, "needs the option `username`"),
     ] {

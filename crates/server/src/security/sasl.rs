@@ -16,7 +16,7 @@ use ottla_protocol::scram::ScramMechanism;
 use ottla_security::{Config, Configs};
 
 #[cfg(feature = "gssapi")]
-pub(crate) mod gssapi;
+mod gssapi;
 pub(crate) mod jaas;
 mod jwks;
 mod jwt;

@@ -1,5 +1,7 @@
-//! GSSAPI against MIT's KDC, with kcat as the client. It needs the Debian packages `krb5-kdc`,
-//! `krb5-admin-server`, `krb5-user`, `libsasl2-modules-gssapi-mit` and `kcat`.
+//! GSSAPI against MIT's KDC, with kcat, the command line and other nodes as clients.
+//!
+//! It needs the Debian packages `krb5-kdc`, `krb5-admin-server`, `krb5-user`, `libsasl2-modules-gssapi-mit`
+//! and `kcat`.
 
 use std::fs;
 use std::net::TcpStream;
@@ -9,6 +11,7 @@ use ottla_security::jaas::KERBEROS_MODULE;
 use tempfile::TempDir;
 
 use super::{Socket, check_startup_error, with_sasl};
+use crate::command::Shell;
 use crate::harness::{Server, eventually, free_ports};
 
 const SERVICE: &str = "kafka/localhost";
@@ -127,4 +130,53 @@ async fn kerberos_client_logs_in_with_its_short_name() {
         assert!(String::from_utf8_lossy(&output.stderr).contains("invalid credentials"), "{output:?}");
     }
     assert_eq!(Socket::begin(port, "GSSAPI").token("not a ticket").error_code, 58);
+}
+
+#[tokio::test]
+async fn nodes_and_command_line_log_in_with_key_tables() {
+    const NODE: &str = "kafka/127.0.0.1";
+    let realm = Realm::start(&[NODE, "alice"]).await;
+    let entry = |name: &str| {
+        let keytab = realm.keytab(name);
+        format!(
+            "{KERBEROS_MODULE} required useKeyTab=true keyTab='{keytab}' principal='{name}@TEST.EXAMPLE';"
+        )
+    };
+    let jvm_options = format!("-Djava.security.krb5.conf={}", realm.path("krb5.conf"));
+    let mut nodes = [(); 3].map(|()| {
+        Server::new(2)
+            .set("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT")
+            .set("inter.broker.listener.name", "PLAINTEXT")
+            .set("sasl.kerberos.service.name", "kafka")
+            .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+            .set("super.users", "User:kafka;User:alice")
+            .set("listener.name.plaintext.gssapi.sasl.jaas.config", &entry(NODE))
+            .set("listener.name.controller.gssapi.sasl.jaas.config", &entry(NODE))
+    });
+    let seeds = nodes.each_ref().map(Server::address).join(",");
+    for node in &mut nodes {
+        node.arguments.extend(["--join".into(), seeds.clone()]);
+        node.environment
+            .extend([("KAFKA_OPTS".into(), jvm_options.clone()), ("KRB5RCACHEDIR".into(), realm.path(""))]);
+        node.spawn();
+    }
+    for node in &mut nodes {
+        node.wait_until_ready().await;
+    }
+    let file = realm.path("client.properties");
+    let log_in_to = |service: &str| {
+        let security = format!("security.protocol=SASL_PLAINTEXT\nsasl.jaas.config={}", entry("alice"));
+        fs::write(&file, format!("{security}\nsasl.kerberos.service.name={service}")).unwrap();
+    };
+    let alice = Shell::default()
+        .with("OTTLA_BOOTSTRAP", nodes[0].address())
+        .with("OTTLA_COMMAND_CONFIG", &file)
+        .with("KAFKA_OPTS", &jvm_options);
+    log_in_to("kafka");
+    let create = "topic create orders --replica-assignment 1:2:3 --config min.insync.replicas=3";
+    alice.prints(&format!("{create} --if-not-exists"), "", "").await;
+    alice.prints("produce orders", "apples\n", "").await;
+    alice.prints("consume orders --count 1", "", "apples").await;
+    log_in_to("unknown");
+    alice.fails("topic list --timeout 2", "no Kerberos ticket for unknown@127.0.0.1");
 }

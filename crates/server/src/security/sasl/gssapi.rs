@@ -1,54 +1,26 @@
 //! Kerberos logins through the system's GSSAPI library. Source: RFC 4752; Kafka `SaslServerAuthenticator`.
 
-use std::os::unix::process::CommandExt;
-use std::process::Command;
 use std::sync::Arc;
-use std::{env, fmt};
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use libgssapi::context::{SecurityContext, ServerCtx};
 use libgssapi::credential::{Cred, CredUsage};
 use libgssapi::name::Name;
 use libgssapi::oid::{GSS_MECH_KRB5, GSS_NT_KRB5_PRINCIPAL, OidSet};
 use ottla_broker::security::sasl::{GssapiAcceptor, GssapiContext, GssapiError, GssapiStep};
-use ottla_security::kerberos::ShortNameRules;
+use ottla_security::kerberos::{SERVER_KEYTAB, ShortNameRules, check_environment};
 
 use super::SaslConfigs;
-use super::jaas::{self, JaasEntry};
+use super::jaas::JaasEntry;
 
 /// The offer of security layers: only "none", with a maximum message size of 0.
 const NO_SECURITY_LAYER: [u8; 4] = [1, 0, 0, 0];
 /// The minor status codes `KRB5KRB_AP_ERR_TKT_NYV` and `KRB5KRB_AP_ERR_REPEAT`.
 const RETRIABLE_ERRORS: [i32; 2] = [-1_765_328_351, -1_765_328_350];
 
-/// The error that the Kerberos library needs environment variables, with their names and values.
-#[derive(Debug)]
-pub(crate) struct MissingEnvironment(Vec<(&'static str, String)>);
-
-impl MissingEnvironment {
-    /// Replaces this process by the same command with the variables set, because a process cannot safely
-    /// change its own environment. Returns only if that fails.
-    pub(crate) fn restart_process(&self) -> anyhow::Error {
-        let error = match env::current_exe() {
-            Ok(program) => Command::new(program).args(env::args_os().skip(1)).envs(self.0.clone()).exec(),
-            Err(error) => error,
-        };
-        anyhow::Error::new(error).context(self.to_string())
-    }
-}
-
-impl fmt::Display for MissingEnvironment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Kerberos needs these environment variables:")?;
-        self.0.iter().try_for_each(|(name, value)| write!(f, " {name}={value}"))
-    }
-}
-
-impl std::error::Error for MissingEnvironment {}
-
 /// Returns the acceptor for the `principal` and the `keyTab` of a JAAS entry.
 ///
-/// Errors: [`MissingEnvironment`]; the key table lacks the principal; a rule is malformed.
+/// Errors: the environment does not name the key table; the key table lacks the principal; a rule is malformed.
 pub(super) fn acceptor(
     configs: &SaslConfigs<'_>,
     entry: &JaasEntry,
@@ -57,7 +29,7 @@ pub(super) fn acceptor(
     let principal =
         module.option("principal").with_context(|| format!("{source} has no principal option"))?;
     let keytab = module.option("keyTab");
-    check_environment(keytab, source)?;
+    check_environment(SERVER_KEYTAB, keytab).with_context(|| source.clone())?;
     let keytab = keytab.unwrap_or("the default key table");
     credential(principal)
         .with_context(|| format!("cannot read the key of {principal} from {keytab} ({source})"))?;
@@ -69,26 +41,6 @@ pub(super) fn acceptor(
     let rules = ShortNameRules::parse(&rules.value, default_realm)
         .map_err(|reason| anyhow::anyhow!("invalid {}: {reason}", rules.key))?;
     Ok(Arc::new(Acceptor(Arc::new(Service { principal: principal.to_owned(), rules }))))
-}
-
-/// Checks that the environment names the configured files, because the library takes them only from there.
-fn check_environment(keytab: Option<&str>, source: &str) -> anyhow::Result<()> {
-    let properties = jaas::jvm_properties();
-    let krb5_conf = properties.get("java.security.krb5.conf").map(String::as_str);
-    let mut missing = Vec::new();
-    for (variable, path, source) in
-        [("KRB5_KTNAME", keytab, source), ("KRB5_CONFIG", krb5_conf, "KAFKA_OPTS")]
-    {
-        match (path, env::var_os(variable)) {
-            (Some(path), None) => missing.push((variable, path.to_owned())),
-            (Some(path), Some(set)) if set.to_string_lossy().trim_start_matches("FILE:") != path => bail!(
-                "{source} names {path}, but {variable} is {}. A node uses one such file for all listeners",
-                set.display()
-            ),
-            _ => {}
-        }
-    }
-    if missing.is_empty() { Ok(()) } else { Err(MissingEnvironment(missing).into()) }
 }
 
 struct Service {

@@ -42,5 +42,7 @@ fn credentials(configs: SaslConfigs<'_>, mechanism: &str, is_bound: bool) -> any
     ensure!(!is_bound || list(&enabled.value).any(|it| it == mechanism), "{} must include it", enabled.key);
     let entry = jaas::entry(configs.config, configs.listener, mechanism)?;
     let configs = SaslConfigs { mechanism: Some(mechanism), ..configs };
-    Ok(Sasl::from_login_module(mechanism, &entry.module, &entry.source, &configs)?)
+    let sasl = Sasl::from_login_module(mechanism, &entry.module, &entry.source, &configs)?;
+    sasl.check_environment().context(entry.source)?;
+    Ok(sasl)
 }
