@@ -664,7 +664,8 @@ pub struct FormatOptions {
     /// Level of one feature, such as transaction.version=2; repeatable
     #[arg(long, short = 'f', value_name = "NAME=LEVEL")]
     pub feature: Vec<KeyValue>,
-    /// An initial SCRAM credential, such as 'SCRAM-SHA-256=[name=alice,password=alice-secret]'; repeatable
+    /// An initial SCRAM credential, such as 'SCRAM-SHA-256=[name=alice]'; repeatable. Without `password=`,
+    /// the password is read from the terminal or from standard input
     #[arg(long, short = 'S', value_name = "CREDENTIAL")]
     pub add_scram: Vec<String>,
     /// Make this node the only voter of a new dynamic quorum

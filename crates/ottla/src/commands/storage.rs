@@ -12,7 +12,7 @@ use ottla_broker::config::{BrokerConfig, ConfigLayers};
 use ottla_broker::node::format::{
     self, InitialQuorum, MetadataVersion, ReplicaKey, StorageInfo, VoterEndpoint,
 };
-use ottla_broker::security::scram::credential_of_argument;
+use ottla_broker::security::scram::{ScramArgumentError, credential_of_argument};
 use ottla_client::{Address, Timestamp};
 use ottla_protocol::random::SecretRandom;
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
@@ -43,7 +43,14 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
     let metadata_version = release.parse().context("--release-version")?;
     let features = options.feature.iter().map(level).collect::<anyhow::Result<BTreeMap<String, i16>>>()?;
     let mut salts = SecretRandom::new(random_bytes()?);
-    let credential = |argument: &String| credential_of_argument(argument, &mut salts).context("--add-scram");
+    let credential = |argument: &String| match credential_of_argument(argument, None, &mut salts) {
+        Err(ScramArgumentError::NoPassword { user }) => {
+            let password = super::password::for_new_credential(&user, None)
+                .with_context(|| format!("--add-scram needs the password of `{user}`"))?;
+            credential_of_argument(argument, Some(&password), &mut salts).context("--add-scram")
+        }
+        parsed => parsed.context("--add-scram"),
+    };
     let scram_credentials = options.add_scram.iter().map(credential).collect::<anyhow::Result<_>>()?;
     let quorum_options = QuorumOptions {
         standalone: options.standalone,

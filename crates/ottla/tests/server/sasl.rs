@@ -18,6 +18,7 @@ use ottla_protocol::messages::sasl_authenticate_response::SaslAuthenticateRespon
 use ottla_protocol::scram::ScramMechanism;
 use ottla_security::jaas::{PLAIN_MODULE, SCRAM_MODULE};
 
+use crate::command::Shell;
 use crate::harness::{Server, TIMEOUT, free_ports};
 
 const PLAIN_JAAS: &str = "listener.name.client.plain.sasl.jaas.config";
@@ -193,11 +194,10 @@ async fn controller_listener_accepts_formatted_scram_user_before_quorum_has_lead
         port + 1
     );
     fs::write(&path, config).unwrap();
-    let format = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"))
-        .args(["storage", "format", "--config", &path, "--cluster-id", "MkU3OEVBNTcwNTJENDM2Qg"])
-        .args(["--add-scram", "SCRAM-SHA-256=[name=node,password=pencil]"])
-        .output();
-    assert!(format.as_ref().unwrap().status.success(), "{format:?}");
+    let format = format!("storage format --config {path} --cluster-id MkU3OEVBNTcwNTJENDM2Qg");
+    let format = format!("{format} --add-scram SCRAM-SHA-256=[name=node]");
+    assert!(Shell::default().run(&format, "").unwrap_err().contains("needs the password of `node`"));
+    Shell::default().run(&format, "pencil\n").unwrap();
     server.arguments = vec!["--config".into(), path];
     server.spawn();
     crate::harness::eventually("the listener is bound", async || TcpStream::connect(server.address()).ok())

@@ -20,12 +20,13 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     general_purpose::PAD.with_decode_allow_trailing_bits(true),
 );
 
-/// Error from parsing an `--add-scram` argument. The messages are Kafka's.
+/// Error from parsing an `--add-scram` argument. The messages are Kafka's, without the parts of the argument
+/// that may belong to a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramArgumentError {
     /// The argument has no equals sign after the mechanism.
-    #[error("Failed to find equals sign in SCRAM argument '{0}'")]
-    NoMechanism(String),
+    #[error("Failed to find equals sign in SCRAM argument")]
+    NoMechanism,
     /// The mechanism is unknown.
     #[error("The add-scram mechanism {0} is not supported.")]
     UnknownMechanism(String),
@@ -36,14 +37,17 @@ pub enum ScramArgumentError {
     #[error("Expected configuration string to end with ]")]
     NoClosingBracket,
     /// A component is not of the form `key=value`.
-    #[error("No equals sign found in SCRAM component: {0}")]
-    NoValue(String),
+    #[error("No equals sign found in SCRAM component; a password with a comma must be given at the prompt")]
+    NoValue,
     /// `name` is missing.
     #[error("You must supply 'name' to add-scram")]
     NoName,
     /// Both `password` and `saltedpassword` are missing.
     #[error("You must supply one of 'password' or 'saltedpassword' to add-scram")]
-    NoPassword,
+    NoPassword {
+        /// The user's name.
+        user: String,
+    },
     /// `saltedpassword` is given without `salt`.
     #[error("You must supply 'salt' with 'saltedpassword' to add-scram")]
     NoSalt,
@@ -51,8 +55,8 @@ pub enum ScramArgumentError {
     #[error("Failed to decode given salt: {0}")]
     Salt(String),
     /// `saltedpassword` is not valid base64.
-    #[error("Failed to decode given saltedPassword: {0}")]
-    SaltedPassword(String),
+    #[error("Failed to decode given saltedPassword")]
+    SaltedPassword,
     /// `iterations` is not an integer.
     #[error("Failed to parse iterations count: {0}")]
     Iterations(String),
@@ -65,16 +69,18 @@ pub enum ScramArgumentError {
         mechanism: String,
     },
     /// The argument has unknown keys.
-    #[error("Unknown SCRAM configurations: {0}")]
-    Unknown(String),
+    #[error("Unknown SCRAM configurations; the keys are name, password, saltedpassword, salt and iterations")]
+    Unknown,
 }
 
 /// Parses an `--add-scram` argument into a credential. If the argument has no salt, one is drawn from
-/// `random`, which the caller must seed from the operating system.
+/// `random`, which the caller must seed from the operating system. `password` applies if the argument has
+/// none.
 ///
 /// Errors: the argument is malformed or incomplete.
 pub fn credential_of_argument(
     argument: &str,
+    password: Option<&str>,
     random: &mut SecretRandom,
 ) -> Result<UserScramCredentialRecord, ScramArgumentError> {
     use ScramArgumentError as Error;
@@ -88,18 +94,15 @@ pub fn credential_of_argument(
         Some(text) => text.parse::<i32>().map_err(|_| Error::Iterations(text.to_owned()))?.into(),
         None => ITERATIONS_DEFAULT,
     };
-    let (password, salted_password) = (parts.remove("password"), parts.remove("saltedpassword"));
+    let (password, salted_password) = (parts.remove("password").or(password), parts.remove("saltedpassword"));
     let salted_password = match (password, salted_password, &salt) {
         (Some(_), _, _) => None,
-        (None, None, _) => return Err(Error::NoPassword),
+        (None, None, _) => return Err(Error::NoPassword { user: name.to_owned() }),
         (None, Some(_), None) => return Err(Error::NoSalt),
-        (None, Some(text), Some(_)) => {
-            Some(BASE64.decode(text).map_err(|_| Error::SaltedPassword(text.to_owned()))?)
-        }
+        (None, Some(text), Some(_)) => Some(BASE64.decode(text).map_err(|_| Error::SaltedPassword)?),
     };
     if !parts.is_empty() {
-        let unknown: Vec<_> = parts.into_keys().collect();
-        return Err(Error::Unknown(unknown.join(", ")));
+        return Err(Error::Unknown);
     }
     let iterations = checked(mechanism, iterations)?;
     let salt = salt.unwrap_or_else(|| random.bytes::<SALT_SIZE>().to_vec());
@@ -112,14 +115,14 @@ type Parts<'a> = BTreeMap<&'a str, &'a str>;
 
 fn mechanism_and_parts(argument: &str) -> Result<(ScramMechanism, Parts<'_>), ScramArgumentError> {
     use ScramArgumentError as Error;
-    let (name, config) = argument.split_once('=').ok_or_else(|| Error::NoMechanism(argument.to_owned()))?;
+    let (name, config) = argument.split_once('=').ok_or(Error::NoMechanism)?;
     let mechanism =
         ScramMechanism::from_name(name).ok_or_else(|| Error::UnknownMechanism(name.to_owned()))?;
     let config = config.strip_prefix('[').ok_or(Error::NoOpeningBracket)?;
     let config = config.strip_suffix(']').ok_or(Error::NoClosingBracket)?;
     let mut parts = BTreeMap::new();
     for part in config.split(',') {
-        let (key, value) = part.split_once('=').ok_or_else(|| Error::NoValue(part.to_owned()))?;
+        let (key, value) = part.split_once('=').ok_or(Error::NoValue)?;
         let unquoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
         parts.insert(key, unquoted.unwrap_or(value));
     }
@@ -146,7 +149,8 @@ mod tests {
     const SEED: [u8; 32] = [7; 32];
 
     fn parse(argument: &str) -> Result<UserScramCredentialRecord, String> {
-        credential_of_argument(argument, &mut SecretRandom::new(SEED)).map_err(|error| error.to_string())
+        credential_of_argument(argument, None, &mut SecretRandom::new(SEED))
+            .map_err(|error| error.to_string())
     }
 
     #[test]
@@ -162,11 +166,11 @@ mod tests {
     #[test]
     fn invalid_arguments_are_rejected_with_kafka_messages() {
         for (argument, reason) in [
-            ("SCRAM", "Failed to find equals sign in SCRAM argument 'SCRAM'"),
+            ("SCRAM", "Failed to find equals sign in SCRAM argument"),
             ("SCRAM-SHA-1=[name=a]", "The add-scram mechanism SCRAM-SHA-1 is not supported."),
             ("SCRAM-SHA-256=name=a]", "Expected configuration string to start with ["),
             ("SCRAM-SHA-256=[name=a", "Expected configuration string to end with ]"),
-            ("SCRAM-SHA-256=[name]", "No equals sign found in SCRAM component: name"),
+            ("SCRAM-SHA-256=[name=a,password=top,secret]", "No equals sign found in SCRAM component"),
             ("SCRAM-SHA-256=[password=x]", "You must supply 'name' to add-scram"),
             ("SCRAM-SHA-256=[name=a]", "You must supply one of 'password' or 'saltedpassword' to add-scram"),
             (
@@ -175,8 +179,8 @@ mod tests {
             ),
             ("SCRAM-SHA-256=[name=a,password=x,salt=bad]", "Failed to decode given salt: bad"),
             (
-                "SCRAM-SHA-256=[name=a,salt=eA==,saltedpassword=bad]",
-                "Failed to decode given saltedPassword: bad",
+                "SCRAM-SHA-256=[name=a,salt=eA==,saltedpassword=secret]",
+                "Failed to decode given saltedPassword",
             ),
             ("SCRAM-SHA-256=[name=a,password=x,iterations=y]", "Failed to parse iterations count: y"),
             (
@@ -187,9 +191,10 @@ mod tests {
                 "SCRAM-SHA-512=[name=a,password=x,iterations=16385]",
                 "The 'iterations' value must be <= 16384 for add-scram using SCRAM_SHA_512",
             ),
-            ("SCRAM-SHA-256=[name=a,password=x,size=1,rank=2]", "Unknown SCRAM configurations: rank, size"),
+            ("SCRAM-SHA-256=[name=a,password=top,secret=1]", "Unknown SCRAM configurations"),
         ] {
-            assert_eq!(parse(argument).unwrap_err(), reason, "{argument}");
+            let error = parse(argument).unwrap_err();
+            assert!(error.starts_with(reason) && !error.contains("secret"), "{argument}: {error}");
         }
     }
 }
