@@ -254,10 +254,16 @@ fn overrides(image: &MetadataImage, resource: &ConfigResource) -> ConfigMap {
 #[test]
 fn described_broker_configs_match_kafka() {
     let image = image_before(DESCRIBED_AT);
-    check_described(
-        include_str!("fixtures/kafka-4.3.1/configs-broker.txt"),
-        describe::broker(&layers(&image)),
-    );
+    let mut printed = include_str!("fixtures/kafka-4.3.1/configs-broker.txt").to_owned();
+    // Ottla shows these keys on purpose (docs/decisions/0042).
+    for (key, value, default) in
+        [("super.users", "User:ANONYMOUS", ""), ("allow.everyone.if.no.acl.found", "true", "false")]
+    {
+        let hidden = format!("{key}=null sensitive=true synonyms={{STATIC_BROKER_CONFIG:{key}=null}}");
+        let synonyms = format!("STATIC_BROKER_CONFIG:{key}={value}, DEFAULT_CONFIG:{key}={default}");
+        printed = printed.replace(&hidden, &format!("{key}={value} sensitive=false synonyms={{{synonyms}}}"));
+    }
+    check_described(&printed, describe::broker(&layers(&image)));
 }
 
 #[test]

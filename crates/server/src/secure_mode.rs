@@ -145,7 +145,9 @@ impl SecureMode {
         let local = [host_name(), "localhost".into(), "127.0.0.1".into(), "::1".into()];
         let names: BTreeSet<_> = hosts.chain(local).collect();
         let certificate = authority.issue_node_certificate(names.into_iter().collect())?;
-        files::create_private_dir(&self.dir)?;
+        if self.is_new {
+            files::create_private_dir(&self.dir)?;
+        }
         files::write(&self.dir.join(JOIN_FILE), &authority.to_pem(), files::OWNER_ONLY)?;
         files::write(&self.dir.join(CA_FILE), authority.certificate(), files::PUBLIC)?;
         files::write(&self.dir.join(NODE_FILE), &certificate, files::OWNER_ONLY)

@@ -210,14 +210,8 @@ pub fn cluster_default(layers: &ConfigLayers) -> Vec<ConfigEntry> {
     entries
 }
 
-/// Returns the definition with which a broker key is described. The authorizer's keys have none, so their
-/// values are hidden, as in Kafka, whose broker passes them to a plug-in without knowing them.
-fn described_def(name: &str) -> Option<&'static ConfigDef> {
-    broker_def(name).filter(|_| !["allow.everyone.if.no.acl.found", "super.users"].contains(&name))
-}
-
 fn broker_entry(name: &str, layers: &ConfigLayers) -> ConfigEntry {
-    let def = described_def(name).or_else(|| {
+    let def = broker_def(name).or_else(|| {
         // `listener.name.<listener>.<key>` has the type of `<key>`.
         let (_, plain) = name.strip_prefix("listener.name.")?.split_once('.')?;
         broker_def(plain).or_else(|| plain.split_once('.').and_then(|(_, key)| broker_def(key)))
@@ -271,7 +265,7 @@ fn broker_synonyms(name: &str, layers: &ConfigLayers, is_sensitive: bool) -> Vec
         }
     }
     for name in names {
-        if let Some(text) = described_def(name).and_then(ConfigDef::default_text) {
+        if let Some(text) = broker_def(name).and_then(ConfigDef::default_text) {
             add(name, text, ConfigSource::Default);
         }
     }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ottla_client::{Admin, ScramCredential, ScramMechanism};
+use ottla_client::{AclFilter, Admin, ScramCredential, ScramMechanism};
 use serde_json::{Value, json};
 
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
@@ -62,11 +62,23 @@ impl Users {
                 for credential in credentials.iter().filter(|it| users.contains(&it.user)) {
                     self.admin.delete_scram_credential(&credential.user, credential.mechanism).await?;
                 }
+                for user in &users {
+                    self.warn_about_acls(user).await;
+                }
                 if self.is_json {
                     return Ok(print_json(&json!({ "deleted": users }))?);
                 }
                 Ok(users.iter().try_for_each(|user| writeln!(std::io::stdout(), "Deleted user `{user}`."))?)
             }
+        }
+    }
+
+    /// Warns if ACLs name a deleted user, because a new user with that name would have those rights.
+    async fn warn_about_acls(&self, user: &str) {
+        let filter = AclFilter { principal: Some(format!("User:{user}")), ..AclFilter::default() };
+        // The request fails on a cluster without an authorizer.
+        if self.admin.describe_acls(&filter).await.is_ok_and(|acls| !acls.is_empty()) {
+            eprintln!("warning: ACLs still name `{user}`; `ottla acl remove {user} --all` removes them");
         }
     }
 

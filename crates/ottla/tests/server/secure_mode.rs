@@ -36,7 +36,9 @@ async fn assert_start_fails(node: &mut Server, expected: &str) {
 #[tokio::test]
 async fn secure_node_denies_by_default_and_stays_secure_without_flag() {
     let (mut node, internal) = secure_node();
+    fs::create_dir(node.path("data")).unwrap();
     node.start().await;
+    assert_eq!(fs::metadata(node.path("data")).unwrap().permissions().mode() & 0o777, 0o700);
     for secret in ["client.properties", "ottla-node.pem", "ottla-join.pem"] {
         assert_eq!(fs::metadata(node.path("data").join(secret)).unwrap().permissions().mode() & 0o777, 0o600);
         assert!(node.output().contains(secret));
@@ -89,7 +91,9 @@ async fn commands_manage_users_acls_and_quotas() {
     admin.fails("user create bob", "already exists");
     admin.run("user alter bob", "changed\n").unwrap();
     bob.with("OTTLA_SASL_PASSWORD", "changed").prints("topic list", "", "").await;
-    admin.run("user delete bob", "").unwrap();
+    admin.run("acl add bob -o read --topic old", "").unwrap();
+    admin.prints("acl list", "", "User:bob").await;
+    assert!(admin.run("user delete bob", "").unwrap().contains("ottla acl remove bob --all"));
     let only_admin = r#"[{"iterations":4096,"mechanism":"SCRAM-SHA-512","user":"admin"}]"#;
     admin.prints("user list --json", "", only_admin).await;
 
@@ -98,7 +102,7 @@ async fn commands_manage_users_acls_and_quotas() {
     admin.prints("acl list --topic app-audit", "", "0:0:0:0:0:0:0:1").await;
     admin.prints("acl explain bob --topic app-x", "", "implied by ALLOW User:bob").await;
     admin.prints("acl explain bob -o write --topic app-audit", "", "use --host").await;
-    admin.prints("acl explain admin --topic app-x", "", "does not reveal super.users").await;
+    admin.prints("acl explain admin --topic app-x", "", "the principal is in super.users").await;
     admin.fails("acl explain bob -o write --topic app-audit --host ::1", "DENY User:*");
     admin.fails("acl explain bob --producer --topic other", "no ACL allows it");
     admin.fails("acl add bob -o write --group g", "GROUP has no WRITE");
@@ -167,4 +171,24 @@ async fn secure_is_rejected_for_insecure_directory_and_for_join_without_file() {
     let (mut node, seed) = secure_node();
     node.arguments.extend(["--join".into(), seed]);
     assert_start_fails(&mut node, "needs --join-file").await;
+}
+
+#[tokio::test]
+async fn exposed_tls_listener_without_client_authentication_is_reported() {
+    let (mut issuer, _) = secure_node();
+    issuer.start().await;
+    let mut node = Server::new(1)
+        .set("listener.security.protocol.map", "PLAINTEXT:SSL,CONTROLLER:PLAINTEXT")
+        .set("inter.broker.listener.name", "PLAINTEXT")
+        .set("ssl.keystore.type", "PEM")
+        .set("ssl.keystore.location", &issuer.path("data/ottla-node.pem").display().to_string())
+        .set("ssl.truststore.type", "PEM")
+        .set("ssl.truststore.location", &issuer.path("data/ottla-ca.pem").display().to_string());
+    node.arguments[3] = format!("0.0.0.0:{}", node.port);
+    node.start().await;
+    assert!(node.output().contains("open to the network without authentication"));
+    node.stop(Signal::TERM).await;
+    node = node.set("ssl.client.auth", "required");
+    node.start().await;
+    assert!(!node.output().contains("open to the network without authentication"));
 }

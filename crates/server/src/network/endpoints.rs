@@ -1,9 +1,10 @@
 //! The listeners of a node at startup, and the endpoints that it advertises for them.
 
 use ottla_broker::config::{BrokerConfig, Listener};
-use ottla_broker::image::SecurityProtocol;
+use ottla_security::tls::ClientAuth;
 
 use super::listener::{self, BoundListener};
+use crate::security::{NodeTls, uses_sasl};
 
 /// The bound listeners of a node.
 pub(crate) struct Listeners {
@@ -37,17 +38,26 @@ impl Listeners {
         Ok(Self { clients, controllers, advertised_controllers })
     }
 
-    /// Warns about each listener that other machines can reach, and that neither encrypts nor authenticates.
-    pub(crate) fn warn_if_exposed(&self) {
-        for listener in self.clients.iter().chain(&self.controllers) {
-            let BoundListener { name, protocol, address, .. } = listener;
-            if *protocol == SecurityProtocol::PLAINTEXT && !address.ip().to_canonical().is_loopback() {
-                tracing::warn!(
+    /// Warns about each listener that other machines can reach, and that does not authenticate its clients.
+    pub(crate) fn warn_if_exposed(&self, tls: &NodeTls) {
+        for BoundListener { name, protocol, address, .. } in self.clients.iter().chain(&self.controllers) {
+            if address.ip().to_canonical().is_loopback() || uses_sasl(*protocol) {
+                continue;
+            }
+            match tls.server(name).map(|tls| tls.client_auth()) {
+                Some(ClientAuth::Required) => {}
+                Some(_) => tracing::warn!(
+                    listener = &**name,
+                    %address,
+                    "listener is open to the network without authentication; \
+                     set ssl.client.auth=required, or use SASL_SSL"
+                ),
+                None => tracing::warn!(
                     listener = &**name,
                     %address,
                     "listener is open to the network without encryption or authentication; \
                      `ottla serve --secure` creates a cluster with both"
-                );
+                ),
             }
         }
     }

@@ -72,7 +72,7 @@ impl Supervisor {
         }
         let security = NodeSecurity::new(&config, &layers)?;
         let listeners = Listeners::bind(&config)?;
-        listeners.warn_if_exposed();
+        listeners.warn_if_exposed(&security.tls);
         if let Some(seeds) = seeds {
             let local = join::LocalNode {
                 node_id: is_node_id_set.then_some(config.node.id),

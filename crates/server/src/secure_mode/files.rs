@@ -1,8 +1,8 @@
 //! File operations for secrets, which are never readable by other users, not even briefly.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use anyhow::Context;
@@ -13,13 +13,21 @@ pub(super) const OWNER_ONLY: u32 = 0o600;
 pub(super) const PUBLIC: u32 = 0o644;
 
 /// Creates `dir` for its owner only, because the metadata log contains credentials. An existing directory
-/// keeps its mode.
+/// loses the permissions of other users.
 pub(super) fn create_private_dir(dir: &Path) -> anyhow::Result<()> {
     let create = || {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         File::open(dir.join(".."))?.sync_all()
     };
-    if dir.is_dir() { Ok(()) } else { create().with_context(|| format!("cannot create {}", dir.display())) }
+    let Ok(existing) = fs::metadata(dir) else {
+        return create().with_context(|| format!("cannot create {}", dir.display()));
+    };
+    // A mounted volume often belongs to another user, and is writable only through its group.
+    if let Err(error) = fs::set_permissions(dir, Permissions::from_mode(existing.mode() & !0o077)) {
+        let dir = dir.display();
+        tracing::warn!(%dir, %error, "failed to make the directory private; others may read its credentials");
+    }
+    Ok(())
 }
 
 pub(super) fn read(path: &Path) -> anyhow::Result<String> {

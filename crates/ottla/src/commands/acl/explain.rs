@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use ottla_broker::authorizer::{self, Requester, Rule};
 use ottla_broker::config::AuthorizerConfig;
 use ottla_broker::image::{AclsImage, StandardAcl};
-use ottla_client::{Acl, AclFilter, AclOperation, ConfigResource};
+use ottla_client::{Acl, AclFilter, AclOperation, ConfigResource, ConfigSource};
 use serde_json::{Value, json};
 
 use super::{Acls, covering, operations_of, selected_operations, to_resources};
@@ -83,7 +83,7 @@ impl Acls {
     }
 
     /// Returns the authorizer's config on one broker, and the keys whose values the broker does not reveal.
-    /// Ottla and Apache Kafka list these keys only if they are set, and then hide their values.
+    /// Brokers list these keys only if they are set, and Apache Kafka then hides their values.
     async fn authorizer_config(&self) -> (AuthorizerConfig, Vec<&'static str>) {
         let mut config = AuthorizerConfig { is_enabled: true, ..AuthorizerConfig::default() };
         let entries = match self.admin.client().cluster().brokers.keys().next() {
@@ -94,8 +94,11 @@ impl Acls {
         let mut unknown = Vec::new();
         let mut value = |key: &'static str| {
             let entry = entries.iter().find(|entry| entry.name == key)?;
-            unknown.extend(entry.value.is_none().then_some(key));
-            entry.value.as_deref()
+            // The authorizer ignores a dynamic value, which hides the one in the configuration file.
+            let is_static = matches!(entry.source, ConfigSource::StaticBroker | ConfigSource::Default);
+            let value = entry.value.as_deref().filter(|_| is_static);
+            unknown.extend(value.is_none().then_some(key));
+            value
         };
         let principals = value(SUPER_USERS).unwrap_or_default().split(';');
         config.super_users =
