@@ -20,7 +20,7 @@ const RETRIABLE_ERRORS: [i32; 2] = [-1_765_328_351, -1_765_328_350];
 
 /// Returns the acceptor for the `principal` and the `keyTab` of a JAAS entry.
 ///
-/// Errors: the environment does not name the key table; the key table lacks the principal; a rule is malformed.
+/// Errors: the environment does not name the key table; that lacks the principal; a rule is malformed.
 pub(super) fn acceptor(
     configs: &SaslConfigs<'_>,
     entry: &JaasEntry,
