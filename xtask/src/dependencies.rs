@@ -20,7 +20,18 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("ottla-security", &[]),
     ("ottla-client", &["ottla-protocol", "ottla-security"]),
-    ("ottla-server", &["ottla-protocol", "ottla-storage", "ottla-broker", "ottla-security", "ottla-client"]),
+    ("ottla-console", &["ottla-protocol", "ottla-client"]),
+    (
+        "ottla-server",
+        &[
+            "ottla-protocol",
+            "ottla-storage",
+            "ottla-broker",
+            "ottla-security",
+            "ottla-client",
+            "ottla-console",
+        ],
+    ),
     (
         "ottla",
         &[
@@ -29,6 +40,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "ottla-broker",
             "ottla-security",
             "ottla-client",
+            "ottla-console",
             "ottla-server",
         ],
     ),

@@ -65,7 +65,7 @@ fn write(seed: u64, samples: usize, path: &Path) -> anyhow::Result<()> {
         BufWriter::new(File::create(path).with_context(|| format!("creating {}", path.display()))?);
     let mut random = Random::new(seed);
     let (mut versions, mut count) = (0, 0);
-    for entry in &CATALOG {
+    for entry in kafka_messages() {
         for version in entry.versions.clone() {
             versions += 1;
             for _ in 0..samples {
@@ -80,8 +80,13 @@ fn write(seed: u64, samples: usize, path: &Path) -> anyhow::Result<()> {
         }
     }
     file.flush()?;
-    println!("{} messages, {versions} versions, {count} samples written", CATALOG.len());
+    println!("{} messages, {versions} versions, {count} samples written", kafka_messages().count());
     Ok(())
+}
+
+/// Returns the messages that Kafka has too.
+fn kafka_messages() -> impl Iterator<Item = &'static Entry> {
+    CATALOG.iter().filter(|entry| !entry.name.starts_with("Ottla"))
 }
 
 fn check(path: &Path, complete: bool) -> anyhow::Result<()> {
@@ -112,7 +117,7 @@ fn check(path: &Path, complete: bool) -> anyhow::Result<()> {
     );
     ensure!(differed == 0, "{differed} samples differ");
     if complete {
-        for entry in &CATALOG {
+        for entry in kafka_messages() {
             for version in entry.versions.clone() {
                 ensure!(
                     seen.contains(&(entry.name, version)),

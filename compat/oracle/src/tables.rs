@@ -48,7 +48,7 @@ fn api_rows(kafka_4_3: bool) -> Vec<String> {
             key.is_cluster_action(),
         ))
     };
-    ApiKey::ALL.iter().filter_map(row).collect()
+    ApiKey::ALL.iter().filter(|key| !key.is_extension()).filter_map(row).collect()
 }
 
 fn error_rows(kafka_4_3: bool) -> Vec<String> {

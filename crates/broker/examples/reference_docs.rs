@@ -62,9 +62,9 @@ compared. `cargo xtask compat` runs all suites, and `cargo xtask compat SUITE` r
 
 ## APIs
 
-The table lists every API of Kafka 4.4. The last column is `yes` if Ottla serves the API on all of its
-listeners, and otherwise names those that serve it. As in Kafka, ApiVersions omits an API that is not served,
-and a request for it closes the connection.
+The table lists every API of Kafka 4.4, and two of Ottla's own for its console. The last column is `yes` if
+Ottla serves the API on all of its listeners, and otherwise names those that serve it. As in Kafka,
+ApiVersions omits an API that is not served, and a request for it closes the connection.
 
 | key | API | versions | listeners | served |
 |---|---|---|---|---|

@@ -128,6 +128,12 @@ impl ApiKey {
         self.api().is_cluster_action
     }
 
+    /// Returns `true` for Ottla's own APIs, which Apache Kafka does not have.
+    #[must_use]
+    pub fn is_extension(self) -> bool {
+        self >= Self::OttlaQuery
+    }
+
     /// Returns Kafka's name for the API.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -305,6 +311,8 @@ api_table! {
     DeleteShareGroupOffsets = 92, delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest, BROKER, PLAIN, Some(0);
     StreamsGroupTopologyDescriptionUpdate = 93, streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest, BROKER, PLAIN, None;
     UnregisterController = 94, unregister_controller_request::UnregisterControllerRequest, BOTH, FORWARDABLE, None;
+    OttlaQuery = 20000, ottla_query_request::OttlaQueryRequest, BROKER, PLAIN, None;
+    OttlaImpersonate = 20001, ottla_impersonate_request::OttlaImpersonateRequest, BROKER, CLUSTER_ACTION, None;
 }
 
 #[cfg(test)]

@@ -19,8 +19,10 @@
 
 mod config_providers;
 mod embedded;
+mod http;
 mod inter_broker;
 pub mod log_filter;
+mod monitor;
 mod network;
 mod options;
 mod process;

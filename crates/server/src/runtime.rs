@@ -3,8 +3,9 @@
 pub(crate) mod clock;
 mod descriptors;
 mod job_pools;
+mod monitor_thread;
 mod node_thread;
-mod shard_thread;
+pub(crate) mod shard_thread;
 pub(crate) mod supervisor;
 mod threads;
 mod watchdog;

@@ -453,6 +453,7 @@ impl Process {
                 }
                 ShardEffect::Run(job) => self.run_job(sim, Work::Shard(thread, Box::new(job))),
                 ShardEffect::SendToPeer(request) => self.send_to_peer(sim, thread, request),
+                ShardEffect::ToMonitor(_) => unreachable!("no simulated client sends a query"),
                 ShardEffect::Stopped => self.shards_stopped += 1,
             }
         }

@@ -42,6 +42,13 @@ pub struct ResponseSink {
     pub muted_until: Option<Monotonic>,
 }
 
+/// Returns a response as a whole frame, or `None` if it is too large for one.
+pub fn encode_frame<M: Response>(context: &RequestContext, message: &M) -> Option<Vec<u8>> {
+    let mut sink = ResponseSink::default();
+    encode(&mut sink, context, message);
+    (!sink.is_broken).then_some(sink.bytes)
+}
+
 impl ResponseSink {
     /// Returns `true` if there is nothing to send.
     #[must_use]

@@ -251,6 +251,8 @@ route_table! {
     DeleteShareGroupOffsets:       Group      -      Coordinators Request  Never   [Delete Group, Read Topic];
     StreamsGroupTopologyDescriptionUpdate: Group      -      Coordinators Request  Never   [Read Group];
     UnregisterController:          Node       Node   None         Request  Never   [Alter Cluster];
+    OttlaQuery:                    Shard      -      None         Request  Never   [];
+    OttlaImpersonate:              Shard      -      None         Exempt   Never   [ClusterAction Cluster], InterBroker::Always;
 }
 
 #[cfg(test)]
@@ -286,7 +288,9 @@ mod tests {
                 ApiKey::ExpireDelegationToken,
                 ApiKey::DescribeCluster,
                 ApiKey::GetTelemetrySubscriptions,
-                ApiKey::PushTelemetry
+                ApiKey::PushTelemetry,
+                // The monitor authorizes each query, and each name in its result.
+                ApiKey::OttlaQuery
             ]
         );
     }

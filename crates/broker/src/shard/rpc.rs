@@ -15,7 +15,7 @@ use ottla_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{Offset, PartitionId};
 
-use crate::message::NodeMessage;
+use crate::message::{NodeMessage, NodeRequest};
 use crate::peer::{PeerRequest, PeerResponseBody};
 use crate::quota::client::QuotaAccount;
 use crate::request::response::ResponseSink;
@@ -49,6 +49,9 @@ pub enum ShardEffect {
     CloseAfterResponses(ConnectionId),
     /// Deliver a message to the control plane.
     ToNode(NodeMessage),
+    /// Pass the JSON of an OttlaQuery to the node's monitor, and deliver its response as
+    /// `ShardInput::NodeResponse`.
+    ToMonitor(Box<NodeRequest>),
     /// Deliver a message to another shard as `ShardInput::FromShard`, after all earlier messages to that
     /// shard.
     ToShard {

@@ -426,6 +426,17 @@ impl BrokerHost {
                             assert!(self.options.is_cluster_mode, "a single node has no peers: {request:?}");
                             self.to_peers.push((id, request));
                         }
+                        // The monitor is part of the shell, so every query gets an empty result.
+                        ShardEffect::ToMonitor(query) => {
+                            let frame = crate::request::response::encode_frame(
+                                &query.context,
+                                &ottla_protocol::messages::ottla_query_response::OttlaQueryResponse::default(
+                                ),
+                            );
+                            let response =
+                                crate::message::NodeResponse { shard: id, request: query.request, frame };
+                            shard.handle(ShardInput::NodeResponse(response), self.now);
+                        }
                         ShardEffect::Stopped => self.stopped_count += 1,
                     }
                 }

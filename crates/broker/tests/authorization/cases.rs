@@ -340,6 +340,8 @@ pub fn cases(on: &Cluster, api: ApiKey, version: i16, listener: Listener) -> Vec
         ControllerRegistration: [cluster(ClusterAction)] { r.controller_id = 2 };
         GetTelemetrySubscriptions: [] {};
         PushTelemetry: [] {};
+        OttlaQuery: [] {};
+        OttlaImpersonate: [cluster(ClusterAction)] {};
         AssignReplicasToDirs: [cluster(ClusterAction)] {};
         ListConfigResources: [cluster(DescribeConfigs)] {};
         DescribeTopicPartitions:

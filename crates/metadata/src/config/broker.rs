@@ -25,6 +25,8 @@ pub struct BrokerConfig {
     pub quotas: QuotaConfig,
     /// Connections and requests to other nodes.
     pub inter_node: InterNodeConfig,
+    /// Metrics, health probes and the console.
+    pub monitor: MonitorConfig,
     /// Access control.
     pub authorizer: AuthorizerConfig,
     /// Delegation tokens.
@@ -55,6 +57,29 @@ pub struct BrokerConfig {
     pub share_coordinator: ShareCoordinatorConfig,
     /// Transactions and producer ids.
     pub transactions: TransactionConfig,
+}
+
+/// Metrics, health probes and the console.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MonitorConfig {
+    /// `ottla.http.listener`, or `None` if it is empty.
+    pub listener: Option<String>,
+    /// `true` if `ottla.http.listener` is not set, so that another port may be used.
+    pub is_default_listener: bool,
+    /// `ottla.http.allowed.hosts`.
+    pub allowed_hosts: Vec<String>,
+    /// `ottla.http.metrics.login.required`.
+    pub metrics_need_login: bool,
+    /// `ottla.http.read.only`, or `None` for `auto`.
+    pub is_read_only: Option<bool>,
+    /// `ottla.http.security.listener.name`, in upper case.
+    pub security_listener: Option<String>,
+    /// `ottla.metrics.per.partition.enable`.
+    pub has_partition_metrics: bool,
+    /// `ottla.monitor.interval.ms`.
+    pub interval: Duration,
+    /// `telemetry.max.bytes`.
+    pub telemetry_bytes_max: i32,
 }
 
 /// The roles of a node.

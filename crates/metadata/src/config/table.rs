@@ -21,7 +21,6 @@ const CLIENT_TAGS: &str = "the task assignor does not use client tags yet";
 const LIMITS: &str = "this limit is not enforced yet";
 const PREALLOCATE: &str = "segment files grow as they are written";
 const SASL: &str = "this option for the node's own SASL logins is not supported yet";
-const TELEMETRY: &str = "client telemetry is not collected yet";
 const TIERED: &str = "tiered storage is not served yet";
 const UNSTABLE: &str = "unstable versions are not supported yet";
 const WARMUP: &str = "warm-up tasks are not assigned yet";
@@ -432,7 +431,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("ssl.truststore.password", Password, Null, Any, PerBroker, "TLS: truststore password", Implemented),
     key("ssl.truststore.type", String, Text("JKS"), Any, PerBroker, "TLS: truststore type", Implemented),
     internal("super.users", String, Text(""), Any, ReadOnly, "principals that are allowed every operation, separated by semicolons", Implemented),
-    key("telemetry.max.bytes", Int, Text("1048576"), AtLeast(1.0), ReadOnly, "maximum size of a PushTelemetry payload", NotYet(TELEMETRY)),
+    key("telemetry.max.bytes", Int, Text("1048576"), AtLeast(1.0), ReadOnly, "maximum size of a PushTelemetry payload", Implemented),
     key("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Text("10000"), AtLeast(1.0), ReadOnly, "interval between checks for timed-out transactions", Implemented),
     key("transaction.max.timeout.ms", Int, Text("900000"), AtLeast(1.0), ReadOnly, "maximum transaction timeout that a client may request", Implemented),
     key("transaction.partition.verification.enable", Boolean, Text("true"), Any, ClusterWide, "verify that a partition is in the transaction before appending (KIP-890, transaction version 1)", Implemented),
@@ -528,9 +527,9 @@ pub(super) static GROUP_CONFIGS: [ConfigDef; 27] = [
 /// Kafka's client metrics subscription keys, sorted by name.
 #[rustfmt::skip]
 pub(super) static CLIENT_METRICS_CONFIGS: [ConfigDef; 3] = [
-    key("interval.ms", Int, Text("300000"), Any, OnResource, "push interval (100..3600000)", NotYet(TELEMETRY)),
-    key("match", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "client selectors key=regex: client_id, client_instance_id, client_software_name, client_software_version, client_source_address, client_source_port", NotYet(TELEMETRY)),
-    key("metrics", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "telemetry metric name prefixes; * = all", NotYet(TELEMETRY)),
+    key("interval.ms", Int, Text("300000"), Any, OnResource, "push interval (100..3600000)", Implemented),
+    key("match", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "client selectors key=regex: client_id, client_instance_id, client_software_name, client_software_version, client_source_address, client_source_port", Implemented),
+    key("metrics", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "telemetry metric name prefixes; * = all", Implemented),
 ];
 
 /// Kafka's dynamic-only broker keys, which cannot be set in the configuration file.
@@ -543,13 +542,20 @@ pub(super) static DYNAMIC_ONLY_BROKER_CONFIGS: [ConfigDef; 3] = [
 
 /// Ottla-specific broker keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 8] = [
+pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 15] = [
     key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "durability of a record acknowledged with acks=all: synced = fdatasync on every in-sync replica, replicated = in the page cache of every in-sync replica, auto = synced if min.insync.replicas is 1 or ELR is disabled, otherwise replicated", Implemented),
     key("ottla.coordinator.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ClusterWide, "estimated memory of a broker's groups, offsets, transactions and share state at which new groups, members and transactional ids are rejected; existing ones may exceed it by 25%; 0 = a quarter of the memory", Implemented),
     key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "free space on a log directory's file system that is reserved for the broker's own writes and not available to producers; at most 5% of the file system", Implemented),
+    key("ottla.http.allowed.hosts", List, Text(""), ListOf(AllowEmpty, &[]), ReadOnly, "host names under which browsers may reach the console, besides IP addresses, localhost and the names of this node; * = any", Implemented),
+    key("ottla.http.listener", String, Text("localhost:9404"), Any, ReadOnly, "HOST:PORT of the console, the metrics and the health probes; if the key is not set and the port is taken, a free one is used; empty = no HTTP", Implemented),
+    key("ottla.http.metrics.login.required", Boolean, Text("true"), Any, ReadOnly, "require a login for /metrics on a secured node", Implemented),
+    key("ottla.http.read.only", String, Text("auto"), OneOf(&["auto", "true", "false"]), ReadOnly, "reject changes through the console; auto = if it has no login and is not on a loopback address", Implemented),
+    key("ottla.http.security.listener.name", String, Null, Any, ReadOnly, "listener whose certificate and logins the console uses; by default the best secured client listener", Implemented),
     key("ottla.ignore.unsupported.dynamic.configs", Boolean, Text("false"), Any, ReadOnly, "start although a rejected key is stored as a dynamic broker config, so that it can be deleted; the key has no effect", Implemented),
     key("ottla.initial.broker.count", Int, Text("0"), AtLeast(0.0), ReadOnly, "number of brokers that ottla.replication.factor.max assumes while fewer are registered; --join sets it on the node that forms a cluster", Implemented),
     key("ottla.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "maximum bytes that connections may buffer for their clients; 0 = a quarter of the memory", Implemented),
+    key("ottla.metrics.per.partition.enable", Boolean, Text("true"), Any, ReadOnly, "include the series of each partition and replica in /metrics", Implemented),
+    key("ottla.monitor.interval.ms", Int, Text("5000"), Between(100.0, 60000.0), ReadOnly, "interval between the samples for lag, charts and diagnosis", Implemented),
     key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "internal topics and topics without a replication factor get one replica per registered broker, up to this number, unless Kafka's key for them is set; internal topics grow as brokers join; 0 = off", Implemented),
     key("ottla.shard.count", Int, Text("0"), Between(0.0, 256.0), ReadOnly, "number of data-plane shards; 0 = the number of cores minus one, at most 8", Implemented),
 ];

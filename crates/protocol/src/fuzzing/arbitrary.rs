@@ -3246,6 +3246,30 @@ impl Arbitrary for messages::unregister_controller_record::UnregisterControllerR
     }
 }
 
+impl Arbitrary for messages::ottla_query_request::OttlaQueryRequest {
+    fn arbitrary(random: &mut Random, _version: i16) -> Self {
+        Self { query: random.bytes() }
+    }
+}
+
+impl Arbitrary for messages::ottla_query_response::OttlaQueryResponse {
+    fn arbitrary(random: &mut Random, _version: i16) -> Self {
+        Self { throttle_time_ms: random.i32(), error_code: random.i16(), result: random.bytes() }
+    }
+}
+
+impl Arbitrary for messages::ottla_impersonate_request::OttlaImpersonateRequest {
+    fn arbitrary(random: &mut Random, _version: i16) -> Self {
+        Self { user: random.string(), is_token: random.bool(), address: random.string() }
+    }
+}
+
+impl Arbitrary for messages::ottla_impersonate_response::OttlaImpersonateResponse {
+    fn arbitrary(random: &mut Random, _version: i16) -> Self {
+        Self { throttle_time_ms: random.i32(), error_code: random.i16() }
+    }
+}
+
 impl Arbitrary for messages::quorum_state_data::QuorumStateData {
     fn arbitrary(random: &mut Random, version: i16) -> Self {
         Self {

@@ -6,7 +6,7 @@ use super::Entry;
 use crate::messages;
 
 /// Every message and stored record, in the order of the schema files.
-pub static CATALOG: [Entry; 278] = [
+pub static CATALOG: [Entry; 282] = [
 Entry::of::<messages::consumer_protocol_assignment::ConsumerProtocolAssignment>(),
 Entry::of::<messages::consumer_protocol_subscription::ConsumerProtocolSubscription>(),
 Entry::of::<messages::default_principal_data::DefaultPrincipalData>(),
@@ -172,6 +172,10 @@ Entry::of_metadata::<messages::remove_delegation_token_record::RemoveDelegationT
 Entry::of_metadata::<messages::register_controller_record::RegisterControllerRecord>(),
 Entry::of_metadata::<messages::clear_elr_record::ClearElrRecord>(),
 Entry::of_metadata::<messages::unregister_controller_record::UnregisterControllerRecord>(),
+Entry::of::<messages::ottla_query_request::OttlaQueryRequest>(),
+Entry::of::<messages::ottla_query_response::OttlaQueryResponse>(),
+Entry::of::<messages::ottla_impersonate_request::OttlaImpersonateRequest>(),
+Entry::of::<messages::ottla_impersonate_response::OttlaImpersonateResponse>(),
 Entry::of::<messages::quorum_state_data::QuorumStateData>(),
 Entry::of::<messages::vote_request::VoteRequest>(),
 Entry::of::<messages::vote_response::VoteResponse>(),

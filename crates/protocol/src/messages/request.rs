@@ -69,6 +69,8 @@ use super::offset_commit_request::OffsetCommitRequest;
 use super::offset_delete_request::OffsetDeleteRequest;
 use super::offset_fetch_request::OffsetFetchRequest;
 use super::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
+use super::ottla_impersonate_request::OttlaImpersonateRequest;
+use super::ottla_query_request::OttlaQueryRequest;
 use super::produce_request::ProduceRequest;
 use super::push_telemetry_request::PushTelemetryRequest;
 use super::read_share_group_state_request::ReadShareGroupStateRequest;
@@ -283,6 +285,10 @@ pub enum RequestKind {
     StreamsGroupTopologyDescriptionUpdate(StreamsGroupTopologyDescriptionUpdateRequest),
     /// Request of API 94: version 0, flexible.
     UnregisterController(UnregisterControllerRequest),
+    /// Request of API 20000: version 0, flexible.
+    OttlaQuery(OttlaQueryRequest),
+    /// Request of API 20001: version 0, flexible.
+    OttlaImpersonate(OttlaImpersonateRequest),
 }
 
 impl RequestKind {
@@ -381,6 +387,8 @@ impl RequestKind {
             Self::DeleteShareGroupOffsets(_) => ApiKey::DeleteShareGroupOffsets,
             Self::StreamsGroupTopologyDescriptionUpdate(_) => ApiKey::StreamsGroupTopologyDescriptionUpdate,
             Self::UnregisterController(_) => ApiKey::UnregisterController,
+            Self::OttlaQuery(_) => ApiKey::OttlaQuery,
+            Self::OttlaImpersonate(_) => ApiKey::OttlaImpersonate,
         }
     }
 
@@ -601,6 +609,10 @@ impl RequestKind {
             ApiKey::UnregisterController => {
                 UnregisterControllerRequest::decode(reader, version).map(Self::UnregisterController)
             }
+            ApiKey::OttlaQuery => OttlaQueryRequest::decode(reader, version).map(Self::OttlaQuery),
+            ApiKey::OttlaImpersonate => {
+                OttlaImpersonateRequest::decode(reader, version).map(Self::OttlaImpersonate)
+            }
         }
     }
 
@@ -698,6 +710,8 @@ impl RequestKind {
             Self::DeleteShareGroupOffsets(body) => body.encode(writer, version),
             Self::StreamsGroupTopologyDescriptionUpdate(body) => body.encode(writer, version),
             Self::UnregisterController(body) => body.encode(writer, version),
+            Self::OttlaQuery(body) => body.encode(writer, version),
+            Self::OttlaImpersonate(body) => body.encode(writer, version),
         }
     }
 }
@@ -1245,5 +1259,17 @@ impl From<StreamsGroupTopologyDescriptionUpdateRequest> for RequestKind {
 impl From<UnregisterControllerRequest> for RequestKind {
     fn from(body: UnregisterControllerRequest) -> Self {
         Self::UnregisterController(body)
+    }
+}
+
+impl From<OttlaQueryRequest> for RequestKind {
+    fn from(body: OttlaQueryRequest) -> Self {
+        Self::OttlaQuery(body)
+    }
+}
+
+impl From<OttlaImpersonateRequest> for RequestKind {
+    fn from(body: OttlaImpersonateRequest) -> Self {
+        Self::OttlaImpersonate(body)
     }
 }

@@ -69,6 +69,8 @@ use super::offset_commit_response::OffsetCommitResponse;
 use super::offset_delete_response::OffsetDeleteResponse;
 use super::offset_fetch_response::OffsetFetchResponse;
 use super::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
+use super::ottla_impersonate_response::OttlaImpersonateResponse;
+use super::ottla_query_response::OttlaQueryResponse;
 use super::produce_response::ProduceResponse;
 use super::push_telemetry_response::PushTelemetryResponse;
 use super::read_share_group_state_response::ReadShareGroupStateResponse;
@@ -284,6 +286,10 @@ pub enum ResponseKind {
     StreamsGroupTopologyDescriptionUpdate(StreamsGroupTopologyDescriptionUpdateResponse),
     /// Response of API 94: version 0, flexible.
     UnregisterController(UnregisterControllerResponse),
+    /// Response of API 20000: version 0, flexible.
+    OttlaQuery(OttlaQueryResponse),
+    /// Response of API 20001: version 0, flexible.
+    OttlaImpersonate(OttlaImpersonateResponse),
 }
 
 impl ResponseKind {
@@ -382,6 +388,8 @@ impl ResponseKind {
             Self::DeleteShareGroupOffsets(_) => ApiKey::DeleteShareGroupOffsets,
             Self::StreamsGroupTopologyDescriptionUpdate(_) => ApiKey::StreamsGroupTopologyDescriptionUpdate,
             Self::UnregisterController(_) => ApiKey::UnregisterController,
+            Self::OttlaQuery(_) => ApiKey::OttlaQuery,
+            Self::OttlaImpersonate(_) => ApiKey::OttlaImpersonate,
         }
     }
 
@@ -598,6 +606,10 @@ impl ResponseKind {
             ApiKey::UnregisterController => {
                 UnregisterControllerResponse::decode(reader, version).map(Self::UnregisterController)
             }
+            ApiKey::OttlaQuery => OttlaQueryResponse::decode(reader, version).map(Self::OttlaQuery),
+            ApiKey::OttlaImpersonate => {
+                OttlaImpersonateResponse::decode(reader, version).map(Self::OttlaImpersonate)
+            }
         }
     }
 
@@ -695,6 +707,8 @@ impl ResponseKind {
             Self::DeleteShareGroupOffsets(body) => body.encode(writer, version),
             Self::StreamsGroupTopologyDescriptionUpdate(body) => body.encode(writer, version),
             Self::UnregisterController(body) => body.encode(writer, version),
+            Self::OttlaQuery(body) => body.encode(writer, version),
+            Self::OttlaImpersonate(body) => body.encode(writer, version),
         }
     }
 
@@ -838,6 +852,10 @@ impl ResponseKind {
             (ApiKey::UnregisterController, 0) => {
                 Self::UnregisterController(UnregisterControllerResponse::from_error(error))
             }
+            (ApiKey::OttlaQuery, 0) => Self::OttlaQuery(OttlaQueryResponse::from_error(error)),
+            (ApiKey::OttlaImpersonate, 0) => {
+                Self::OttlaImpersonate(OttlaImpersonateResponse::from_error(error))
+            }
 
             _ => return None,
         })
@@ -937,6 +955,8 @@ impl ResponseKind {
             Self::DeleteShareGroupOffsets(body) => body.set_throttle_time_ms(throttle_time_ms),
             Self::StreamsGroupTopologyDescriptionUpdate(body) => body.set_throttle_time_ms(throttle_time_ms),
             Self::UnregisterController(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::OttlaQuery(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::OttlaImpersonate(body) => body.set_throttle_time_ms(throttle_time_ms),
         }
     }
 }
@@ -1484,5 +1504,17 @@ impl From<StreamsGroupTopologyDescriptionUpdateResponse> for ResponseKind {
 impl From<UnregisterControllerResponse> for ResponseKind {
     fn from(body: UnregisterControllerResponse) -> Self {
         Self::UnregisterController(body)
+    }
+}
+
+impl From<OttlaQueryResponse> for ResponseKind {
+    fn from(body: OttlaQueryResponse) -> Self {
+        Self::OttlaQuery(body)
+    }
+}
+
+impl From<OttlaImpersonateResponse> for ResponseKind {
+    fn from(body: OttlaImpersonateResponse) -> Self {
+        Self::OttlaImpersonate(body)
     }
 }

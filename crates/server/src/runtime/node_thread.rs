@@ -5,11 +5,13 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 
 use ottla_broker::config::BrokerConfig;
 use ottla_broker::config::source::ConfigResolver;
+use ottla_broker::image::MetadataImage;
 use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
 use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
 use ottla_broker::shard::ShardInput;
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::watch;
 
 use super::clock::Clock;
 use super::job_pools::JobPools;
@@ -58,6 +60,8 @@ pub(crate) struct NodeSetup {
     pub events: UnboundedSender<NodeEvent>,
     /// Requests to other nodes, which the supervisor sends.
     pub to_peers: UnboundedSender<PeerRequest>,
+    /// The latest published image, for the monitor.
+    pub images: watch::Sender<Arc<MetadataImage>>,
 }
 
 /// Runs the control plane until it has stopped or failed.
@@ -72,6 +76,7 @@ pub(crate) fn run(setup: NodeSetup) {
         has_started: setup.has_started,
         events: setup.events,
         to_peers: setup.to_peers,
+        images: setup.images,
         pools: setup.pools,
         to_self: setup.to_self,
         is_done: false,
@@ -104,6 +109,7 @@ struct NodeHost {
     has_started: bool,
     events: UnboundedSender<NodeEvent>,
     to_peers: UnboundedSender<PeerRequest>,
+    images: watch::Sender<Arc<MetadataImage>>,
     pools: Arc<JobPools>,
     to_self: Sender<NodeInput>,
     is_done: bool,
@@ -130,6 +136,7 @@ impl NodeHost {
                 self.tls_reloader.validate(*layers, report);
             }
             NodeEffect::Publish { image, changes } => {
+                self.images.send_replace(Arc::clone(&image));
                 if changes.has_broker_configs()
                     && let Ok(config) = self.config_resolver.broker(&image)
                 {
@@ -149,6 +156,7 @@ impl NodeHost {
             }
             NodeEffect::StartShards(start) => {
                 self.has_started = true;
+                self.images.send_replace(Arc::clone(&start.image));
                 self.report(NodeEvent::StartShards(start));
             }
             NodeEffect::Respond(response) => {

@@ -9,13 +9,14 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_broker::message::NodeRequest;
 use ottla_broker::node::NodeInput;
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
 use ottla_broker::shard::job::{Job, JobDone};
 use ottla_broker::shard::{Shard, ShardEffect, ShardInput, ShardSetup};
-use ottla_protocol::time::Monotonic;
+use ottla_protocol::time::{Monotonic, Now};
 use tokio::net::TcpStream;
 use tokio::runtime::LocalOptions;
 use tokio::sync::{Notify, mpsc};
@@ -57,7 +58,12 @@ pub(crate) enum ShardMessage {
     Input(ShardInput),
     /// A new connection, or the removal of a listener.
     Listener(ListenerEvent),
+    /// A function with which the monitor reads the shard's state.
+    Read(Box<ShardReader>),
 }
+
+/// The function of [`ShardMessage::Read`].
+pub(crate) type ShardReader = dyn FnOnce(&mut Shard, Now) + Send;
 
 /// Maximum number of messages that are handled before the effects are performed, so that they share a sync
 /// and a wakeup.
@@ -90,6 +96,7 @@ pub(crate) struct HostSetup {
     /// All shards of the broker, by id.
     pub to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     pub to_node: std::sync::mpsc::Sender<NodeInput>,
+    pub to_monitor: mpsc::UnboundedSender<NodeRequest>,
 }
 
 /// Opens a shard's logs, and runs it until it has stopped. Returns when its logs are closed.
@@ -134,6 +141,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         peers: RefCell::new(Peers::new(setup.peers, response_handler(Weak::clone(host)))),
         to_shards: setup.to_shards,
         to_node: setup.to_node,
+        to_monitor: setup.to_monitor,
         timer: Notify::new(),
         armed: Cell::new(Monotonic::NEVER),
         is_round_open: Cell::new(false),
@@ -292,6 +300,7 @@ struct ShardHost {
     peers: RefCell<Peers>,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_node: std::sync::mpsc::Sender<NodeInput>,
+    to_monitor: mpsc::UnboundedSender<NodeRequest>,
     /// Notified when `armed` moves to an earlier time, and when the shard has stopped.
     timer: Notify,
     /// The deadline that the thread's timer waits for.
@@ -392,6 +401,7 @@ impl ShardHost {
                     let now = self.clock.now();
                     self.shard.borrow_mut().handle_timed(input, now, || self.monotonic() - now.mono);
                 }
+                ShardMessage::Read(read) => read(&mut self.shard.borrow_mut(), self.clock.now()),
                 ShardMessage::Listener(ListenerEvent::Closed(name)) => {
                     let mailboxes = self.mailboxes.borrow();
                     mailboxes
@@ -454,6 +464,7 @@ impl ShardHost {
             // The node outlives the shards. If it has exited, the broker is ending and the message is not
             // needed.
             ShardEffect::ToNode(message) => drop(self.to_node.send(NodeInput::FromShard(message))),
+            ShardEffect::ToMonitor(query) => drop(self.to_monitor.send(*query)),
             // If the other shard has exited, the broker is shutting down or has failed.
             ShardEffect::ToShard { shard, message } => {
                 let _ = self.to_shard(shard).send(ShardMessage::Input(ShardInput::FromShard(message)));

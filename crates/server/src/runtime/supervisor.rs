@@ -73,6 +73,7 @@ impl Supervisor {
         let security = NodeSecurity::new(&config, &layers)?;
         let listeners = Listeners::bind(&config)?;
         listeners.warn_if_exposed(&security.tls);
+        let http_listener = crate::http::bind(&config)?;
         if let Some(seeds) = seeds {
             let local = join::LocalNode {
                 node_id: is_node_id_set.then_some(config.node.id),
@@ -110,7 +111,7 @@ impl Supervisor {
             booted,
             disk,
             static_config,
-            config,
+            (config, http_listener),
             clock,
             shard_count,
             descriptors.connections,
@@ -209,6 +210,7 @@ async fn supervise(
             event = inboxes.events.recv() => match event {
                 Some(NodeEvent::StartShards(start)) => threads.start_shards(*start)?,
                 Some(NodeEvent::Ready) => {
+                    threads.monitor.sources.has_started.store(true, std::sync::atomic::Ordering::Relaxed);
                     let clients = clients.take().unwrap_or_default();
                     let bound = if clients.is_empty() { &controllers } else { &clients };
                     on_ready(Ready {

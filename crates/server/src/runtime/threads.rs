@@ -1,6 +1,8 @@
-//! Starts and joins the broker's threads: one for the control plane, and one for each shard.
+//! Starts and joins the broker's threads: one for the control plane, one for each shard, and the monitor's.
 
+use std::net::TcpListener;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
@@ -9,20 +11,24 @@ use ottla_broker::budget::{BrokerBudgets, ProcessMemory};
 use ottla_broker::config::log_levels::LogLevels;
 use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::config::{BrokerConfig, StaticConfig};
+use ottla_broker::message::NodeRequest;
 use ottla_broker::node::{Booted, BrokerStart, NodeInput};
 use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
 use ottla_broker::shard::{Identity, LogDirs, ShardSetup};
 use ottla_storage::io::Disk;
 use rustix::process::{Resource, getrlimit};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::clock::Clock;
 use super::job_pools::JobPools;
+use super::monitor_thread::{self, MonitorSetup};
 use super::node_thread::{self, NodeEvent};
 use super::shard_thread::{self, ShardMessage};
 use super::watchdog::Watchdog;
 use crate::inter_broker::peers::PeerOptions;
+use crate::monitor::Monitor;
+use crate::monitor::sources::Sources;
 use crate::network::acceptor::ShardSender;
 use crate::network::admission::Admission;
 use crate::network::buffer_pool::BufferPool;
@@ -48,6 +54,10 @@ pub(crate) struct Threads {
     pub(crate) security: Arc<NodeSecurity>,
     pub(crate) peers: PeerOptions,
     pub(crate) watchdog: Watchdog,
+    pub(crate) monitor: Arc<Monitor>,
+    to_monitor: mpsc::UnboundedSender<NodeRequest>,
+    /// Dropping it stops the monitor's thread.
+    stop_monitor: oneshot::Sender<()>,
     pools: Arc<JobPools>,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_supervisor: mpsc::UnboundedSender<NodeEvent>,
@@ -81,7 +91,7 @@ impl Threads {
         booted: Booted,
         disk: Arc<dyn Disk>,
         static_config: Arc<StaticConfig>,
-        config: BrokerConfig,
+        (config, http_listener): (BrokerConfig, Option<TcpListener>),
         clock: Clock,
         shard_count: u16,
         descriptors: DescriptorPool,
@@ -99,7 +109,25 @@ impl Threads {
         admission.set_ip_quotas(&booted.image.client_quotas);
         to_supervisor.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs)?);
+        let (to_monitor, queries) = mpsc::unbounded_channel();
+        let (stop_monitor, stop) = oneshot::channel();
+        let images = watch::Sender::new(Arc::clone(&booted.image));
+        let monitor = Monitor::new(Sources {
+            config: config.clone(),
+            config_resolver: ConfigResolver::new(Arc::clone(&static_config), config.node.id),
+            cluster_id: booted.cluster_id.clone(),
+            clock,
+            security: Arc::clone(&security),
+            images: images.subscribe(),
+            has_started: Arc::new(AtomicBool::new(false)),
+            shards: to_shards.clone(),
+            shard_count: shard_count.into(),
+        });
+        let setup = MonitorSetup { monitor: Arc::clone(&monitor), listener: http_listener, queries, stop };
+        let monitor_thread =
+            spawn("monitor".to_owned(), to_supervisor.clone(), || monitor_thread::run(setup))?;
         let node = node_thread::NodeSetup {
+            images,
             node: booted.node,
             clock,
             tls_reloader: TlsReloader::start(Arc::clone(&security), &config_resolver.layers(&booted.image))?,
@@ -126,7 +154,10 @@ impl Threads {
             security,
             to_shards,
             to_supervisor,
-            running: Vec::new(),
+            monitor,
+            to_monitor,
+            stop_monitor,
+            running: vec![monitor_thread],
             unstarted,
             shard_count,
             identity: Identity {
@@ -209,6 +240,7 @@ impl Threads {
             inbox,
             to_shards: self.to_shards.clone(),
             to_node: self.to_node.clone(),
+            to_monitor: self.to_monitor.clone(),
         };
         let thread = shard_thread::ThreadSetup { shard, host };
         let run = move || shard_thread::run(thread);
@@ -234,6 +266,7 @@ impl Threads {
 
     /// Waits for all threads to exit. Errors: a thread panicked.
     pub(crate) fn join(self) -> anyhow::Result<()> {
+        drop(self.stop_monitor);
         for thread in self.running {
             if thread.join().is_err() {
                 bail!("a broker thread panicked; the next start recovers the logs");

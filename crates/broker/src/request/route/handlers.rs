@@ -35,6 +35,8 @@ pub(crate) enum ShardApi {
     PushTelemetry,
     ListConfigResources,
     DescribeTopicPartitions,
+    OttlaQuery,
+    OttlaImpersonate,
     Group(GroupApi),
     Transaction(TransactionApi),
     Share(ShareApi),

@@ -22,7 +22,7 @@ use crate::shard::context::ShardContext;
 /// APIs that are served but not advertised: clients would push metrics that no plugin collects.
 const NOT_ADVERTISED: &[ApiKey] = &[ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
 
-/// Cache of encoded response bodies. All clients get the same response until the metadata image changes.
+/// Cache of encoded response bodies. A response stays the same until the metadata image changes.
 #[derive(Default)]
 pub(crate) struct ApiVersionsCache(Vec<CachedResponse>);
 
@@ -30,6 +30,7 @@ struct CachedResponse {
     listener: Listener,
     version: i16,
     kraft_version: i16,
+    has_extensions: bool,
     body: Vec<u8>,
 }
 
@@ -53,13 +54,17 @@ pub(crate) fn handle(
     }
     let (listener, kraft_version) =
         (listener_kind(apis.cx, &context.listener), apis.cx.identity.kraft_version.get());
+    // Other clients have no use for Ottla's own APIs, and some size a table by the highest key.
+    let has_extensions = request.client_software_name == "ottla-client";
     let is_match = |cached: &CachedResponse| {
         (cached.listener, cached.version, cached.kraft_version) == (listener, version, kraft_version)
+            && cached.has_extensions == has_extensions
     };
     let index = apis.state.api_versions.0.iter().position(is_match).unwrap_or_else(|| {
         let mut body = Writer::new();
-        describe(&apis.cx.image, listener, version, kraft_version).encode(&mut body, version);
-        let cached = CachedResponse { listener, version, kraft_version, body: body.into_vec() };
+        describe(&apis.cx.image, listener, version, kraft_version, has_extensions).encode(&mut body, version);
+        let cached =
+            CachedResponse { listener, version, kraft_version, has_extensions, body: body.into_vec() };
         apis.state.api_versions.0.push(cached);
         apis.state.api_versions.0.len() - 1
     });
@@ -90,8 +95,10 @@ fn describe(
     listener: Listener,
     version: i16,
     kraft_version: i16,
+    has_extensions: bool,
 ) -> ApiVersionsResponse {
     let apis = ApiKey::ALL.iter().filter(|api| is_served(**api, listener) && !NOT_ADVERTISED.contains(api));
+    let apis = apis.filter(|api| has_extensions || !api.is_extension());
     let supported = supported_features().into_iter().filter(|(_, range)| version >= 4 || range.min > 0);
     ApiVersionsResponse {
         api_keys: apis.map(|api| advertised(*api)).collect(),

@@ -1,7 +1,11 @@
 //! The dispatch from a route's handler to the module that implements it.
 
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_request::MetadataRequest;
+use ottla_protocol::messages::ottla_impersonate_response::OttlaImpersonateResponse;
+use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
+use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
 use ottla_protocol::time::Now;
 use ottla_protocol::wire::DecodeError;
 
@@ -17,6 +21,9 @@ use crate::request::route::ShardApi;
 use crate::request::{RequestBody, RequestOrigin, describe_cluster};
 use crate::security::operations::NOT_REQUESTED;
 use crate::shard::rpc::ShardEffect;
+
+/// Maximum size in bytes of a query to the monitor.
+const QUERY_SIZE_MAX: usize = 1 << 20;
 
 /// Runs a handler of the data plane on this shard. Errors: the body is malformed.
 pub(super) fn run(
@@ -111,6 +118,23 @@ pub(super) fn run(
         ShardApi::GetTelemetrySubscriptions => {
             let request = decode(bytes, version)?;
             respond(sink, context, telemetry::subscriptions(apis.cx, &request))
+        }
+        ShardApi::OttlaQuery => {
+            let OttlaQueryRequest { query } = decode(bytes, version)?;
+            if query.len() > QUERY_SIZE_MAX {
+                return Ok(respond(
+                    sink,
+                    context,
+                    OttlaQueryResponse::from_error(ErrorCode::INVALID_REQUEST),
+                ));
+            }
+            let RequestOrigin { request, context } = origin;
+            let query = NodeRequest { shard: apis.cx.id, request, context, body: query, envelope: None };
+            apis.cx.rpc.push(ShardEffect::ToMonitor(Box::new(query)));
+            Dispatch::Deferred
+        }
+        ShardApi::OttlaImpersonate => {
+            respond(sink, context, OttlaImpersonateResponse::from_error(ErrorCode::INVALID_REQUEST))
         }
         ShardApi::PushTelemetry => {
             let request = decode(bytes, version)?;

@@ -7,9 +7,9 @@ use ottla_protocol::types::BrokerId;
 use super::{
     AuthorizerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelegationTokenConfig,
     GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy,
-    NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows,
-    ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
-    TransactionConfig,
+    MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig,
+    QuotaWindows, ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
+    TopicDefaults, TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::validate::assignor_name;
@@ -36,6 +36,7 @@ impl BrokerConfig {
             network: keys.network(),
             quotas: keys.quotas(),
             inter_node: keys.inter_node(),
+            monitor: Keys(&static_layers).monitor(),
             authorizer: Keys(&static_layers).authorizer()?,
             delegation_tokens: Keys(&static_layers).delegation_tokens(),
             topics: keys.topics(),
@@ -293,6 +294,20 @@ impl Keys<'_> {
             fetch_bytes_max: self.int("fetch.max.bytes"),
             fetch_session_cache_slots: self.int("max.incremental.fetch.session.cache.slots"),
             describe_partitions_max: self.int("max.request.partition.size.limit"),
+        }
+    }
+
+    fn monitor(&self) -> MonitorConfig {
+        MonitorConfig {
+            listener: self.text("ottla.http.listener").filter(|address| !address.is_empty()),
+            is_default_listener: !self.is_set("ottla.http.listener"),
+            allowed_hosts: self.list("ottla.http.allowed.hosts").unwrap_or_default(),
+            metrics_need_login: self.boolean("ottla.http.metrics.login.required"),
+            is_read_only: self.text("ottla.http.read.only").and_then(|value| value.parse().ok()),
+            security_listener: self.text("ottla.http.security.listener.name").map(|it| it.to_uppercase()),
+            has_partition_metrics: self.boolean("ottla.metrics.per.partition.enable"),
+            interval: Duration::from_millis(self.int("ottla.monitor.interval.ms").unsigned_abs().into()),
+            telemetry_bytes_max: self.int("telemetry.max.bytes"),
         }
     }
 

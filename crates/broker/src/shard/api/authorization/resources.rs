@@ -148,6 +148,8 @@ pub(in crate::shard::api) fn guard(
         | S::ApiVersions
         | S::GetTelemetrySubscriptions
         | S::PushTelemetry
+        | S::OttlaQuery
+        | S::OttlaImpersonate
         | S::DescribeCluster
         | S::AlterReplicaLogDirs
         | S::DescribeLogDirs

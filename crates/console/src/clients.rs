@@ -1,0 +1,7 @@
+//! The connected clients, and their telemetry.
+
+use axum::Router;
+
+pub(crate) fn routes() -> Router {
+    Router::new()
+}

@@ -1,0 +1,7 @@
+//! The diagnosis of a whole cluster.
+
+use axum::Router;
+
+pub(crate) fn routes() -> Router {
+    Router::new()
+}

@@ -1,0 +1,7 @@
+//! Groups of all four kinds.
+
+use axum::Router;
+
+pub(crate) fn routes() -> Router {
+    Router::new()
+}

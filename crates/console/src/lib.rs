@@ -1,0 +1,41 @@
+//! The web console and its JSON API.
+//!
+//! The console is a client of its cluster. It reads and changes everything through Kafka's APIs, with the
+//! rights of the logged-in user, and gets what those lack from each node's monitor ([`report`]). It therefore
+//! shows the same on every node, makes no authorization decisions, and cannot block a shard.
+//!
+//! Each subject has one module, whose functions load a model. The JSON API serializes that model, and the
+//! page renders it.
+
+mod access;
+mod clients;
+mod cluster;
+pub mod diagnosis;
+mod error;
+mod groups;
+mod overview;
+pub mod report;
+mod session;
+mod topics;
+mod transactions;
+pub mod view;
+
+use axum::Router;
+
+pub use cluster::{Cluster, FanOut, QueryError, Unavailable};
+pub use error::HttpError;
+pub use session::Session;
+
+/// Returns the pages, the JSON API and the assets. The caller must add a [`Session`] to each request's
+/// extensions, after it has authenticated the request.
+pub fn routes() -> Router {
+    Router::new()
+        .merge(view::routes())
+        .merge(overview::routes())
+        .merge(diagnosis::routes())
+        .merge(topics::routes())
+        .merge(groups::routes())
+        .merge(transactions::routes())
+        .merge(clients::routes())
+        .merge(access::routes())
+}

@@ -1,0 +1,75 @@
+//! The queries to a node's monitor and their results: the JSON payloads of the API OttlaQuery.
+//!
+//! A monitor responds from its latest sample, and omits what the requester may not describe. Times are Unix
+//! times in milliseconds, sizes are in bytes, and rates are per second. Nodes of different versions exchange
+//! these types, so a new field needs `#[serde(default)]`.
+
+mod clients;
+mod events;
+mod findings;
+mod groups;
+mod node;
+mod topics;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+pub use clients::*;
+pub use events::*;
+pub use findings::*;
+pub use groups::*;
+pub use node::*;
+pub use topics::*;
+
+/// A query, with the type of its result.
+pub trait Query: Clone + Into<AnyQuery> + Sync {
+    /// The result of one node.
+    type Result: Serialize + DeserializeOwned + Send;
+}
+
+macro_rules! queries {
+    ($($name:ident($query:ident) -> $result:ty;)*) => {
+        /// A query of any type.
+        #[derive(Clone, Debug, Serialize, Deserialize)]
+        #[serde(rename_all = "snake_case")]
+        pub enum AnyQuery {$(
+            #[doc = concat!("See [`", stringify!($query), "`].")]
+            $name($query),
+        )*}
+        $(
+            impl Query for $query {
+                type Result = $result;
+            }
+
+            impl From<$query> for AnyQuery {
+                fn from(query: $query) -> Self {
+                    Self::$name(query)
+                }
+            }
+        )*
+    };
+}
+
+queries! {
+    Node(NodeQuery) -> NodeReport;
+    History(HistoryQuery) -> Vec<Sample>;
+    Events(EventsQuery) -> Vec<Event>;
+    Cluster(ClusterQuery) -> ClusterReport;
+    Disks(DisksQuery) -> Vec<DiskReport>;
+    Topics(TopicsQuery) -> Listing<TopicSummary>;
+    TopicUsage(TopicUsageQuery) -> Vec<TopicUsage>;
+    Replicas(ReplicasQuery) -> Vec<ReplicaReport>;
+    Groups(GroupsQuery) -> Listing<GroupSummary>;
+    Group(GroupQuery) -> Option<GroupReport>;
+    Clients(ClientsQuery) -> Listing<ClientReport>;
+    Findings(FindingsQuery) -> Vec<Finding>;
+}
+
+/// A part of a sorted list.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Listing<T> {
+    /// The selected items.
+    pub items: Vec<T>,
+    /// Number of items that match the filter.
+    pub total: usize,
+}

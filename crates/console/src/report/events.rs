@@ -1,0 +1,27 @@
+//! The recent log lines of one node.
+
+use serde::{Deserialize, Serialize};
+
+/// A query for the node's latest events, newest first. It needs `DESCRIBE` on the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct EventsQuery {
+    /// Text that the message or a field must contain.
+    pub filter: String,
+    /// Maximum number of events.
+    pub limit: usize,
+}
+
+/// One log line of level INFO or above.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Event {
+    /// The time.
+    pub at: i64,
+    /// `INFO`, `WARN` or `ERROR`.
+    pub level: String,
+    /// The message.
+    pub message: String,
+    /// The names and values of the fields.
+    pub fields: Vec<(String, String)>,
+    /// `true` for a metadata change, which every node logs in the same words.
+    pub is_cluster_wide: bool,
+}

@@ -1,0 +1,52 @@
+//! The findings of the diagnosis.
+
+use serde::{Deserialize, Serialize};
+
+/// A query for the findings of one node. Several nodes may report the same `kind` and `subject`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct FindingsQuery {}
+
+/// A problem, with its evidence and a remedy.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The stable name of the rule, such as `stalled_consumer`.
+    pub kind: String,
+    /// The urgency.
+    pub severity: Severity,
+    /// The affected resource.
+    pub subject: Subject,
+    /// The problem in one sentence.
+    pub summary: String,
+    /// The measurements that show it, one sentence each.
+    pub evidence: Vec<String>,
+    /// The action to take. Commands and config keys are in backticks.
+    pub remedy: String,
+}
+
+/// The urgency of a finding, in ascending order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// A risk that may be intended, such as a cluster of one node.
+    Notice,
+    /// A problem that needs attention.
+    Warning,
+    /// Records are unavailable, or about to be lost.
+    Critical,
+}
+
+/// The resource that a finding is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(tag = "type", content = "name", rename_all = "snake_case")]
+pub enum Subject {
+    /// The whole cluster.
+    Cluster,
+    /// A broker, by id.
+    Broker(i32),
+    /// A topic, by name.
+    Topic(String),
+    /// A group, by id.
+    Group(String),
+    /// A client, by client id.
+    Client(String),
+}

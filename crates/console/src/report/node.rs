@@ -1,0 +1,61 @@
+//! The state and the traffic of one node.
+
+use serde::{Deserialize, Serialize};
+
+/// A query for the node's own state. It needs `DESCRIBE` on the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct NodeQuery {}
+
+/// The state of a node's process.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct NodeReport {
+    /// The version of Ottla.
+    pub version: String,
+    /// The start time of the process.
+    pub started_at: i64,
+    /// Number of data shards.
+    pub shard_count: u16,
+    /// Resident memory.
+    pub resident_bytes: u64,
+    /// Number of open connections.
+    pub connection_count: u64,
+    /// The traffic of the last interval, or `None` before the first one has ended.
+    pub latest: Option<Sample>,
+}
+
+/// A query for the node's traffic in the last hour, oldest first. It needs `DESCRIBE` on the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct HistoryQuery {
+    /// Time after which samples are returned; 0 selects all.
+    pub after: i64,
+}
+
+/// The traffic of one interval.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Sample {
+    /// The end of the interval. It is a multiple of the interval, so that the samples of all nodes align.
+    pub at: i64,
+    /// Bytes from producers.
+    pub bytes_in_rate: f64,
+    /// Bytes to consumers.
+    pub bytes_out_rate: f64,
+    /// Records from producers.
+    pub records_in_rate: f64,
+    /// Requests of all APIs.
+    pub request_rate: f64,
+    /// Time from the start of a Produce to its response, or `None` if there was none.
+    pub produce: Option<Latency>,
+    /// Time that a consumer's Fetch took, without its wait for new records.
+    pub fetch: Option<Latency>,
+    /// Share of the time in which the shards were working, from 0 to 1.
+    pub busy_ratio: f64,
+}
+
+/// Percentiles of a duration, in milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Latency {
+    /// The median.
+    pub p50_ms: f64,
+    /// The 99th percentile.
+    pub p99_ms: f64,
+}

@@ -1,0 +1,154 @@
+//! Brokers, disks, topics and replicas.
+
+use serde::{Deserialize, Serialize};
+
+/// A query for the totals of the cluster's metadata. Any node can respond.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ClusterQuery {}
+
+/// The totals of the cluster's metadata. They count only the topics that the requester may describe.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ClusterReport {
+    /// `cluster.id`.
+    pub cluster_id: String,
+    /// All registered brokers, including fenced ones.
+    pub brokers: Vec<BrokerReport>,
+    /// Number of topics, without internal ones.
+    pub topic_count: usize,
+    /// Number of partitions, including internal ones.
+    pub partition_count: usize,
+    /// Number of partitions whose ISR lacks a replica.
+    pub under_replicated_count: usize,
+    /// Number of partitions that reject writes with `acks=all`.
+    pub under_min_isr_count: usize,
+    /// Number of partitions without a leader.
+    pub offline_count: usize,
+    /// Number of partitions that are being reassigned.
+    pub reassigning_count: usize,
+}
+
+/// One registered broker.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct BrokerReport {
+    /// `node.id`.
+    pub id: i32,
+    /// `broker.rack`.
+    pub rack: Option<String>,
+    /// The advertised listeners, as `NAME://HOST:PORT`.
+    pub listeners: Vec<String>,
+    /// `true` if the controller has fenced the broker.
+    pub is_fenced: bool,
+    /// `true` during a controlled shutdown.
+    pub is_shutting_down: bool,
+    /// Number of partitions that it leads.
+    pub leader_count: usize,
+    /// Number of its replicas.
+    pub replica_count: usize,
+}
+
+/// A query for the node's log directories. It needs `DESCRIBE` on the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct DisksQuery {}
+
+/// One log directory.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct DiskReport {
+    /// The absolute path.
+    pub path: String,
+    /// `true` if the directory has failed.
+    pub is_offline: bool,
+    /// Size of its logs.
+    pub log_bytes: u64,
+    /// Size of its file system.
+    pub total_bytes: u64,
+    /// Usable space on its file system.
+    pub free_bytes: u64,
+    /// The forecast, or `None` if the free space is not shrinking.
+    pub seconds_until_full: Option<f64>,
+}
+
+/// A query for one page of the topics, by name. Any node can respond.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TopicsQuery {
+    /// Text that the name must contain, in any case.
+    pub filter: String,
+    /// `true` to list Kafka's internal topics too.
+    pub includes_internal: bool,
+    /// Number of matching topics to skip.
+    pub offset: usize,
+    /// Maximum number of topics.
+    pub limit: usize,
+}
+
+/// The metadata of one topic.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TopicSummary {
+    /// The name.
+    pub name: String,
+    /// `true` for Kafka's internal topics.
+    pub is_internal: bool,
+    /// Number of partitions.
+    pub partition_count: usize,
+    /// Number of replicas of the first partition.
+    pub replication_factor: usize,
+    /// Number of partitions whose ISR lacks a replica.
+    pub under_replicated_count: usize,
+    /// Number of partitions without a leader.
+    pub offline_count: usize,
+}
+
+/// A query for the node's share of some topics. The sum over all nodes is the whole.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TopicUsageQuery {
+    /// The names.
+    pub topics: Vec<String>,
+}
+
+/// One node's share of a topic.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TopicUsage {
+    /// The name.
+    pub topic: String,
+    /// Size of the partitions that the node leads.
+    pub leader_bytes: u64,
+    /// Size of all its replicas.
+    pub replica_bytes: u64,
+    /// Number of offsets in the partitions that it leads.
+    pub record_count: u64,
+    /// Records that are appended to those.
+    pub records_in_rate: f64,
+    /// The groups of this coordinator that have offsets or assignments for the topic.
+    pub groups: Vec<String>,
+}
+
+/// A query for the node's replicas of a range of partitions.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ReplicasQuery {
+    /// The topic's name.
+    pub topic: String,
+    /// The first index.
+    pub first_partition: i32,
+    /// Number of indexes in the range.
+    pub limit: usize,
+}
+
+/// One replica.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ReplicaReport {
+    /// The partition's index.
+    pub partition: i32,
+    /// `true` if this node leads the partition.
+    pub is_leader: bool,
+    /// Size of the log.
+    pub size_bytes: u64,
+    /// The first offset.
+    pub log_start_offset: i64,
+    /// The offset of the next record.
+    pub log_end_offset: i64,
+    /// The end of the committed records.
+    pub high_watermark: i64,
+    /// The end of the records that `read_committed` may read.
+    pub last_stable_offset: i64,
+    /// Records that are appended.
+    pub records_in_rate: f64,
+}

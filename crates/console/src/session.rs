@@ -1,0 +1,40 @@
+//! The user of an HTTP request.
+
+use std::sync::Arc;
+
+use axum::extract::FromRequestParts;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+
+use crate::{Cluster, HttpError};
+
+/// The user of an HTTP request, and the connections that act for that user. Handlers take it as an extractor.
+#[derive(Clone)]
+pub struct Session {
+    /// The cluster, with the user's rights.
+    pub cluster: Cluster,
+    /// The name of the logged-in user, or `None` if the console requires no login.
+    pub user: Option<Arc<str>>,
+    /// `true` if requests that change anything are rejected before they reach a handler.
+    pub is_read_only: bool,
+}
+
+impl Session {
+    /// Returns the session of a console without a login.
+    #[must_use]
+    pub fn anonymous(cluster: Cluster) -> Self {
+        Self { cluster, user: None, is_read_only: false }
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Session {
+    type Rejection = HttpError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpError> {
+        parts
+            .extensions
+            .get()
+            .cloned()
+            .ok_or_else(|| HttpError::new(StatusCode::UNAUTHORIZED, "log in first"))
+    }
+}

@@ -1,0 +1,7 @@
+//! Topics and their records.
+
+use axum::Router;
+
+pub(crate) fn routes() -> Router {
+    Router::new()
+}

@@ -1,0 +1,7 @@
+//! Transactions.
+
+use axum::Router;
+
+pub(crate) fn routes() -> Router {
+    Router::new()
+}

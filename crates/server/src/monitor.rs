@@ -1,0 +1,121 @@
+//! The monitor of a node: it samples the shards at a fixed interval, keeps a bounded history, and responds to
+//! queries from that history (docs/decisions/0045).
+//!
+//! It runs on its own thread, with the HTTP listener. A query therefore costs a shard only its framing.
+
+pub(crate) mod clients;
+pub(crate) mod events;
+pub(crate) mod groups;
+pub(crate) mod partitions;
+pub(crate) mod sources;
+pub(crate) mod traffic;
+pub(crate) mod viewer;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_broker::message::{NodeRequest, NodeResponse};
+use ottla_broker::request::response::encode_frame;
+use ottla_console::report::{AnyQuery, Query};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
+use tokio::sync::mpsc;
+
+use self::sources::Sources;
+use self::viewer::Viewer;
+
+/// The samples of a node. Each part replaces its own state when it has taken a sample.
+pub(crate) struct Monitor {
+    pub sources: Sources,
+    pub traffic: traffic::Traffic,
+    pub partitions: partitions::Partitions,
+    pub groups: groups::Groups,
+    pub clients: clients::Clients,
+}
+
+impl Monitor {
+    pub fn new(sources: Sources) -> Arc<Self> {
+        Arc::new(Self {
+            sources,
+            traffic: Default::default(),
+            partitions: Default::default(),
+            groups: Default::default(),
+            clients: Default::default(),
+        })
+    }
+
+    /// Takes samples and responds to `queries`, until the future is dropped.
+    pub async fn run(self: Arc<Self>, queries: mpsc::UnboundedReceiver<NodeRequest>) {
+        let interval = self.sources.config.monitor.interval;
+        // Groups wait for other nodes, which must not delay the samples of this one.
+        tokio::join!(
+            repeat(interval, async || {
+                self.traffic.sample(&self).await;
+                self.partitions.sample(&self).await;
+                self.clients.sample(&self).await;
+            }),
+            repeat(interval, async || self.groups.sample(&self).await),
+            self.serve(queries),
+        );
+    }
+
+    /// Responds to one query at a time, on another thread, so that a flood of them delays only queries.
+    async fn serve(self: &Arc<Self>, mut queries: mpsc::UnboundedReceiver<NodeRequest>) {
+        while let Some(NodeRequest { shard, request, context, body, .. }) = queries.recv().await {
+            let monitor = Arc::clone(self);
+            let responding = tokio::task::spawn_blocking(move || {
+                let query = serde_json::from_slice(&body).map_err(|_| ErrorCode::INVALID_REQUEST);
+                let viewer = Viewer::new(&monitor.sources, &context);
+                let response = match query.and_then(|query| monitor.result_of(&viewer, &query)) {
+                    Ok(result) => OttlaQueryResponse { result: result.into(), ..Default::default() },
+                    Err(code) => OttlaQueryResponse::from_error(code),
+                };
+                encode_frame(&context, &response)
+            });
+            let frame = responding.await.ok().flatten();
+            self.sources.respond(NodeResponse { shard, request, frame });
+        }
+    }
+
+    fn result_of(&self, viewer: &Viewer<'_>, query: &AnyQuery) -> Result<Vec<u8>, ErrorCode> {
+        fn json<Q: Query>(_: &Q, result: &Q::Result) -> Result<Vec<u8>, ErrorCode> {
+            serde_json::to_vec(result).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)
+        }
+        let Self { traffic, partitions, groups, clients, .. } = self;
+        match query {
+            AnyQuery::Node(query) => json(query, &traffic.node(self, viewer)?),
+            AnyQuery::History(query) => json(query, &traffic.history(viewer, query)?),
+
+            AnyQuery::Events(query) => json(query, &events::recent(viewer, query)?),
+
+            AnyQuery::Cluster(query) => json(query, &partitions.cluster(self, viewer)?),
+            AnyQuery::Disks(query) => json(query, &partitions.disks(viewer)?),
+            AnyQuery::Topics(query) => json(query, &partitions.topics(self, viewer, query)?),
+            AnyQuery::TopicUsage(query) => json(query, &partitions.usage(self, viewer, query)?),
+            AnyQuery::Replicas(query) => json(query, &partitions.replicas(self, viewer, query)?),
+
+            AnyQuery::Groups(query) => json(query, &groups.list(viewer, query)?),
+            AnyQuery::Group(query) => json(query, &groups.describe(viewer, query)?),
+
+            AnyQuery::Clients(query) => json(query, &clients.list(viewer, query)?),
+
+            AnyQuery::Findings(query) => {
+                let findings = [
+                    partitions.findings(self, viewer),
+                    groups.findings(self, viewer),
+                    clients.findings(viewer),
+                ];
+                json(query, &findings.concat())
+            }
+        }
+    }
+}
+
+async fn repeat(interval: Duration, mut sample: impl AsyncFnMut()) {
+    let mut ticks = tokio::time::interval(interval);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    loop {
+        ticks.tick().await;
+        sample().await;
+    }
+}

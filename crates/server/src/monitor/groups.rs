@@ -1,0 +1,25 @@
+//! The groups of this node's coordinators, and their lag.
+
+use ottla_console::report::*;
+use ottla_protocol::error::ErrorCode;
+
+use super::Monitor;
+use super::viewer::Viewer;
+
+#[derive(Default)]
+pub(crate) struct Groups {}
+
+impl Groups {
+    pub async fn sample(&self, _monitor: &Monitor) {}
+    pub fn list(&self, _: &Viewer<'_>, _: &GroupsQuery) -> Result<Listing<GroupSummary>, ErrorCode> {
+        Err(ErrorCode::UNSUPPORTED_VERSION)
+    }
+
+    pub fn describe(&self, _: &Viewer<'_>, _: &GroupQuery) -> Result<Option<GroupReport>, ErrorCode> {
+        Err(ErrorCode::UNSUPPORTED_VERSION)
+    }
+
+    pub fn findings(&self, _: &Monitor, _: &Viewer<'_>) -> Vec<Finding> {
+        Vec::new()
+    }
+}

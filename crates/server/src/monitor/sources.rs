@@ -1,0 +1,88 @@
+//! The monitor's access to the other threads of its node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ottla_broker::config::BrokerConfig;
+use ottla_broker::config::source::ConfigResolver;
+use ottla_broker::image::MetadataImage;
+use ottla_broker::message::NodeResponse;
+use ottla_broker::shard::{Shard, ShardInput};
+use ottla_client::{Client, ClientOptions};
+use ottla_protocol::time::Now;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::runtime::clock::Clock;
+use crate::runtime::shard_thread::ShardMessage;
+use crate::security::NodeSecurity;
+
+/// The state that the monitor reads, and its channels to the shards.
+pub(crate) struct Sources {
+    /// The static configuration.
+    pub config: BrokerConfig,
+    /// The source of the dynamic configs.
+    pub config_resolver: ConfigResolver,
+    pub cluster_id: String,
+    pub clock: Clock,
+    pub security: Arc<NodeSecurity>,
+    /// The latest image that the control plane has published.
+    pub images: watch::Receiver<Arc<MetadataImage>>,
+    /// Set once the node accepts clients. Until then the data shards may be recovering, and do not respond.
+    pub has_started: Arc<AtomicBool>,
+    /// All shards: first the data shards, then the controller shard if there is one.
+    pub shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
+    /// Number of data shards.
+    pub shard_count: usize,
+}
+
+impl Sources {
+    pub fn image(&self) -> Arc<MetadataImage> {
+        Arc::clone(&self.images.borrow())
+    }
+
+    /// Returns the indexes of the data shards, or none while they may still be recovering.
+    pub fn data_shards(&self) -> std::ops::Range<usize> {
+        0..if self.has_started.load(Ordering::Relaxed) { self.shard_count } else { 0 }
+    }
+
+    /// Runs `read` on the thread of a shard, between two of its rounds. Returns `None` if the shard has
+    /// stopped.
+    ///
+    /// `read` must take less than a millisecond, so larger state needs several calls.
+    pub async fn on_shard<T: Send + 'static>(
+        &self,
+        index: usize,
+        read: impl FnOnce(&mut Shard, Now) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (sender, result) = oneshot::channel();
+        let message = ShardMessage::Read(Box::new(move |shard, now| drop(sender.send(read(shard, now)))));
+        self.shards[index].send(message).ok()?;
+        result.await.ok()
+    }
+
+    /// Connects to the brokers' inter-broker listeners with this node's credentials. `configure` may change
+    /// the options.
+    ///
+    /// Errors: no broker is registered or reachable, or this node has no credentials for brokers.
+    pub async fn connect(&self, configure: impl FnOnce(&mut ClientOptions)) -> anyhow::Result<Client> {
+        let (image, listener) = (self.image(), &self.config.node.inter_broker_listener);
+        anyhow::ensure!(
+            self.security.can_connect(listener),
+            "this node cannot connect to listener {listener}"
+        );
+        let endpoints = image.cluster.brokers.values().filter_map(|broker| broker.endpoint(listener));
+        let addresses: Vec<_> =
+            endpoints.map(|it| ottla_client::Address::new(&*it.host, it.port).to_string()).collect();
+        anyhow::ensure!(!addresses.is_empty(), "no broker with listener {listener} is registered yet");
+        let connection = self.security.connection_options(listener);
+        let mut options = ClientOptions { connection, ..ClientOptions::default() };
+        configure(&mut options);
+        Ok(Client::builder(addresses.join(",")).options(options).connect().await?)
+    }
+
+    pub(super) fn respond(&self, response: NodeResponse) {
+        // If the shard has stopped, its connections are closed.
+        let shard = &self.shards[usize::from(response.shard.0)];
+        let _ = shard.send(ShardMessage::Input(ShardInput::NodeResponse(response)));
+    }
+}
