@@ -9,9 +9,11 @@ use crate::root;
 
 /// Writes the pages. Errors: the generator failed.
 pub fn run() -> anyhow::Result<()> {
-    let mut command = Command::new("cargo");
-    command.args(["run", "--quiet", "-p", "ottla-broker", "--example", "reference_docs"]);
-    let status = command.current_dir(root()).status().context("cannot run cargo")?;
-    ensure!(status.success(), "failed to write the reference pages");
+    for (package, example) in [("ottla-broker", "reference_docs"), ("ottla-server", "metrics_reference")] {
+        let mut command = Command::new("cargo");
+        command.args(["run", "--quiet", "-p", package, "--example", example]);
+        let status = command.current_dir(root()).status().context("cannot run cargo")?;
+        ensure!(status.success(), "failed to write the reference pages");
+    }
     Ok(())
 }

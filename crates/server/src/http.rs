@@ -1,7 +1,7 @@
 //! The HTTP listener: metrics, health probes and the console.
 
 mod health;
-mod metrics;
+pub(crate) mod metrics;
 
 use std::net::TcpListener;
 use std::sync::Arc;

@@ -32,5 +32,6 @@ mod security;
 mod seed;
 
 pub use embedded::EmbeddedBroker;
+pub use http::metrics::reference::metrics_reference;
 pub use options::Options;
 pub use process::run;

@@ -23,6 +23,7 @@ use tokio::sync::mpsc;
 
 use self::sources::Sources;
 use self::viewer::Viewer;
+use crate::http::metrics::Writer;
 
 /// The samples of a node. Each part replaces its own state when it has taken a sample.
 pub(crate) struct Monitor {
@@ -57,6 +58,14 @@ impl Monitor {
             repeat(interval, async || self.groups.sample(&self).await),
             self.serve(queries),
         );
+    }
+
+    /// Adds the series that come from the latest samples. It may take long, so it must run on a blocking
+    /// thread.
+    pub fn write_sampled_metrics(&self, out: &mut Writer) {
+        self.partitions.write_metrics(self, out);
+        self.groups.write_metrics(self, out);
+        self.clients.write_metrics(self, out);
     }
 
     /// Responds to one query at a time, on another thread, so that a flood of them delays only queries.

@@ -15,6 +15,8 @@ impl Clients {
         Err(ErrorCode::UNSUPPORTED_VERSION)
     }
 
+    pub fn write_metrics(&self, _: &Monitor, _: &mut crate::http::metrics::Writer) {}
+
     pub fn findings(&self, _: &Viewer<'_>) -> Vec<Finding> {
         Vec::new()
     }

@@ -19,6 +19,8 @@ impl Groups {
         Err(ErrorCode::UNSUPPORTED_VERSION)
     }
 
+    pub fn write_metrics(&self, _: &Monitor, _: &mut crate::http::metrics::Writer) {}
+
     pub fn findings(&self, _: &Monitor, _: &Viewer<'_>) -> Vec<Finding> {
         Vec::new()
     }

@@ -46,6 +46,8 @@ impl Partitions {
         Err(ErrorCode::UNSUPPORTED_VERSION)
     }
 
+    pub fn write_metrics(&self, _: &Monitor, _: &mut crate::http::metrics::Writer) {}
+
     pub fn findings(&self, _: &Monitor, _: &Viewer<'_>) -> Vec<Finding> {
         Vec::new()
     }

@@ -1,0 +1,429 @@
+//! The table of all metrics. It defines [`Metric`] and generates docs/reference/metrics.md.
+//!
+//! A row has the variant, the type, the name, the labels, Kafka's JMX bean if there is one, and the help
+//! text. Kafka's metrics have the names that Strimzi's rules for jmx_exporter give them. Ottla's own are
+//! named `ottla_*`, and use seconds and bytes.
+
+use super::definition::metrics;
+
+metrics! {
+    Node "Traffic" {
+        BytesIn: Counter "kafka_server_brokertopicmetrics_bytesin_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec"
+            "Bytes appended to leaders' logs. The series without `topic` is the total.";
+        BytesOut: Counter "kafka_server_brokertopicmetrics_bytesout_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=BytesOutPerSec"
+            "Bytes of records sent to consumers. The series without `topic` is the total.";
+        MessagesIn: Counter "kafka_server_brokertopicmetrics_messagesin_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec"
+            "Records appended to leaders' logs. The series without `topic` is the total.";
+        TotalProduceRequests: Counter "kafka_server_brokertopicmetrics_totalproducerequests_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=TotalProduceRequestsPerSec"
+            "Appends, counted once for each partition of a request. The series without `topic` is the \
+             total.";
+        TotalFetchRequests: Counter "kafka_server_brokertopicmetrics_totalfetchrequests_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=TotalFetchRequestsPerSec"
+            "Reads for consumers and followers, counted once for each partition of a request. The series \
+             without `topic` is the total.";
+        FailedProduceRequests: Counter "kafka_server_brokertopicmetrics_failedproducerequests_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=FailedProduceRequestsPerSec"
+            "Appends that failed with an unexpected error, such as an invalid record. The series without \
+             `topic` is the total.";
+        FailedFetchRequests: Counter "kafka_server_brokertopicmetrics_failedfetchrequests_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=FailedFetchRequestsPerSec"
+            "Reads that failed with an unexpected error. The series without `topic` is the total.";
+        BytesRejected: Counter "kafka_server_brokertopicmetrics_bytesrejected_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=BytesRejectedPerSec"
+            "Bytes of batches that exceeded `max.message.bytes`. The series without `topic` is the total.";
+        ReplicationBytesIn: Counter "kafka_server_brokertopicmetrics_replicationbytesin_total" []
+            "kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesInPerSec"
+            "Bytes of records received from leaders.";
+        ReplicationBytesOut: Counter "kafka_server_brokertopicmetrics_replicationbytesout_total" []
+            "kafka.server:type=BrokerTopicMetrics,name=ReplicationBytesOutPerSec"
+            "Bytes of records sent to followers.";
+        ReassignmentBytesIn: Counter "kafka_server_brokertopicmetrics_reassignmentbytesin_total" []
+            "kafka.server:type=BrokerTopicMetrics,name=ReassignmentBytesInPerSec"
+            "Bytes of records received for replicas that a reassignment adds.";
+        ReassignmentBytesOut: Counter "kafka_server_brokertopicmetrics_reassignmentbytesout_total" []
+            "kafka.server:type=BrokerTopicMetrics,name=ReassignmentBytesOutPerSec"
+            "Bytes of records sent to replicas that a reassignment adds.";
+        InvalidMessageCrcRecords: Counter "kafka_server_brokertopicmetrics_invalidmessagecrcrecords_total" []
+            "kafka.server:type=BrokerTopicMetrics,name=InvalidMessageCrcRecordsPerSec"
+            "Produced batches with a wrong checksum.";
+    }
+
+    Node "Requests" {
+        Requests: Counter "kafka_network_requestmetrics_requests_total" ["request", "version"]
+            "kafka.network:type=RequestMetrics,name=RequestsPerSec"
+            "Completed requests. Fetch is also counted as FetchConsumer or FetchFollower.";
+        Errors: Counter "kafka_network_requestmetrics_errors_total" ["request", "error"]
+            "kafka.network:type=RequestMetrics,name=ErrorsPerSec"
+            "Error codes in responses, including NONE.";
+        TotalTimeMs: Quantiles "kafka_network_requestmetrics_totaltimems" ["request"]
+            "kafka.network:type=RequestMetrics,name=TotalTimeMs"
+            "Time from the start of a request to its response.";
+        RequestQueueTimeMs: Quantiles "kafka_network_requestmetrics_requestqueuetimems" ["request"]
+            "kafka.network:type=RequestMetrics,name=RequestQueueTimeMs"
+            "Always 0, because the thread that reads a request also handles it.";
+        LocalTimeMs: Quantiles "kafka_network_requestmetrics_localtimems" ["request"]
+            "kafka.network:type=RequestMetrics,name=LocalTimeMs"
+            "Time spent in the handler of a request.";
+        RemoteTimeMs: Quantiles "kafka_network_requestmetrics_remotetimems" ["request"]
+            "kafka.network:type=RequestMetrics,name=RemoteTimeMs"
+            "Time that a request waited, for example for replication or for new records.";
+        ResponseQueueTimeMs: Quantiles "kafka_network_requestmetrics_responsequeuetimems" ["request"]
+            "kafka.network:type=RequestMetrics,name=ResponseQueueTimeMs"
+            "Always 0, because the thread that handles a request also sends its response.";
+        ResponseSendTimeMs: Quantiles "kafka_network_requestmetrics_responsesendtimems" ["request"]
+            "kafka.network:type=RequestMetrics,name=ResponseSendTimeMs"
+            "Always 0, because responses are sent in batches and not timed individually.";
+        ThrottleTimeMs: Quantiles "kafka_network_requestmetrics_throttletimems" ["request"]
+            "kafka.network:type=RequestMetrics,name=ThrottleTimeMs"
+            "Time for which a quota muted the connection after a request.";
+        RequestDuration: Histogram "ottla_request_duration_seconds" ["request"]
+            ""
+            "Time from the start of a request to its response.";
+        RequestQueueSize: Gauge "kafka_network_requestchannel_requestqueuesize" []
+            "kafka.network:type=RequestChannel,name=RequestQueueSize"
+            "Always 0, because the thread that reads a request also handles it.";
+        ResponseQueueSize: Gauge "kafka_network_requestchannel_responsequeuesize" []
+            "kafka.network:type=RequestChannel,name=ResponseQueueSize"
+            "Always 0, because the thread that handles a request also sends its response.";
+        PurgatorySize: Gauge "kafka_server_delayedoperationpurgatory_purgatorysize" ["delayedOperation"]
+            "kafka.server:type=DelayedOperationPurgatory,name=PurgatorySize"
+            "Number of delayed operations.";
+        NetworkProcessorIdle: Gauge "kafka_network_socketserver_networkprocessoravgidle_percent" []
+            "kafka.network:type=SocketServer,name=NetworkProcessorAvgIdlePercent"
+            "Share of the last monitor interval in which the shards were idle, from 0 to 1.";
+        RequestHandlerIdle: Gauge "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent" []
+            "kafka.server:type=KafkaRequestHandlerPool,name=RequestHandlerAvgIdlePercent"
+            "The same share, because shards are both the network threads and the request handlers.";
+        ShardBusy: Counter "ottla_shard_busy_seconds_total" ["shard"]
+            ""
+            "Time in which a shard's thread was working.";
+    }
+
+    Node "Connections" {
+        ConnectionCount: Gauge "kafka_server_socket_server_metrics_connection_count"
+            ["listener", "networkProcessor"]
+            "kafka.server:type=socket-server-metrics"
+            "Number of open connections. `networkProcessor` is the shard.";
+        ConnectionCreation: Counter "kafka_server_socket_server_metrics_connection_creation_total"
+            ["listener", "networkProcessor"]
+            "kafka.server:type=socket-server-metrics"
+            "Accepted connections.";
+        FailedAuthentication: Counter "kafka_server_socket_server_metrics_failed_authentication_total"
+            ["listener", "networkProcessor"]
+            "kafka.server:type=socket-server-metrics"
+            "Failed TLS handshakes and SASL logins.";
+        ConnectionsSoftware: Gauge "kafka_server_socket_server_metrics_connections_software"
+            ["listener", "networkProcessor", "clientSoftwareName", "clientSoftwareVersion"]
+            "kafka.server:type=socket-server-metrics"
+            "Number of open connections of one client library.";
+    }
+
+    Node "Replicas" {
+        LeaderCount: Gauge "kafka_server_replicamanager_leadercount" []
+            "kafka.server:type=ReplicaManager,name=LeaderCount"
+            "Number of partitions that this broker leads.";
+        PartitionCount: Gauge "kafka_server_replicamanager_partitioncount" []
+            "kafka.server:type=ReplicaManager,name=PartitionCount"
+            "Number of replicas on this broker.";
+        UnderReplicatedPartitions: Gauge "kafka_server_replicamanager_underreplicatedpartitions" []
+            "kafka.server:type=ReplicaManager,name=UnderReplicatedPartitions"
+            "Number of led partitions with a replica outside the ISR.";
+        UnderMinIsrPartitionCount: Gauge "kafka_server_replicamanager_underminisrpartitioncount" []
+            "kafka.server:type=ReplicaManager,name=UnderMinIsrPartitionCount"
+            "Number of led partitions whose ISR is smaller than `min.insync.replicas`.";
+        AtMinIsrPartitionCount: Gauge "kafka_server_replicamanager_atminisrpartitioncount" []
+            "kafka.server:type=ReplicaManager,name=AtMinIsrPartitionCount"
+            "Number of led partitions whose ISR has exactly `min.insync.replicas` members.";
+        OfflineReplicaCount: Gauge "kafka_server_replicamanager_offlinereplicacount" []
+            "kafka.server:type=ReplicaManager,name=OfflineReplicaCount"
+            "Number of offline replicas on this broker.";
+        ReassigningPartitions: Gauge "kafka_server_replicamanager_reassigningpartitions" []
+            "kafka.server:type=ReplicaManager,name=ReassigningPartitions"
+            "Number of led partitions with a reassignment in progress.";
+        PartitionsWithLateTransactionsCount: Gauge
+            "kafka_server_replicamanager_partitionswithlatetransactionscount" []
+            "kafka.server:type=ReplicaManager,name=PartitionsWithLateTransactionsCount"
+            "Number of partitions with a transaction that is open for longer than \
+             `transaction.max.timeout.ms` plus five minutes.";
+        ProducerIdCount: Gauge "kafka_server_replicamanager_produceridcount" []
+            "kafka.server:type=ReplicaManager,name=ProducerIdCount"
+            "Number of producer ids in the state of all replicas.";
+        IsrShrinks: Counter "kafka_server_replicamanager_isrshrinks_total" []
+            "kafka.server:type=ReplicaManager,name=IsrShrinksPerSec"
+            "Committed removals of followers from the ISR of a led partition.";
+        IsrExpands: Counter "kafka_server_replicamanager_isrexpands_total" []
+            "kafka.server:type=ReplicaManager,name=IsrExpandsPerSec"
+            "Committed additions of a follower to the ISR of a led partition.";
+        FailedIsrUpdates: Counter "kafka_server_replicamanager_failedisrupdates_total" []
+            "kafka.server:type=ReplicaManager,name=FailedIsrUpdatesPerSec"
+            "ISR changes that the controller rejected.";
+        MaxLag: Gauge "kafka_server_replicafetchermanager_maxlag" ["clientId"]
+            "kafka.server:type=ReplicaFetcherManager,name=MaxLag"
+            "Largest lag of a follower on this broker, in records.";
+        FailedPartitionsCount: Gauge "kafka_server_replicafetchermanager_failedpartitionscount" ["clientId"]
+            "kafka.server:type=ReplicaFetcherManager,name=FailedPartitionsCount"
+            "Number of followers that have stopped fetching after an error.";
+        UnderMinIsr: Gauge "kafka_cluster_partition_underminisr" ["topic", "partition"]
+            "kafka.cluster:type=Partition,name=UnderMinIsr"
+            "1 if this broker leads the partition and its ISR is smaller than `min.insync.replicas`.";
+        AtMinIsr: Gauge "kafka_cluster_partition_atminisr" ["topic", "partition"]
+            "kafka.cluster:type=Partition,name=AtMinIsr"
+            "1 if this broker leads the partition and its ISR has exactly `min.insync.replicas` members.";
+        ReplicasCount: Gauge "kafka_cluster_partition_replicascount" ["topic", "partition"]
+            "kafka.cluster:type=Partition,name=ReplicasCount"
+            "Number of replicas, or 0 on a follower.";
+        UnderReplicated: Gauge "kafka_cluster_partition_underreplicated" ["topic", "partition"]
+            "kafka.cluster:type=Partition,name=UnderReplicated"
+            "1 if this broker leads the partition and a replica is outside the ISR.";
+        InSyncReplicasCount: Gauge "kafka_cluster_partition_insyncreplicascount" ["topic", "partition"]
+            "kafka.cluster:type=Partition,name=InSyncReplicasCount"
+            "Size of the ISR, or 0 on a follower.";
+        LastStableOffsetLag: Gauge "kafka_cluster_partition_laststableoffsetlag" ["topic", "partition"]
+            "kafka.cluster:type=Partition,name=LastStableOffsetLag"
+            "Number of offsets between the last stable offset and the high watermark.";
+    }
+
+    Node "Logs" {
+        LogSize: Gauge "kafka_log_log_size" ["topic", "partition"]
+            "kafka.log:type=Log,name=Size"
+            "Size of the log in bytes.";
+        LogStartOffset: Gauge "kafka_log_log_logstartoffset" ["topic", "partition"]
+            "kafka.log:type=Log,name=LogStartOffset"
+            "First offset of the log.";
+        LogEndOffset: Gauge "kafka_log_log_logendoffset" ["topic", "partition"]
+            "kafka.log:type=Log,name=LogEndOffset"
+            "Offset of the next record.";
+        NumLogSegments: Gauge "kafka_log_log_numlogsegments" ["topic", "partition"]
+            "kafka.log:type=Log,name=NumLogSegments"
+            "Number of segments.";
+        OfflineLogDirectoryCount: Gauge "kafka_log_logmanager_offlinelogdirectorycount" []
+            "kafka.log:type=LogManager,name=OfflineLogDirectoryCount"
+            "Number of offline log directories.";
+        LogDirectoryOffline: Gauge "kafka_log_logmanager_logdirectoryoffline" ["logDirectory"]
+            "kafka.log:type=LogManager,name=LogDirectoryOffline"
+            "1 if the log directory is offline.";
+        UncleanablePartitionsCount: Gauge "kafka_log_logcleanermanager_uncleanable_partitions_count"
+            ["logDirectory"]
+            "kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count"
+            "Number of partitions whose compaction has failed.";
+        CleanerTimeSinceLastRunMs: Gauge "kafka_log_logcleanermanager_time_since_last_run_ms" []
+            "kafka.log:type=LogCleanerManager,name=time-since-last-run-ms"
+            "Time since the cleaner last looked for logs to compact.";
+        DeadThreadCount: Gauge "kafka_log_logcleaner_deadthreadcount" []
+            "kafka.log:type=LogCleaner,name=DeadThreadCount"
+            "Always 0, because the failure of any thread ends the process.";
+        LogFlushRateAndTimeMs: Quantiles "kafka_log_logflushstats_logflushrateandtimems" []
+            "kafka.log:type=LogFlushStats,name=LogFlushRateAndTimeMs"
+            "Duration of a flush of a log, including its wait for a disk thread.";
+        LogFlushDuration: Histogram "ottla_log_flush_duration_seconds" []
+            ""
+            "Duration of a flush of a log, including its wait for a disk thread.";
+    }
+
+    Node "Controller" {
+        ActiveControllerCount: Gauge "kafka_controller_kafkacontroller_activecontrollercount" []
+            "kafka.controller:type=KafkaController,name=ActiveControllerCount"
+            "1 on the active controller, 0 on other controllers.";
+        OfflinePartitionsCount: Gauge "kafka_controller_kafkacontroller_offlinepartitionscount" []
+            "kafka.controller:type=KafkaController,name=OfflinePartitionsCount"
+            "Number of partitions without a leader.";
+        PreferredReplicaImbalanceCount: Gauge
+            "kafka_controller_kafkacontroller_preferredreplicaimbalancecount" []
+            "kafka.controller:type=KafkaController,name=PreferredReplicaImbalanceCount"
+            "Number of partitions that their preferred replica does not lead.";
+        ActiveBrokerCount: Gauge "kafka_controller_kafkacontroller_activebrokercount" []
+            "kafka.controller:type=KafkaController,name=ActiveBrokerCount"
+            "Number of unfenced brokers.";
+        FencedBrokerCount: Gauge "kafka_controller_kafkacontroller_fencedbrokercount" []
+            "kafka.controller:type=KafkaController,name=FencedBrokerCount"
+            "Number of fenced brokers.";
+        GlobalTopicCount: Gauge "kafka_controller_kafkacontroller_globaltopiccount" []
+            "kafka.controller:type=KafkaController,name=GlobalTopicCount"
+            "Number of topics in the cluster.";
+        GlobalPartitionCount: Gauge "kafka_controller_kafkacontroller_globalpartitioncount" []
+            "kafka.controller:type=KafkaController,name=GlobalPartitionCount"
+            "Number of partitions in the cluster.";
+        MetadataErrorCount: Gauge "kafka_controller_kafkacontroller_metadataerrorcount" []
+            "kafka.controller:type=KafkaController,name=MetadataErrorCount"
+            "Always 0, because a record that cannot be applied ends the process.";
+        LastAppliedRecordLagMs: Gauge "kafka_controller_kafkacontroller_lastappliedrecordlagms" []
+            "kafka.controller:type=KafkaController,name=LastAppliedRecordLagMs"
+            "Age of the last metadata record that this controller has applied.";
+        UncleanLeaderElections: Counter "kafka_controller_controllerstats_uncleanleaderelections_total" []
+            "kafka.controller:type=ControllerStats,name=UncleanLeaderElectionsPerSec"
+            "Unclean leader elections by this controller.";
+        EventQueueTimeMs: Quantiles "kafka_controller_controllereventmanager_eventqueuetimems" []
+            "kafka.controller:type=ControllerEventManager,name=EventQueueTimeMs"
+            "Time that an input waited for the control plane's thread.";
+        EventQueueProcessingTimeMs: Quantiles
+            "kafka_controller_controllereventmanager_eventqueueprocessingtimems" []
+            "kafka.controller:type=ControllerEventManager,name=EventQueueProcessingTimeMs"
+            "Time in which the control plane handled an input.";
+    }
+
+    Node "Metadata quorum" {
+        RaftCurrentState: Gauge "kafka_server_raftmetrics_current_state" ["current_state"]
+            "kafka.server:type=raft-metrics"
+            "1, with this node's role in the quorum as a label.";
+        RaftCurrentLeader: Gauge "kafka_server_raftmetrics_current_leader" []
+            "kafka.server:type=raft-metrics"
+            "Node id of the quorum's leader, or -1 if it is unknown.";
+        RaftCurrentEpoch: Gauge "kafka_server_raftmetrics_current_epoch" []
+            "kafka.server:type=raft-metrics"
+            "Epoch of the quorum.";
+        RaftCurrentVote: Gauge "kafka_server_raftmetrics_current_vote" []
+            "kafka.server:type=raft-metrics"
+            "Node id that this node voted for in the epoch, or -1.";
+        RaftHighWatermark: Gauge "kafka_server_raftmetrics_high_watermark" []
+            "kafka.server:type=raft-metrics"
+            "High watermark of the metadata log.";
+        RaftLogEndOffset: Gauge "kafka_server_raftmetrics_log_end_offset" []
+            "kafka.server:type=raft-metrics"
+            "End offset of the metadata log.";
+        RaftCommitLatencyAvg: Gauge "kafka_server_raftmetrics_commit_latency_avg" []
+            "kafka.server:type=raft-metrics"
+            "Recent average time from the append of a record to its commit on the leader, in milliseconds.";
+        RaftAppendRecordsRate: Gauge "kafka_server_raftmetrics_append_records_rate" []
+            "kafka.server:type=raft-metrics"
+            "Records per second that this node recently appended as the leader.";
+        RaftFetchRecordsRate: Gauge "kafka_server_raftmetrics_fetch_records_rate" []
+            "kafka.server:type=raft-metrics"
+            "Records per second that this node recently fetched from the leader.";
+        RaftChannelIncomingBytes: Counter "kafka_server_raftchannelmetrics_incoming_byte_total" []
+            "kafka.server:type=raft-channel-metrics"
+            "Bytes of responses to this node's quorum requests.";
+        RaftChannelOutgoingBytes: Counter "kafka_server_raftchannelmetrics_outgoing_byte_total" []
+            "kafka.server:type=raft-channel-metrics"
+            "Bytes of this node's quorum requests.";
+        RaftChannelRequests: Counter "kafka_server_raftchannelmetrics_request_total" []
+            "kafka.server:type=raft-channel-metrics"
+            "Quorum requests that this node has sent.";
+        RaftChannelResponses: Counter "kafka_server_raftchannelmetrics_response_total" []
+            "kafka.server:type=raft-channel-metrics"
+            "Responses to this node's quorum requests.";
+        BrokerMetadataLagMs: Gauge "kafka_server_brokermetadatametrics_last_applied_record_lag_ms" []
+            "kafka.server:type=broker-metadata-metrics"
+            "Age of the last metadata record that this broker has applied.";
+        BrokerMetadataApplyErrors: Gauge "kafka_server_brokermetadatametrics_metadata_apply_error_count" []
+            "kafka.server:type=broker-metadata-metrics"
+            "Always 0, because a record that cannot be applied ends the process.";
+    }
+
+    Node "Group coordinator" {
+        NumGroups: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroups" []
+            "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroups"
+            "Number of classic groups.";
+        NumGroupsStable: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsstable" []
+            "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroupsStable"
+            "Number of classic groups in the state Stable.";
+        NumGroupsEmpty: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsempty" []
+            "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroupsEmpty"
+            "Number of classic groups in the state Empty.";
+        NumGroupsDead: Gauge "kafka_coordinator_group_groupmetadatamanager_numgroupsdead" []
+            "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroupsDead"
+            "Number of classic groups in the state Dead.";
+        NumGroupsPreparingRebalance: Gauge
+            "kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance" []
+            "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroupsPreparingRebalance"
+            "Number of classic groups in the state PreparingRebalance.";
+        NumGroupsCompletingRebalance: Gauge
+            "kafka_coordinator_group_groupmetadatamanager_numgroupscompletingrebalance" []
+            "kafka.coordinator.group:type=GroupMetadataManager,name=NumGroupsCompletingRebalance"
+            "Number of classic groups in the state CompletingRebalance.";
+        NumOffsets: Gauge "kafka_coordinator_group_groupmetadatamanager_numoffsets" []
+            "kafka.coordinator.group:type=GroupMetadataManager,name=NumOffsets"
+            "Number of committed offsets.";
+    }
+
+    Node "Process" {
+        BrokerState: Gauge "kafka_server_kafkaserver_brokerstate" []
+            "kafka.server:type=KafkaServer,name=BrokerState"
+            "1 while starting, 2 in recovery, 3 while running, 6 in controlled shutdown, 7 while stopping.";
+        DiskReadBytes: Gauge "kafka_server_kafkaserver_linux_disk_read_bytes" []
+            "kafka.server:type=KafkaServer,name=linux-disk-read-bytes"
+            "Bytes that the process has read from disks.";
+        DiskWriteBytes: Gauge "kafka_server_kafkaserver_linux_disk_write_bytes" []
+            "kafka.server:type=KafkaServer,name=linux-disk-write-bytes"
+            "Bytes that the process has written to disks.";
+        ProcessCpu: Counter "process_cpu_seconds_total" []
+            ""
+            "User and system CPU time.";
+        ProcessOpenFds: Gauge "process_open_fds" []
+            ""
+            "Number of open file descriptors.";
+        ProcessMaxFds: Gauge "process_max_fds" []
+            ""
+            "Maximum number of open file descriptors.";
+        ProcessResidentMemory: Gauge "process_resident_memory_bytes" []
+            ""
+            "Resident memory.";
+        ProcessVirtualMemory: Gauge "process_virtual_memory_bytes" []
+            ""
+            "Virtual memory.";
+        ProcessStartTime: Gauge "process_start_time_seconds" []
+            ""
+            "Start of the process, as a Unix time.";
+        BuildInfo: Gauge "ottla_build_info" ["version"]
+            ""
+            "1, with the version of Ottla as a label.";
+    }
+
+    Cluster "Brokers and topics, as in kafka_exporter" {
+        Brokers: Gauge "kafka_brokers" []
+            ""
+            "Number of unfenced brokers.";
+        BrokerInfo: Gauge "kafka_broker_info" ["id", "address"]
+            ""
+            "1 for each unfenced broker.";
+        TopicPartitions: Gauge "kafka_topic_partitions" ["topic"]
+            ""
+            "Number of partitions.";
+        TopicPartitionCurrentOffset: Gauge "kafka_topic_partition_current_offset" ["topic", "partition"]
+            ""
+            "High watermark.";
+        TopicPartitionOldestOffset: Gauge "kafka_topic_partition_oldest_offset" ["topic", "partition"]
+            ""
+            "Log start offset.";
+        TopicPartitionLeader: Gauge "kafka_topic_partition_leader" ["topic", "partition"]
+            ""
+            "Node id of the leader, or -1.";
+        TopicPartitionReplicas: Gauge "kafka_topic_partition_replicas" ["topic", "partition"]
+            ""
+            "Number of replicas.";
+        TopicPartitionInSyncReplica: Gauge "kafka_topic_partition_in_sync_replica" ["topic", "partition"]
+            ""
+            "Size of the ISR.";
+        TopicPartitionLeaderIsPreferred: Gauge "kafka_topic_partition_leader_is_preferred"
+            ["topic", "partition"]
+            ""
+            "1 if the preferred replica is the leader.";
+        TopicPartitionUnderReplicated: Gauge "kafka_topic_partition_under_replicated_partition"
+            ["topic", "partition"]
+            ""
+            "1 if a replica is outside the ISR.";
+    }
+
+    Cluster "Consumer groups, as in kafka_exporter" {
+        ConsumerGroupCurrentOffset: Gauge "kafka_consumergroup_current_offset"
+            ["consumergroup", "topic", "partition"]
+            ""
+            "Committed offset, or -1 without a commit.";
+        ConsumerGroupLag: Gauge "kafka_consumergroup_lag" ["consumergroup", "topic", "partition"]
+            ""
+            "Number of offsets between the committed offset and the high watermark, or -1 without a commit.";
+        ConsumerGroupCurrentOffsetSum: Gauge "kafka_consumergroup_current_offset_sum"
+            ["consumergroup", "topic"]
+            ""
+            "Sum of the committed offsets.";
+        ConsumerGroupLagSum: Gauge "kafka_consumergroup_lag_sum" ["consumergroup", "topic"]
+            ""
+            "Sum of the lags.";
+        ConsumerGroupMembers: Gauge "kafka_consumergroup_members" ["consumergroup"]
+            ""
+            "Number of members.";
+    }
+}
