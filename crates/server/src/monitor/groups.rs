@@ -19,6 +19,11 @@ impl Groups {
         Err(ErrorCode::UNSUPPORTED_VERSION)
     }
 
+    /// Returns the ids of the visible groups that have offsets or assignments for `topic`, in order.
+    pub fn groups_of_topic(&self, _viewer: &Viewer<'_>, _topic: &str) -> Vec<String> {
+        Vec::new()
+    }
+
     pub fn write_metrics(&self, _: &Monitor, _: &mut crate::http::metrics::Writer) {}
 
     pub fn findings(&self, _: &Monitor, _: &Viewer<'_>) -> Vec<Finding> {
