@@ -102,6 +102,10 @@ pub struct ServeOptions {
     /// Address that other controllers and brokers connect to
     #[arg(long, value_name = "HOST:PORT")]
     pub controller_listen: Option<String>,
+    /// Address of the console, the metrics and the health probes; empty disables them [default:
+    /// localhost:9404, or a free port if that one is taken]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub http_listen: Option<String>,
     /// ID of this node in its cluster [default: 1, or the next free ID with --join]
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,

@@ -30,6 +30,7 @@ fn serve(options: ServeOptions) -> anyhow::Result<()> {
         data_dir: options.data_dir,
         listen: options.listen,
         controller_listen: options.controller_listen,
+        http_listen: options.http_listen,
         node_id: options.node_id,
         join: options.join,
         secure: options.secure,

@@ -8,13 +8,14 @@ use anyhow::{anyhow, bail};
 use tokio::sync::Notify;
 
 use crate::options::Options;
-use crate::runtime::supervisor::Supervisor;
+use crate::runtime::supervisor::{DefaultHttp, Supervisor};
 
 /// A broker that runs on background threads of the current process. Dropping it shuts the broker down.
 ///
 /// It installs no signal handlers and prints nothing; log events go to the program's `tracing` subscriber.
 /// Like [`run`](crate::run), it raises the process's soft limit of open files, and sizes its memory and
-/// descriptor budgets as if it were alone in the process.
+/// descriptor budgets as if it were alone in the process. It has an HTTP listener only if the options
+/// configure one.
 ///
 /// ```no_run
 /// use ottla_server::{EmbeddedBroker, Options};
@@ -31,6 +32,7 @@ use crate::runtime::supervisor::Supervisor;
 #[derive(Debug)]
 pub struct EmbeddedBroker {
     address: SocketAddr,
+    http_address: Option<SocketAddr>,
     stop: Arc<Notify>,
     /// The supervisor's thread, or `None` once it has been joined.
     thread: Option<JoinHandle<anyhow::Result<()>>>,
@@ -48,19 +50,21 @@ impl EmbeddedBroker {
         let stop_requested = Arc::clone(&stop);
         let (to_caller, ready) = mpsc::channel();
         let thread = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
-            Supervisor::start(&options)?.run(
+            let supervisor = Supervisor::start(&options, DefaultHttp::Disabled)?;
+            let http_address = supervisor.http_address();
+            supervisor.run(
                 async || stop_requested.notified().await,
                 |ready| {
                     let (_, address) = ready.listeners.first().ok_or(std::io::ErrorKind::AddrNotAvailable)?;
-                    to_caller.send(*address).map_err(std::io::Error::other)
+                    to_caller.send((*address, http_address)).map_err(std::io::Error::other)
                 },
             )
         })?;
-        let Ok(address) = ready.recv() else {
+        let Ok((address, http_address)) = ready.recv() else {
             join(thread)?;
             bail!("the broker shut down before it was ready");
         };
-        Ok(Self { address, stop, thread: Some(thread) })
+        Ok(Self { address, http_address, stop, thread: Some(thread) })
     }
 
     /// Returns the bound address of the first client listener, with the actual port if port 0 was configured.
@@ -68,6 +72,13 @@ impl EmbeddedBroker {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns the bound address of the console, the metrics and the health probes, or `None` if neither
+    /// [`Options::http_listen`] nor `ottla.http.listener` is set.
+    #[must_use]
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        self.http_address
     }
 
     /// Performs a controlled shutdown, and blocks until the logs are closed.

@@ -21,6 +21,9 @@ pub struct Options {
     pub listen: Option<String>,
     /// The controller listener, as `HOST:PORT`.
     pub controller_listen: Option<String>,
+    /// The listener for the console, the metrics and the health probes, as `HOST:PORT`
+    /// (`ottla.http.listener`). An empty string disables it.
+    pub http_listen: Option<String>,
     /// The node id (`node.id`).
     pub node_id: Option<i32>,
     /// The seeds through which the node finds or forms its cluster: a comma-separated list of `HOST:PORT`.
@@ -70,6 +73,9 @@ impl Options {
         self.set_listeners(&mut config);
         if let Some(dir) = self.data_dir {
             config.set("log.dirs", dir.display().to_string());
+        }
+        if let Some(address) = self.http_listen {
+            config.set("ottla.http.listener", address);
         }
         if let Some(id) = self.node_id {
             config.set("node.id", id.to_string());

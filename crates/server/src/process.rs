@@ -6,17 +6,18 @@ use ottla_security::kerberos::EnvironmentError;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::options::Options;
-use crate::runtime::supervisor::{Ready, Supervisor};
+use crate::runtime::supervisor::{DefaultHttp, Ready, Supervisor};
 
 /// Runs a broker on the calling thread until SIGTERM or SIGINT has shut it down.
 ///
-/// Prints `ready NAME://ADDRESS,.. after N ms` to standard output when the broker starts to accept clients.
-/// With GSSAPI, the process may first execute itself again, to pass the key table to the Kerberos library.
+/// Prints `console URL` to standard output if there is an HTTP listener, and then
+/// `ready NAME://ADDRESS,.. after N ms` when the broker starts to accept clients. With GSSAPI, the process
+/// may first execute itself again, to pass the key table to the Kerberos library.
 ///
 /// Errors: the broker cannot start, or has failed. The caller should then exit the process, because some of
 /// the broker's threads may still be running.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let supervisor = Supervisor::start(options);
+    let supervisor = Supervisor::start(options, DefaultHttp::Enabled);
     if let Err(error) = &supervisor
         && let Some(EnvironmentError::Missing(missing)) = error.downcast_ref()
     {
@@ -25,6 +26,9 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     let supervisor = supervisor?;
     if let Some(instructions) = supervisor.instructions() {
         std::io::stdout().write_all(instructions.as_bytes())?;
+    }
+    if let Some(address) = supervisor.http_address() {
+        std::io::stdout().write_all(format!("console http://{address}\n").as_bytes())?;
     }
     let (mut terminate, mut interrupt) = {
         let _context = supervisor.enter_runtime();

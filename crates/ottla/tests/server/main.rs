@@ -3,6 +3,7 @@
 
 mod command;
 mod harness;
+mod http_client;
 
 mod config;
 mod connections;
@@ -10,6 +11,7 @@ mod cost;
 mod dynamic_listeners;
 mod formation;
 mod login;
+mod monitoring;
 mod quotas;
 mod request_limits;
 mod restart;

@@ -36,20 +36,40 @@ pub(crate) fn bind_configured(listener: &Listener, network: &NetworkConfig) -> a
 }
 
 /// Binds one listener with an accept queue of `backlog` connections (`socket.listen.backlog.size`).
-///
-/// A host with several addresses (such as `localhost`) is bound on all that are available. An empty host
-/// means all IPv4 and IPv6 interfaces.
 fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
     let host = if listener.host.is_empty() { "0.0.0.0" } else { &listener.host };
     let shown = ottla_client::Address::new(host, listener.port);
-    let addresses =
-        (host, listener.port).to_socket_addrs().with_context(|| format!("cannot resolve {shown}"))?;
+    let (address, sockets) = bind_host(&listener.host, listener.port, backlog).map_err(|error| {
+        let hint = if is_in_use(&error) {
+            ": is another broker running there? (choose another with --listen HOST:PORT)"
+        } else {
+            ""
+        };
+        error.context(format!("cannot listen on {shown}{hint}"))
+    })?;
+    let (name, protocol) = (listener.name.as_str().into(), listener.security_protocol);
+    Ok(BoundListener { name, protocol, address, sockets })
+}
+
+/// Returns `true` if [`bind_host`] has failed because another socket has the port.
+pub(crate) fn is_in_use(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::AddrInUse)
+}
+
+/// Binds a port on all available addresses of `host`, and returns the first address and the sockets. An empty
+/// host means all IPv4 and IPv6 interfaces.
+pub(crate) fn bind_host(
+    host: &str,
+    mut port: u16,
+    backlog: i32,
+) -> anyhow::Result<(SocketAddr, Vec<TcpListener>)> {
+    let name = if host.is_empty() { "0.0.0.0" } else { host };
+    let addresses = (name, port).to_socket_addrs().with_context(|| format!("cannot resolve {name}"))?;
     // A name that is listed twice in `/etc/hosts` resolves to the same address twice, which cannot be bound
     // twice.
     let mut seen = std::collections::BTreeSet::new();
     let addresses = addresses.filter(|address| seen.insert(*address));
     let mut sockets = Vec::new();
-    let mut port = listener.port;
     let mut failure = None;
     for mut address in addresses {
         // If the port is 0, the system chooses it for the first address, and the other addresses reuse it.
@@ -64,27 +84,23 @@ fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
                 port = socket.local_addr()?.port();
                 sockets.push(socket);
             }
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error.into()),
             Err(error) => failure = Some(error),
         }
     }
-    if listener.host.is_empty() && !sockets.is_empty() {
+    let Some(first) = sockets.first() else {
+        return Err(failure.map_or_else(|| anyhow!("no address"), anyhow::Error::from));
+    };
+    let address = first.local_addr()?;
+    if host.is_empty() {
         match bind_ipv6_wildcard(port, backlog) {
             Ok(socket) => sockets.push(socket),
-            Err(error) => failure = Some(error),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error.into()),
+            // The machine has no IPv6.
+            Err(_) => {}
         }
     }
-    let is_in_use = failure.as_ref().is_some_and(|error| error.kind() == io::ErrorKind::AddrInUse);
-    let Some(first) = sockets.first().filter(|_| !is_in_use) else {
-        let hint = if is_in_use {
-            ": is another broker running there? (choose another with --listen HOST:PORT)"
-        } else {
-            ""
-        };
-        return Err(failure.map_or_else(|| anyhow!("no address"), anyhow::Error::from))
-            .with_context(|| format!("cannot listen on {shown}{hint}"));
-    };
-    let (name, protocol) = (listener.name.as_str().into(), listener.security_protocol);
-    Ok(BoundListener { name, protocol, address: first.local_addr()?, sockets })
+    Ok((address, sockets))
 }
 
 /// Binds the IPv6 wildcard address with `IPV6_V6ONLY`, so that IPv4 clients do not appear with IPv4-mapped

@@ -1,12 +1,11 @@
 //! The thread of the monitor and the HTTP listener.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 
 use ottla_broker::message::NodeRequest;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::http;
+use crate::http::{self, HttpListener};
 use crate::monitor::Monitor;
 
 /// Maximum number of threads for queries, large responses and name lookups, started on demand.
@@ -15,7 +14,7 @@ const BLOCKING_THREADS: usize = 4;
 /// The arguments of the thread.
 pub(crate) struct MonitorSetup {
     pub monitor: Arc<Monitor>,
-    pub listener: Option<TcpListener>,
+    pub listener: Option<HttpListener>,
     pub queries: mpsc::UnboundedReceiver<NodeRequest>,
     /// Ends the thread when its sender is dropped.
     pub stop: oneshot::Receiver<()>,

@@ -22,6 +22,7 @@ use super::descriptors::Descriptors;
 use super::node_thread::NodeEvent;
 use super::threads::{self, Inboxes, Threads};
 use super::watchdog;
+use crate::http::HttpListener;
 use crate::inter_broker::join;
 use crate::inter_broker::peers::{Peers, ResponseHandler};
 use crate::log_filter;
@@ -41,6 +42,15 @@ pub(crate) struct Ready {
     pub elapsed: Duration,
 }
 
+/// The meaning of a configuration without `ottla.http.listener`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DefaultHttp {
+    /// The default address is bound.
+    Enabled,
+    /// The node has no HTTP listener.
+    Disabled,
+}
+
 /// A node whose threads are running, but which does not accept connections until [`Self::run`] is called.
 pub(crate) struct Supervisor {
     runtime: Runtime,
@@ -49,12 +59,13 @@ pub(crate) struct Supervisor {
     listeners: Listeners,
     clock: Clock,
     instructions: Option<String>,
+    http_address: Option<SocketAddr>,
 }
 
 impl Supervisor {
     /// Validates the configuration, binds the listeners, joins the cluster if there are seeds, boots the node
     /// and starts its threads.
-    pub(crate) fn start(options: &Options) -> anyhow::Result<Self> {
+    pub(crate) fn start(options: &Options, default_http: DefaultHttp) -> anyhow::Result<Self> {
         let clock = Clock::start();
         let is_auto = options.config.is_none();
         let disk: Arc<dyn Disk> = Arc::new(PosixDisk);
@@ -73,7 +84,11 @@ impl Supervisor {
         let security = NodeSecurity::new(&config, &layers)?;
         let listeners = Listeners::bind(&config)?;
         listeners.warn_if_exposed(&security.tls);
-        let http_listener = crate::http::bind(&config)?;
+        let http_listener = match default_http {
+            DefaultHttp::Disabled if config.monitor.is_default_listener => None,
+            _ => HttpListener::bind(&config.monitor)?,
+        };
+        let http_address = http_listener.as_ref().map(|listener| listener.address);
         if let Some(seeds) = seeds {
             let local = join::LocalNode {
                 node_id: is_node_id_set.then_some(config.node.id),
@@ -118,7 +133,12 @@ impl Supervisor {
             security,
         )?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { runtime, threads, inboxes, listeners, clock, instructions })
+        Ok(Self { runtime, threads, inboxes, listeners, clock, instructions, http_address })
+    }
+
+    /// Returns the bound address of the HTTP listener, if there is one.
+    pub(crate) fn http_address(&self) -> Option<SocketAddr> {
+        self.http_address
     }
 
     /// Returns the text for the operator of a secure cluster that this start has created.

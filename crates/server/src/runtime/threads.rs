@@ -1,6 +1,5 @@
 //! Starts and joins the broker's threads: one for the control plane, one for each shard, and the monitor's.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread;
@@ -26,6 +25,7 @@ use super::monitor_thread::{self, MonitorSetup};
 use super::node_thread::{self, NodeEvent};
 use super::shard_thread::{self, ShardMessage};
 use super::watchdog::Watchdog;
+use crate::http::HttpListener;
 use crate::inter_broker::peers::PeerOptions;
 use crate::monitor::Monitor;
 use crate::monitor::sources::Sources;
@@ -91,7 +91,7 @@ impl Threads {
         booted: Booted,
         disk: Arc<dyn Disk>,
         static_config: Arc<StaticConfig>,
-        (config, http_listener): (BrokerConfig, Option<TcpListener>),
+        (config, http_listener): (BrokerConfig, Option<HttpListener>),
         clock: Clock,
         shard_count: u16,
         descriptors: DescriptorPool,

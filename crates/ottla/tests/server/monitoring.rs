@@ -1,0 +1,3 @@
+//! Logs, metrics, health probes and the console.
+
+mod http;
