@@ -38,4 +38,6 @@ pub fn routes() -> Router {
         .merge(transactions::routes())
         .merge(clients::routes())
         .merge(access::routes())
+        .fallback(view::not_found)
+        .layer(axum::middleware::from_fn(view::error_pages))
 }
