@@ -15,6 +15,7 @@ pub mod fuzzing;
 pub mod kraft_level;
 pub mod log_throttle;
 pub mod message;
+pub mod metrics;
 pub mod node;
 pub mod peer;
 pub mod quota;

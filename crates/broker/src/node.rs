@@ -74,6 +74,7 @@ mod job;
 pub mod lifecycle;
 mod messages;
 mod metadata_log;
+pub mod status;
 #[cfg(test)]
 mod tests;
 mod warnings;
@@ -602,6 +603,8 @@ impl Node {
         let has_new_configs =
             committed.as_ref().is_some_and(|committed| committed.changes.has_broker_configs());
         if let Some(committed) = committed {
+            let now = self.now.wall;
+            self.control().count_commit(now);
             self.publish(committed);
         }
         self.maybe_load_authorizer();

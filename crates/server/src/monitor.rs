@@ -4,6 +4,7 @@
 //! It runs on its own thread, with the HTTP listener. A query therefore costs a shard only its framing.
 
 pub(crate) mod clients;
+pub(crate) mod control_plane;
 pub(crate) mod events;
 pub(crate) mod groups;
 pub(crate) mod partitions;

@@ -33,7 +33,7 @@ use ottla_protocol::messages::Message;
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
-use ottla_protocol::types::{BrokerId, DirectoryId, Offset};
+use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, TopicId};
 use ottla_replication::quorum::{QuorumLimits, QuorumReplicaConfig, ReplicaKey, Voter, VoterSet};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, read_file};
@@ -42,6 +42,7 @@ use ottla_storage::layout::BOOTSTRAP_CHECKPOINT;
 use super::boot::{BootError, Directories, Identity, NodeSetup, voter_endpoint};
 use super::format::KRAFT_VERSIONS;
 use super::lifecycle::registration;
+use super::status::ControllerCounters;
 use crate::node::metadata_log::{
     Appended, LoadedBatch, MetadataLog, MetadataLogOptions, QuorumError, TooLarge,
 };
@@ -133,6 +134,7 @@ pub(super) struct QuorumController {
     uncommitted: VecDeque<Uncommitted>,
     /// Size in bytes of the log after the newest snapshot, at startup.
     bytes_after_snapshot: u64,
+    pub(super) counters: ControllerCounters,
 }
 
 impl QuorumController {
@@ -188,6 +190,7 @@ impl QuorumController {
             provenance,
             uncommitted,
             bytes_after_snapshot,
+            counters: ControllerCounters::default(),
         })
     }
 
@@ -242,6 +245,7 @@ impl QuorumController {
 
     /// Records a batch that was fetched from the leader and appended to the log.
     pub(super) fn fetched(&mut self, batch: LoadedBatch) {
+        self.counters.fetched_records += batch.records.len() as u64;
         self.uncommitted.push_back(batch.into());
     }
 
@@ -394,6 +398,9 @@ impl QuorumController {
         let appended = self.metadata_log.append(&records, self.controller.metadata_version(), now)?;
         let uncommitted = Uncommitted { records, appended };
         for (at, record) in uncommitted.with_provenance() {
+            self.counters.appended_records += 1;
+            self.counters.unclean_elections +=
+                u64::from(is_unclean_election(self.controller.image(), record));
             let replayed = self.controller.replay(at, record);
             replayed.unwrap_or_else(|error| {
                 panic!("cannot replay the controller's own record at {at:?}: {error}")
@@ -449,10 +456,30 @@ impl QuorumController {
         Ok(Some(Committed { image, changes, bytes }))
     }
 
+    /// Records the latency of the commit that has just happened, if this node is the active controller.
+    pub(super) fn count_commit(&mut self, now: Timestamp) {
+        if self.is_active {
+            let time_ms = now.0.saturating_sub(self.provenance.last_contained_log_timestamp.0);
+            self.counters.commits += 1;
+            self.counters.commit_time_ms += u64::try_from(time_ms).unwrap_or(0);
+        }
+    }
+
     /// Returns `true` if the committed state has an open metadata transaction, which rules out a snapshot.
     pub(super) fn in_transaction(&self) -> bool {
         self.committed.in_transaction()
     }
+}
+
+/// Returns `true` if `record` elects a leader that is in neither the ISR nor the ELR of `image`.
+/// Source: Kafka `PartitionRegistration.electionWasClean`.
+fn is_unclean_election(image: &MetadataImage, record: &MetadataRecord) -> bool {
+    let MetadataRecord::PartitionChange(change) = record else { return false };
+    let id = PartitionId { topic_id: TopicId(change.topic_id), partition: change.partition_id };
+    let leader = BrokerId(change.leader);
+    leader.0 >= 0
+        && change.isr.as_deref() == Some(&[leader.0])
+        && image.topics.partition(id).is_some_and(|it| !it.isr.contains(&leader) && !it.elr.contains(&leader))
 }
 
 /// Calls `decide` with the context of a forwarded request that has full access and no quota.

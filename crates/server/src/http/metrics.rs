@@ -22,6 +22,7 @@ pub(super) fn routes() -> Router<Arc<Monitor>> {
 async fn node_metrics(State(monitor): State<Arc<Monitor>>) -> String {
     let has_partition_metrics = monitor.sources.config.monitor.has_partition_metrics;
     let mut out = Writer::new(|row| has_partition_metrics || !row.is_per_partition());
+    out.has_controller_series = monitor.sources.node_status().is_active_controller;
     let render = move || {
         monitor.write_sampled_metrics(&mut out);
         out.finish().concat()

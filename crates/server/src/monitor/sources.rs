@@ -7,11 +7,13 @@ use ottla_broker::config::BrokerConfig;
 use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::image::MetadataImage;
 use ottla_broker::message::NodeResponse;
+use ottla_broker::node::status::NodeStatus;
 use ottla_broker::shard::{Shard, ShardInput};
 use ottla_client::{Client, ClientOptions};
 use ottla_protocol::time::Now;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::control_plane::ControlPlane;
 use crate::runtime::clock::Clock;
 use crate::runtime::shard_thread::ShardMessage;
 use crate::security::NodeSecurity;
@@ -27,6 +29,8 @@ pub(crate) struct Sources {
     pub security: Arc<NodeSecurity>,
     /// The latest image that the control plane has published.
     pub images: watch::Receiver<Arc<MetadataImage>>,
+    /// The state of the control plane, as of the last input that its thread has handled.
+    pub control_plane: watch::Receiver<ControlPlane>,
     /// Set once the node accepts clients. Until then the data shards may be recovering, and do not respond.
     pub has_started: Arc<AtomicBool>,
     /// All shards: first the data shards, then the controller shard if there is one.
@@ -38,6 +42,11 @@ pub(crate) struct Sources {
 impl Sources {
     pub fn image(&self) -> Arc<MetadataImage> {
         Arc::clone(&self.images.borrow())
+    }
+
+    /// Returns the status of the control plane, without waiting for its thread.
+    pub fn node_status(&self) -> NodeStatus {
+        self.control_plane.borrow().status.clone()
     }
 
     /// Returns the indexes of the data shards, or none while they may still be recovering.

@@ -10,6 +10,7 @@ use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
 use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
 use ottla_broker::shard::ShardInput;
+use ottla_protocol::time::Monotonic;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
@@ -17,6 +18,7 @@ use super::clock::Clock;
 use super::job_pools::JobPools;
 use super::shard_thread::ShardMessage;
 use crate::log_filter;
+use crate::monitor::control_plane::ControlPlane;
 use crate::network::admission::Admission;
 use crate::security::TlsReloader;
 
@@ -62,6 +64,7 @@ pub(crate) struct NodeSetup {
     pub to_peers: UnboundedSender<PeerRequest>,
     /// The latest published image, for the monitor.
     pub images: watch::Sender<Arc<MetadataImage>>,
+    pub control_plane: watch::Sender<ControlPlane>,
 }
 
 /// Runs the control plane until it has stopped or failed.
@@ -77,22 +80,32 @@ pub(crate) fn run(setup: NodeSetup) {
         events: setup.events,
         to_peers: setup.to_peers,
         images: setup.images,
+        control_plane: setup.control_plane,
+        clock: setup.clock,
         pools: setup.pools,
         to_self: setup.to_self,
         is_done: false,
     };
     host.run_effects();
+    let mut empty_at = setup.clock.monotonic();
     while !host.is_done {
-        let now = setup.clock.now();
-        let wait = host.node.poll_deadline().since(now.mono);
-        match setup.inbox.recv_timeout(wait) {
+        let received = setup.inbox.try_recv().or_else(|_| {
+            let received = setup.inbox.recv_timeout(host.node.poll_deadline().since(setup.clock.monotonic()));
+            empty_at = setup.clock.monotonic();
+            received
+        });
+        match received {
             Ok(input) => {
-                host.node.handle(input, setup.clock.now());
-                for input in setup.inbox.try_iter().take(INPUT_BATCH_MAX) {
-                    host.node.handle(input, setup.clock.now());
+                host.handle(input, empty_at);
+                for _ in 0..INPUT_BATCH_MAX {
+                    let Ok(input) = setup.inbox.try_recv() else {
+                        empty_at = setup.clock.monotonic();
+                        break;
+                    };
+                    host.handle(input, empty_at);
                 }
             }
-            Err(RecvTimeoutError::Timeout) => host.node.handle(NodeInput::Tick, setup.clock.now()),
+            Err(RecvTimeoutError::Timeout) => host.handle(NodeInput::Tick, empty_at),
             Err(RecvTimeoutError::Disconnected) => return,
         }
         host.run_effects();
@@ -110,16 +123,35 @@ struct NodeHost {
     events: UnboundedSender<NodeEvent>,
     to_peers: UnboundedSender<PeerRequest>,
     images: watch::Sender<Arc<MetadataImage>>,
+    control_plane: watch::Sender<ControlPlane>,
+    clock: Clock,
     pools: Arc<JobPools>,
     to_self: Sender<NodeInput>,
     is_done: bool,
 }
 
 impl NodeHost {
+    /// Handles an input that has arrived after `empty_at`, the last time at which the inbox was empty.
+    fn handle(&mut self, input: NodeInput, empty_at: Monotonic) {
+        if let NodeInput::PeerResponse(response) = &input {
+            self.control_plane.send_modify(|it| it.raft_channel.count_response(response));
+        }
+        let now = self.clock.now();
+        self.node.handle(input, now);
+        self.control_plane.send_modify(|it| {
+            it.queue_time.record(now.mono - empty_at);
+            it.processing_time.record(self.clock.monotonic() - now.mono);
+        });
+    }
+
     fn run_effects(&mut self) {
+        // The status comes first, so that a probe that follows an effect, such as `Ready`, finds it current.
+        self.control_plane.send_modify(|it| self.node.update_status(&mut it.status));
         while let Some(effect) = self.node.poll_effect() {
             self.perform(effect);
         }
+        // Polling for effects writes the pending records, and may change the role.
+        self.control_plane.send_modify(|it| self.node.update_status(&mut it.status));
     }
 
     fn perform(&mut self, effect: NodeEffect) {
@@ -128,8 +160,11 @@ impl NodeHost {
                 let to_self = self.to_self.clone();
                 self.pools.pool(job.queue()).run(move || drop(to_self.send(NodeInput::JobDone(job.run()))));
             }
-            // The supervisor drops its receiver only when the broker ends.
-            NodeEffect::SendToPeer(request) => drop(self.to_peers.send(request)),
+            NodeEffect::SendToPeer(request) => {
+                self.control_plane.send_modify(|it| it.raft_channel.count_request(&request));
+                // The supervisor drops its receiver only when the broker ends.
+                drop(self.to_peers.send(request));
+            }
             NodeEffect::ValidateTls { request, layers } => {
                 let to_self = self.to_self.clone();
                 let report = move |result| drop(to_self.send(NodeInput::TlsValidated { request, result }));

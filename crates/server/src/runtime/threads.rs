@@ -112,6 +112,7 @@ impl Threads {
         let (to_monitor, queries) = mpsc::unbounded_channel();
         let (stop_monitor, stop) = oneshot::channel();
         let images = watch::Sender::new(Arc::clone(&booted.image));
+        let control_plane = watch::Sender::default();
         let monitor = Monitor::new(Sources {
             config: config.clone(),
             config_resolver: ConfigResolver::new(Arc::clone(&static_config), config.node.id),
@@ -119,6 +120,7 @@ impl Threads {
             clock,
             security: Arc::clone(&security),
             images: images.subscribe(),
+            control_plane: control_plane.subscribe(),
             has_started: Arc::new(AtomicBool::new(false)),
             shards: to_shards.clone(),
             shard_count: shard_count.into(),
@@ -128,6 +130,7 @@ impl Threads {
             spawn("monitor".to_owned(), to_supervisor.clone(), || monitor_thread::run(setup))?;
         let node = node_thread::NodeSetup {
             images,
+            control_plane,
             node: booted.node,
             clock,
             tls_reloader: TlsReloader::start(Arc::clone(&security), &config_resolver.layers(&booted.image))?,

@@ -77,7 +77,7 @@ pub(in crate::node) struct ControllerChannel {
     /// The log directories, until the broker opens its logs.
     pub(in crate::node) unscanned: Option<UnscannedDirectories>,
     /// `true` between the heartbeat response that unfences the broker and the image that shows it unfenced.
-    is_about_to_serve: bool,
+    pub(in crate::node) is_about_to_serve: bool,
     /// Set while the logs are open and the broker stays fenced until this node is a voter, or until this
     /// time.
     voter_deadline: Option<Monotonic>,

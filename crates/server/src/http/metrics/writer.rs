@@ -23,6 +23,10 @@ pub(crate) type Labels<'a> = &'a [&'a dyn Display];
 pub(crate) struct Writer {
     /// The lines of each row of the table, or `None` if the scrape omits the metric.
     families: Vec<Option<Family>>,
+    /// `true` if this node must add the series of [`Scope::Cluster`] that have no leader or coordinator. For
+    /// `/metrics` that is the active controller. For `/metrics/cluster` it is the scraped node, because the
+    /// active controller may not be a broker, and then takes no queries.
+    pub has_controller_series: bool,
 }
 
 #[derive(Default)]
@@ -35,7 +39,8 @@ struct Family {
 impl Writer {
     /// Returns a writer that keeps the metrics for which `is_wanted` returns `true`, and ignores the others.
     pub fn new(is_wanted: impl Fn(&Definition) -> bool) -> Self {
-        Self { families: DEFINITIONS.iter().map(|row| is_wanted(row).then(Family::default)).collect() }
+        let families = DEFINITIONS.iter().map(|row| is_wanted(row).then(Family::default)).collect();
+        Self { families, has_controller_series: false }
     }
 
     /// Returns `false` if the scrape omits `metric`, so that the caller can skip a long loop.

@@ -1,0 +1,5 @@
+//! The counters and histograms of a shard.
+
+mod histogram;
+
+pub use histogram::Histogram;
