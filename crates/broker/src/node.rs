@@ -16,6 +16,7 @@
 //! * `api`: request handlers.
 //! * `boot`: startup, from the log directories to a running node.
 //! * `controller`: the controller and the committed state, the failure detector, and the snapshot schedule.
+//! * `event_log`: the log lines for changes of the cluster.
 //! * [`lifecycle`]: the broker's registration, heartbeats, directory reports and shutdown.
 //! * `metadata_log`: the Raft log with its snapshots.
 //! * [`forward`]: forwarding of requests to the active controller.
@@ -60,6 +61,7 @@ use controller::failure_detector::{FailureDetector, ReachableBrokers};
 use controller::size_limit::MetadataSizeLimit;
 use controller::snapshot_schedule::SnapshotSchedule;
 use controller::{Committed, QuorumController, with_context};
+use event_log::EventLog;
 use job::{Work, WorkDone};
 use lifecycle::controller_channel::{self, ControllerChannel, RegistrationInfo};
 use metadata_log::{QuorumEvent, QuorumJobDone};
@@ -68,6 +70,7 @@ mod api;
 mod boot;
 mod checkpoints;
 mod controller;
+mod event_log;
 pub mod format;
 pub mod forward;
 mod job;
@@ -81,6 +84,7 @@ mod warnings;
 
 pub use boot::{AutoFormat, BootError, Booted, NodeSetup, recover_interrupted_moves};
 pub(crate) use boot::{repair_topic_id, stray_reason};
+pub use event_log::CLUSTER_EVENT_TARGET;
 pub use job::{NodeJob, NodeJobDone};
 pub use lifecycle::registration::{JoiningNode, claim};
 pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput};
@@ -162,6 +166,7 @@ pub struct Node {
     mutation_quotas: MutationQuotas,
     failure_detector: FailureDetector,
     rejection_log: crate::log_throttle::LogThrottle,
+    event_log: EventLog,
     reachable_brokers: ReachableBrokers,
     random: Random,
     log_levels: Arc<LogLevels>,
@@ -221,6 +226,7 @@ impl Node {
             mutation_quotas: MutationQuotas::new(config.quotas.mutation_windows),
             failure_detector: FailureDetector::default(),
             rejection_log: Default::default(),
+            event_log: EventLog::default(),
             reachable_brokers: ReachableBrokers::default(),
             random,
             log_levels: Arc::default(),
@@ -319,6 +325,7 @@ impl Node {
         }
         self.now = now;
         self.authorizer.tick(now.mono);
+        self.log_session();
         let handled = match input {
             NodeInput::FromShard(NodeMessage::Request(request)) => self.request(request),
             NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard }) => {
@@ -376,6 +383,7 @@ impl Node {
             Err(failure) => self.fail(failure),
         }
         self.maybe_check_release_version();
+        self.log_due_events();
     }
 
     /// Returns the next effect for the host to perform, or `None` if there is none at the moment.
@@ -406,7 +414,8 @@ impl Node {
                 .control
                 .as_ref()
                 .map_or(Monotonic::NEVER, |control| control.metadata_log.poll_deadline());
-            quorum.min(self.controller_channel_deadline()).min(self.periodic_tasks_deadline())
+            let tasks = self.periodic_tasks_deadline().min(self.event_log.deadline());
+            quorum.min(self.controller_channel_deadline()).min(tasks)
         };
         match self.phase {
             Phase::Joining => delayed().min(quorum()),
@@ -479,6 +488,7 @@ impl Node {
     }
 
     fn fail(&mut self, failure: NodeFailure) {
+        self.event_log.flush();
         tracing::error!(%failure, "fatal control plane error; shutting down");
         self.phase = Phase::Ended;
         self.effects.clear();
@@ -640,6 +650,7 @@ impl Node {
         if !committed.changes.is_empty() {
             warnings::warn_of_ignored(&self.published, &image, &committed.changes, self.identity.node_id);
             warnings::warn_of_ignored_acls(&self.authorizer, &image, &committed.changes);
+            self.log_changes(&image, &committed.changes);
             let changes = Arc::new(committed.changes);
             self.effects.push_back(NodeEffect::Publish { image: Arc::clone(&image), changes });
         }

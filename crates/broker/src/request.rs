@@ -16,6 +16,7 @@ pub mod connection;
 pub(crate) mod describe_cluster;
 pub(crate) mod error_response;
 pub mod ordering;
+pub(crate) mod rejection_log;
 pub mod response;
 pub mod route;
 

@@ -172,6 +172,7 @@ impl Shard {
             budgets: setup.budgets,
             rpc: Rpc::new(setup.id),
             topic_creation: Default::default(),
+            rejections: Default::default(),
             random: Random::new(setup.seed),
             secrets: SecretRandom::new(setup.secret_seed),
             is_stopping: false,
@@ -227,6 +228,7 @@ impl Shard {
     ) -> Dispatch {
         let (start, first_effect) = (sink.bytes.len(), self.cx.rpc.effect_count());
         self.cx.authorizer.tick(now.mono);
+        self.cx.rejections.tick(now.mono);
         let dispatch = api::pipeline::process(&mut self.apis(), connection, request, frame, sink, now);
         self.dispatch_events(now);
         let Self { cx, api, .. } = self;
@@ -571,6 +573,7 @@ impl Shard {
             api::evict_idle(&mut self.apis(), now);
         }
         self.cx.authorizer.tick(now.mono);
+        self.cx.rejections.tick(now.mono);
         self.cx.rpc.fail_unsent();
         self.cx.topic_creation.expire_failures(now.mono);
     }

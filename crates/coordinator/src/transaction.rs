@@ -21,8 +21,8 @@ mod state;
 pub use coordinator::TransactionCoordinator;
 pub use describe::empty_list_response;
 pub use interface::{
-    Effect, Input, MarkerOutcome, MarkerToken, Markers, ProducerIds, TopicPartition, TransactionRequest,
-    TransactionResponse, TxnPartitions, VerifiedPartition,
+    AbortCause, AbortedTransaction, Effect, Input, MarkerOutcome, MarkerToken, Markers, ProducerIds,
+    TopicPartition, TransactionRequest, TransactionResponse, TxnPartitions, VerifiedPartition,
 };
 pub use record::LoadError;
 

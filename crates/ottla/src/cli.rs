@@ -130,6 +130,23 @@ pub struct ServeOptions {
     /// Set a config, such as log.retention.hours=48; repeatable
     #[arg(long = "set", short = 's', value_name = "KEY=VALUE")]
     pub set: Vec<String>,
+    /// Lowest level of the lines on standard error; overrides the default level of OTTLA_LOG [default: info]
+    #[arg(long, value_name = "LEVEL", ignore_case = true)]
+    #[arg(value_parser = ["error", "warn", "info", "debug", "trace"])]
+    pub log_level: Option<String>,
+    /// Format of the lines on standard error
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text)]
+    pub log_format: LogFormat,
+}
+
+/// The format of a node's log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum LogFormat {
+    /// The message, followed by name=value fields.
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
 }
 
 /// Options of `ottla doctor`.

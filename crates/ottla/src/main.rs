@@ -6,6 +6,7 @@ mod commands;
 use std::process::ExitCode;
 
 use clap::Parser;
+use ottla_server::logging::{self, LogFormat};
 
 use cli::{Cli, Command, ServeOptions};
 
@@ -14,7 +15,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     let result = match Cli::parse().into_command() {
-        Command::Serve(options) => serve(options).map(|()| ExitCode::SUCCESS),
+        Command::Serve(options) => serve(options),
         command => commands::run(command),
     };
     result.unwrap_or_else(|error| {
@@ -23,9 +24,13 @@ fn main() -> ExitCode {
     })
 }
 
-fn serve(options: ServeOptions) -> anyhow::Result<()> {
-    ottla_server::log_filter::init();
-    ottla_server::run(&ottla_server::Options {
+fn serve(options: ServeOptions) -> anyhow::Result<ExitCode> {
+    let format = match options.log_format {
+        cli::LogFormat::Text => LogFormat::Text,
+        cli::LogFormat::Json => LogFormat::Json,
+    };
+    logging::init(options.log_level.as_deref(), format)?;
+    let result = ottla_server::run(&ottla_server::Options {
         config: options.config,
         data_dir: options.data_dir,
         listen: options.listen,
@@ -37,5 +42,12 @@ fn serve(options: ServeOptions) -> anyhow::Result<()> {
         join_file: options.join_file,
         release_version: options.release_version,
         set: options.set,
-    })
+    });
+    match result {
+        Err(error) if format == LogFormat::Json => {
+            logging::log_failure(&error);
+            Ok(ExitCode::FAILURE)
+        }
+        result => result.map(|()| ExitCode::SUCCESS),
+    }
 }

@@ -21,7 +21,7 @@ mod config_providers;
 mod embedded;
 mod http;
 mod inter_broker;
-pub mod log_filter;
+pub mod logging;
 mod monitor;
 mod network;
 mod options;

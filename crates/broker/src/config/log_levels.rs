@@ -9,7 +9,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ottla_metadata::api_error::ApiError;
 
-use crate::security::authorizer::AUDIT_TARGET;
+use crate::security::authorizer;
+
+/// The `tracing` target of the audit log.
+pub const AUDIT_TARGET: &str = authorizer::AUDIT_TARGET;
 
 /// Name of the root logger.
 pub const ROOT_LOGGER: &str = "root";

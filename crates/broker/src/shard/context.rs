@@ -22,6 +22,7 @@ use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSA
 use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
 use crate::peer::{PeerAddress, PeerBody, PeerChannel};
+use crate::request::rejection_log::RejectionLog;
 use crate::request::response::{self, ResponseSink};
 use crate::request::{RequestContext, RequestId, RequestOrigin, ShardId};
 use crate::security::access::Access;
@@ -62,6 +63,7 @@ pub(crate) struct ShardContext {
     pub budgets: BrokerBudgets,
     pub rpc: Rpc,
     pub topic_creation: TopicCreation,
+    pub rejections: RejectionLog,
     pub random: Random,
     pub secrets: SecretRandom,
     /// Set once the shard has received `ShardInput::Stop`. Nothing is retried after that.

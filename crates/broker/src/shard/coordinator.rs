@@ -29,6 +29,7 @@ use ottla_storage::io::StorageError;
 
 use crate::budget::Reservation;
 use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use crate::log_throttle::LogThrottle;
 use crate::message::{NodeMessage, ProducerIdBlock};
 use crate::request::RequestId;
 use crate::shard::context::ShardContext;
@@ -179,6 +180,8 @@ pub(crate) struct CoordinatorRuntime {
     regex_jobs: Option<VecDeque<(PartitionId, RegexJob)>>,
     /// The earliest time of the next warning about the coordinators' memory.
     next_memory_warning: Monotonic,
+    /// The rate limit of the log of transactions that their producers abort.
+    abort_log: LogThrottle,
     /// Seed of the group coordinators.
     seed: u64,
     events: VecDeque<CoordinatorEvent>,
@@ -195,6 +198,7 @@ impl CoordinatorRuntime {
             next_token: 0,
             confirmations: Confirmations::default(),
             regex_jobs: None,
+            abort_log: LogThrottle::default(),
             next_memory_warning: Monotonic(0),
             seed,
             events: VecDeque::new(),

@@ -426,6 +426,7 @@ impl TransactionCoordinator {
                     }
                 }
                 Done::Prepared { id, reply } => {
+                    self.maybe_log_abort(id, *reply);
                     self.begin_completion(id);
                     if let Some(reply) = reply.take() {
                         self.respond_prepared(id, reply);

@@ -9,7 +9,7 @@ use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
 use super::coordinator::{Done, Transaction, TransactionCoordinator};
 use super::error::{end_error, init_error};
-use super::interface::{ProducerIds, TransactionResponse};
+use super::interface::{AbortCause, AbortedTransaction, Effect, ProducerIds, TransactionResponse};
 use super::metadata::Metadata;
 use super::state::TransactionState;
 use crate::host::RequestToken;
@@ -77,6 +77,29 @@ impl TransactionCoordinator {
             end_in_same_epoch(transaction, request, self.now.wall)?
         };
         Ok((Arc::clone(id), action))
+    }
+
+    /// Reports a committed prepare record to the host if it aborts a transaction that has partitions. Only the
+    /// timeout scan aborts without a `reply`.
+    pub(super) fn maybe_log_abort(&mut self, id: &Arc<str>, reply: Option<EndReply>) {
+        let Some(Transaction { metadata, .. }) = self.transactions.get(id) else { return };
+        let (TransactionState::PrepareAbort, Some(first)) = (metadata.state, metadata.partitions.first())
+        else {
+            return;
+        };
+        self.effects.push_back(Effect::LogAbort(AbortedTransaction {
+            transactional_id: Arc::clone(id),
+            producer_id: metadata.producer_id,
+            cause: match reply {
+                Some(EndReply::EndTxn { .. }) => AbortCause::Requested,
+                Some(EndReply::Fenced { .. }) => AbortCause::Fenced,
+                None => AbortCause::TimedOut,
+            },
+            duration_ms: self.now.wall.0.saturating_sub(metadata.start_timestamp.0),
+            timeout_ms: metadata.timeout_ms,
+            partition_count: metadata.partitions.len(),
+            first_partition: first.clone(),
+        }));
     }
 
     /// Responds to the request that waited for the prepare record.

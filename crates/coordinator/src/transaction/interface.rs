@@ -1,5 +1,7 @@
 //! Inputs and effects of the transaction coordinator.
 
+use std::sync::Arc;
+
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
@@ -193,4 +195,36 @@ pub enum Effect {
         /// The marker and its partitions.
         markers: Markers,
     },
+    /// Log the abort of a transaction, whose decision is committed.
+    LogAbort(AbortedTransaction),
+}
+
+/// The reason why a transaction was aborted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AbortCause {
+    /// The producer sent EndTxn.
+    Requested,
+    /// The transaction was open for longer than its timeout.
+    TimedOut,
+    /// Another producer sent InitProducerId with the same transactional id.
+    Fenced,
+}
+
+/// The description of an aborted transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AbortedTransaction {
+    /// The transactional id.
+    pub transactional_id: Arc<str>,
+    /// The id of the producer.
+    pub producer_id: ProducerId,
+    /// The reason for the abort.
+    pub cause: AbortCause,
+    /// Time from the start of the transaction to its abort, in milliseconds.
+    pub duration_ms: i64,
+    /// The producer's `transaction.timeout.ms`.
+    pub timeout_ms: i32,
+    /// Number of partitions in the transaction; at least 1.
+    pub partition_count: usize,
+    /// The first of those partitions.
+    pub first_partition: TopicPartition,
 }

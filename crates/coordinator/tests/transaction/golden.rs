@@ -106,6 +106,7 @@ impl Twin {
                     let committed = Input::Committed { end_offset };
                     self.coordinator.handle(committed, self.now(), &mut self.ids);
                 }
+                Effect::LogAbort(_) => {}
                 Effect::WriteMarkers { token, markers } => {
                     let written = |of| (of, MarkerOutcome::Response(ErrorCode::NONE));
                     let outcomes = markers.partitions.into_iter().map(written).collect();

@@ -351,6 +351,7 @@ impl World {
                         self.handle(Input::Committed { end_offset: self.log_end });
                     }
                 }
+                Effect::LogAbort(_) => {}
                 Effect::WriteMarkers { token, markers } => {
                     self.out.push(show_markers(&markers));
                     self.held.push_back((token, markers));

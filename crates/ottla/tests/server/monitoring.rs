@@ -1,3 +1,4 @@
 //! Logs, metrics, health probes and the console.
 
 mod http;
+mod logs;

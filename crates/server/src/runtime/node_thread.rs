@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::clock::Clock;
 use super::job_pools::JobPools;
 use super::shard_thread::ShardMessage;
-use crate::log_filter;
+use crate::logging;
 use crate::monitor::control_plane::ControlPlane;
 use crate::network::admission::Admission;
 use crate::security::TlsReloader;
@@ -211,7 +211,7 @@ impl NodeHost {
                     self.send_to_shard(shard, ShardInput::SessionExpiresAt(time));
                 }
             }
-            NodeEffect::SetLogFilter(filter) => log_filter::set(&filter),
+            NodeEffect::SetLogFilter(filter) => logging::set_levels(&filter),
             NodeEffect::Ready => self.report(NodeEvent::Ready),
             NodeEffect::StopShards => {
                 self.report(NodeEvent::Stopping);

@@ -25,7 +25,7 @@ use super::watchdog;
 use crate::http::HttpListener;
 use crate::inter_broker::join;
 use crate::inter_broker::peers::{Peers, ResponseHandler};
-use crate::log_filter;
+use crate::logging;
 use crate::network::acceptor::Acceptors;
 use crate::network::broker_listeners::BrokerListeners;
 use crate::network::endpoints::Listeners;
@@ -33,6 +33,9 @@ use crate::options::Options;
 use crate::secure_mode::SecureMode;
 use crate::security::NodeSecurity;
 use crate::seed::random_seed;
+
+/// Minimum pause of the process that is logged.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
 
 /// The report that a node is ready to serve.
 pub(crate) struct Ready {
@@ -119,7 +122,8 @@ impl Supervisor {
             release_version,
         };
         let booted = Node::boot(Arc::clone(&disk), &setup, clock.now(), random_seed()?)?;
-        if let Some(level) = log_filter::level_at_start() {
+        log_start(&config, &booted.cluster_id, &listeners, shard_count);
+        if let Some(level) = logging::default_level() {
             booted.log_levels.start_with(&level);
         }
         let (threads, inboxes) = Threads::start(
@@ -165,7 +169,10 @@ impl Supervisor {
         // After a failure the threads are not joined, because they may never exit. The next start recovers
         // the logs.
         let threads = tokio::task::LocalSet::new().block_on(&runtime, supervision)?;
-        threads.join()
+        threads.join()?;
+        logging::report_remaining_losses();
+        tracing::info!(uptime_s = Duration::from_nanos(clock.monotonic().0).as_secs(), "node stopped");
+        Ok(())
     }
 }
 
@@ -184,6 +191,34 @@ fn check_config(config: &StaticConfig) -> anyhow::Result<()> {
         tracing::warn!(rule, "Apache Kafka would reject this configuration");
     }
     Ok(())
+}
+
+fn log_start(config: &BrokerConfig, cluster_id: &str, listeners: &Listeners, shard_count: u16) {
+    let node = &config.node;
+    let roles = [("broker", node.roles.broker), ("controller", node.roles.controller)];
+    let roles: Vec<_> = roles.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect();
+    let bound = listeners.clients.iter().chain(&listeners.controllers);
+    let bound: Vec<_> = bound.map(|listener| format!("{}://{}", listener.name, listener.address)).collect();
+    tracing::info!(
+        version = env!("CARGO_PKG_VERSION"),
+        node_id = node.id.0,
+        cluster_id,
+        roles = roles.join(","),
+        log_dirs = node.log_dirs.join(","),
+        metadata_log_dir = node.metadata_log_dir,
+        listeners = bound.join(","),
+        shard_count,
+        "node starting"
+    );
+}
+
+/// Warns if a check is late by more than [`PAUSE_MIN`]. Otherwise the log would not explain why the node has
+/// lost its leaders.
+fn log_pause(delay: Duration) {
+    if delay >= PAUSE_MIN {
+        let pause_ms = delay.as_millis();
+        tracing::warn!(pause_ms, "node was paused: the process was stopped, swapping or starved of CPU");
+    }
 }
 
 /// The supervisor's event loop. Returns the threads to join after a clean shutdown.
@@ -221,9 +256,11 @@ async fn supervise(
     checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            // The watchdog starts when the broker is ready, because log recovery can take arbitrarily long.
-            _ = checks.tick(), if clients.is_none() => {
-                if threads.watchdog.check() && is_stopping {
+            due_at = checks.tick() => {
+                log_pause(due_at.elapsed());
+                logging::report_losses(std::time::Instant::now());
+                // The watchdog starts when the broker is ready, because log recovery can take arbitrarily long.
+                if clients.is_none() && threads.watchdog.check() && is_stopping {
                     bail!("disk stalled during shutdown; exiting without closing the logs");
                 }
             }
@@ -233,9 +270,11 @@ async fn supervise(
                     threads.monitor.sources.has_started.store(true, std::sync::atomic::Ordering::Relaxed);
                     let clients = clients.take().unwrap_or_default();
                     let bound = if clients.is_empty() { &controllers } else { &clients };
+                    let elapsed = Duration::from_nanos(clock.monotonic().0);
+                    tracing::info!(elapsed_ms = elapsed.as_millis(), "node started");
                     on_ready(Ready {
                         listeners: bound.iter().map(|it| (Arc::clone(&it.name), it.address)).collect(),
-                        elapsed: Duration::from_nanos(clock.monotonic().0),
+                        elapsed,
                     })?;
                     broker_listeners.start_accepting();
                     for listener in &mut controllers {
@@ -255,7 +294,7 @@ async fn supervise(
 }
 
 fn begin_shutdown(threads: &Threads, acceptors: &mut Acceptors, broker_listeners: &mut BrokerListeners) {
-    tracing::info!("shutting down");
+    tracing::info!("node stopping");
     // In a cluster the listeners stay open until the end, because this node may be the quorum leader.
     if !threads.has_controller_shard() {
         acceptors.stop();

@@ -41,8 +41,17 @@ pub(super) fn is_too_large(request: &NodeRequest, log: &mut LogThrottle, now: Mo
     let elements = footprint(api, version, &request.body).map_or(0, |footprint| footprint.elements);
     let is_too_large = elements > elements_max || bytes > bytes_max;
     if is_too_large && let Some(suppressed) = log.allow(now) {
-        let client = request.context.client_address;
-        tracing::warn!(%api, %client, elements, elements_max, bytes, bytes_max, suppressed, "request rejected as too large");
+        tracing::warn!(
+            %api,
+            client_id = request.context.client_id.as_deref(),
+            address = %request.context.client_address,
+            elements,
+            elements_max,
+            bytes,
+            bytes_max,
+            suppressed,
+            "request rejected as too large"
+        );
     }
     is_too_large
 }

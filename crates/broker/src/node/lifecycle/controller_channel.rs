@@ -326,7 +326,7 @@ impl Node {
     fn lifecycle_event(&mut self, event: LifecycleEvent) -> Result<(), NodeFailure> {
         match event {
             LifecycleEvent::Registered { broker_epoch } => {
-                tracing::info!(broker_epoch, "registered with the controller");
+                tracing::debug!(broker_epoch, "registered with the controller");
                 self.broker_epoch = broker_epoch;
                 self.write_incarnation_files();
                 Ok(())

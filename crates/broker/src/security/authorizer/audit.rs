@@ -2,7 +2,6 @@
 //!
 //! Source: Kafka `StandardAuthorizerData.logAuditMessage`.
 
-use std::fmt::{self, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -18,8 +17,6 @@ pub(crate) const TARGET: &str = "kafka.authorizer.logger";
 /// Maximum number of denials that one shard, or the node, logs in an [`INTERVAL`].
 const DENIALS_MAX: u32 = 200;
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum number of logged characters of a value that contains text from a client.
-const CHARS_MAX: usize = 400;
 
 /// The subject of one decision.
 pub(super) struct Event<'a> {
@@ -52,12 +49,13 @@ macro_rules! log {
         tracing::event!(
             target: TARGET,
             $level,
-            principal = %Quoted(&$event.context.principal),
+            principal = $event.context.principal.to_string(),
             operation = %$event.operation.name(),
             host = %$event.context.client_address.to_canonical(),
-            resource = %Quoted(format_args!("{}:{}", $event.resource_type.name(), $event.name.unwrap_or("*"))),
+            resource = format!("{}:{}", $event.resource_type.name(), $event.name.unwrap_or("*")),
             api = %$event.context.api_key,
-            rule = %Quoted($rule),
+            client_id = $event.context.client_id.as_deref(),
+            rule = $rule.to_string(),
             "operation {}",
             if $rule.is_allowed() { "allowed" } else { "denied" }
         )
@@ -108,27 +106,9 @@ impl AuditLog {
     }
 }
 
-/// A value in quotes, escaped and truncated, so that a client can neither forge log lines nor fill the disk.
-struct Quoted<T>(T);
-
-impl<T: fmt::Display> fmt::Display for Quoted<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = self.0.to_string();
-        let end = text.char_indices().nth(CHARS_MAX).map_or(text.len(), |(index, _)| index);
-        write!(f, "{:?}", &text[..end])?;
-        if end < text.len() { f.write_char('…') } else { Ok(()) }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn text_from_client_is_escaped_and_truncated() {
-        assert_eq!(Quoted("a\n\"b\u{1b}").to_string(), r#""a\n\"b\u{1b}""#);
-        assert_eq!(Quoted("é".repeat(32_000)).to_string(), format!("\"{}\"…", "é".repeat(CHARS_MAX)));
-    }
 
     #[test]
     fn flood_of_denials_is_limited_and_counted() {

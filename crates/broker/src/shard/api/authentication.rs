@@ -154,8 +154,8 @@ fn defer(apis: &mut Apis<'_>, request: LoginRequest, action: Action, now: Now) {
         }
         Action::Fail { response, reason } => {
             if let Some(suppressed) = apis.state.logins.failure_log.allow(now.mono) {
-                let (peer, listener) = (request.remote_addr, &*request.listener);
-                tracing::warn!(%peer, listener, reason, suppressed, "authentication failed");
+                let (address, listener) = (request.remote_addr, &*request.listener);
+                tracing::warn!(%address, listener, reason, suppressed, "authentication failed");
             }
             let deadline = now.mono + request.session.lock().failure_delay();
             park(apis, connection, DelayedLogin::Failure(request.id, response), deadline);

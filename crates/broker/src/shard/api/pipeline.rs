@@ -56,8 +56,7 @@ pub(crate) fn process(
 ) -> Dispatch {
     let dispatch = run_stages(apis, connection, request, frame, sink, now).unwrap_or_else(|error| {
         if let Some(suppressed) = apis.state.rejection_log.allow(now.mono) {
-            let peer = connection.remote_addr();
-            tracing::warn!(%peer, %error, suppressed, "request rejected; closing the connection");
+            log_rejection(connection, frame, &error, suppressed);
         }
         Dispatch::Close
     });
@@ -65,6 +64,20 @@ pub(crate) fn process(
         complete(apis.state, request, dispatch);
     }
     dispatch
+}
+
+/// Logs a request that gets no response, with as much of its header as can be decoded.
+fn log_rejection(connection: &ConnectionState, frame: &[u8], reason: &RequestError, suppressed: u64) {
+    let head = frame::decode_request_head(frame).ok();
+    tracing::warn!(
+        api = head.as_ref().map(|head| tracing::field::display(head.api_key)),
+        version = head.as_ref().map(|head| head.api_version),
+        client_id = head.as_ref().and_then(|head| head.client_id.as_deref()),
+        address = %connection.remote_addr(),
+        reason = reason.to_string(),
+        suppressed,
+        "request rejected; closing the connection"
+    );
 }
 
 /// Runs the stages from authentication to the handler.

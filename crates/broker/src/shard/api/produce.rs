@@ -23,6 +23,7 @@ use super::delayed::DelayedOperation;
 use super::metadata::{self, LeaderEndpoint};
 use super::verification::VerificationResult;
 use crate::config::internal_topics;
+use crate::request::rejection_log::Cause;
 use crate::request::response::{Dispatch, FrameWriter, ResponseSink};
 use crate::request::{RequestOrigin, ShardId};
 use crate::security::access::Access;
@@ -224,6 +225,9 @@ fn build_response(
     outcomes: &[Outcome],
     sink: &mut ResponseSink,
 ) -> Dispatch {
+    if let Some(failed) = outcomes.iter().find(|outcome| outcome.response.error_code != 0) {
+        cx.rejections.record(&origin.context, failed.response.error_code.into(), || failed.cause(cx));
+    }
     if acks == 0 {
         // Without a response, closing the connection is the only way to report an error.
         let is_failed = outcomes.iter().any(|outcome| outcome.response.error_code != 0);
@@ -539,6 +543,25 @@ fn respond(cx: &mut ShardContext, delayed: DelayedProduce) {
 }
 
 impl Outcome {
+    /// Describes the error of a failed outcome for the log.
+    fn cause(&self, cx: &ShardContext) -> Cause {
+        let topic = match &self.topic {
+            TopicKey::Name(name) => name.to_string(),
+            TopicKey::Id(id) => cx.image.topics.by_id(*id).map_or(id.to_string(), |it| it.name.to_string()),
+        };
+        let reason = self.response.error_message.clone().or_else(|| {
+            Some(match ErrorCode::from(self.response.error_code) {
+                ErrorCode::MESSAGE_TOO_LARGE => "the batch exceeds the topic's max.message.bytes".to_owned(),
+                ErrorCode::NOT_ENOUGH_REPLICAS => {
+                    let count = cx.image.topics.partition(self.id)?.isr.len();
+                    format!("the ISR has {count} replicas, fewer than the topic's min.insync.replicas")
+                }
+                _ => return None,
+            })
+        });
+        Cause { partition: Some(format!("{topic}-{}", self.id.partition)), reason }
+    }
+
     fn fail(&mut self, error: ErrorCode) {
         self.response = rejected(self.id.partition, error);
     }

@@ -182,7 +182,17 @@ pub(crate) fn retry_waiting(apis: &mut Apis<'_>, now: Now) {
             return;
         }
         if now.mono.since(since) > WAIT_TIMEOUT {
-            tracing::warn!(?connection, "request timed out waiting for memory; closing the connection");
+            if let Some(waiting) =
+                apis.state.request_memory.waiting.get(&connection).and_then(VecDeque::front)
+            {
+                let context = &waiting.request.origin.context;
+                tracing::warn!(
+                    api = %context.api_key,
+                    client_id = context.client_id.as_deref(),
+                    address = %context.client_address,
+                    "request timed out waiting for memory; closing the connection"
+                );
+            }
             close(apis, connection);
         }
     }

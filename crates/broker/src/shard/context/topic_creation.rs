@@ -13,6 +13,7 @@ use ottla_protocol::time::Monotonic;
 
 use super::ShardContext;
 use crate::config::internal_topics;
+use crate::log_throttle::LogThrottle;
 use crate::request::RequestContext;
 use crate::shard::rpc::outbound::{Creation, OutboundRequestKind};
 
@@ -27,6 +28,8 @@ pub(crate) struct TopicCreation {
     in_flight: BTreeSet<String>,
     /// Expiry and error message, by topic name.
     failures: BTreeMap<String, (Monotonic, String)>,
+    /// One for each internal topic, and one for all other topics.
+    failure_logs: [LogThrottle; 4],
 }
 
 impl TopicCreation {
@@ -53,17 +56,53 @@ impl TopicCreation {
     ) {
         self.in_flight.remove(&creation.topic);
         let result = response.and_then(|response| response.topics.into_iter().next());
-        let (Some(ttl), Some(result)) = (creation.failure_ttl, result) else { return };
-        let error = ErrorCode::from(result.error_code);
+        let error = result.as_ref().map_or(ErrorCode::REQUEST_TIMED_OUT, |it| it.error_code.into());
         if matches!(error, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS) {
             return;
         }
+        let ttl = creation.failure_ttl.filter(|_| result.is_some());
+        let message = result.and_then(|result| result.error_message).filter(|text| !text.is_empty());
+        let message = message.unwrap_or_else(|| error.message().to_owned());
+        self.log_failure(&creation.topic, error, &message, now);
+        let Some(ttl) = ttl else { return };
         self.expire_failures(now);
         if self.failures.len() < FAILURES_MAX {
-            let message = result.error_message.filter(|text| !text.is_empty());
-            let message = message.unwrap_or_else(|| error.message().to_owned());
             self.failures.insert(creation.topic, (now + ttl, message));
         }
+    }
+
+    /// Logs a failed creation. Its client sees only a retriable error, and so appears to hang.
+    fn log_failure(&mut self, topic: &str, error: ErrorCode, reason: &str, now: Monotonic) {
+        let [offsets, transactions, share_states, others] = &mut self.failure_logs;
+        let (log, users, key) = match topic {
+            internal_topics::CONSUMER_OFFSETS => (offsets, "groups", "offsets.topic.replication.factor"),
+            internal_topics::TRANSACTION_STATE => {
+                (transactions, "transactional producers", "transaction.state.log.replication.factor")
+            }
+            internal_topics::SHARE_GROUP_STATE => {
+                (share_states, "share groups", "share.coordinator.state.topic.replication.factor")
+            }
+            _ => {
+                if let Some(suppressed) = others.allow(now) {
+                    tracing::warn!(topic, %error, reason, suppressed, "cannot create a topic automatically");
+                }
+                return;
+            }
+        };
+        let Some(suppressed) = log.allow(now) else { return };
+        let remedy = match error {
+            ErrorCode::INVALID_REPLICATION_FACTOR => Some(format!("start more brokers, or lower {key}")),
+            ErrorCode::REQUEST_TIMED_OUT => Some("check that a majority of the controllers runs".to_owned()),
+            _ => None,
+        };
+        tracing::warn!(
+            topic,
+            %error,
+            reason,
+            remedy,
+            suppressed,
+            "cannot create an internal topic: all {users} hang until it exists"
+        );
     }
 
     /// Returns `false` if the creation is already in flight, or too many others are. The client retries then.

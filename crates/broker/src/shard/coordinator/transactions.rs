@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use ottla_coordinator::transaction::{
-    AppendToken, Effect, Input, MarkerOutcome, MarkerToken, Markers, RequestToken, TopicPartition,
-    TransactionCoordinator, TransactionRequest, TransactionResponse,
+    AbortCause, AbortedTransaction, AppendToken, Effect, Input, MarkerOutcome, MarkerToken, Markers,
+    RequestToken, TopicPartition, TransactionCoordinator, TransactionRequest, TransactionResponse,
 };
 use ottla_metadata::features::TRANSACTION_VERSION;
 use ottla_protocol::error::ErrorCode;
@@ -145,11 +145,42 @@ impl Coordinator for TransactionCoordinator {
             Effect::WriteMarkers { token, markers } => {
                 runtime.write_markers(cx, partition, token, &markers, now)
             }
+            Effect::LogAbort(aborted) => runtime.log_abort(&aborted, now),
         }
     }
 }
 
 impl CoordinatorRuntime {
+    fn log_abort(&mut self, aborted: &AbortedTransaction, now: Now) {
+        let TopicPartition { topic, partition } = &aborted.first_partition;
+        macro_rules! log {
+            ($level:ident, $($rest:tt)*) => {
+                tracing::$level!(
+                    transactional_id = &*aborted.transactional_id,
+                    producer_id = aborted.producer_id.0,
+                    duration_ms = aborted.duration_ms,
+                    partition_count = aborted.partition_count,
+                    first_partition = format!("{topic}-{partition}"),
+                    $($rest)*
+                )
+            };
+        }
+        match aborted.cause {
+            AbortCause::TimedOut => {
+                log!(warn, timeout_ms = aborted.timeout_ms, "transaction aborted: it timed out")
+            }
+            AbortCause::Fenced => {
+                log!(warn, "transaction aborted: a new producer has fenced the previous one")
+            }
+            // An application may abort as often as it commits.
+            AbortCause::Requested => {
+                if let Some(suppressed) = self.abort_log.allow(now.mono) {
+                    log!(info, suppressed, "transaction aborted by its producer");
+                }
+            }
+        }
+    }
+
     /// Passes the cluster's current `transaction.version` to the transaction coordinators.
     pub(super) fn update_transaction_version(&mut self, cx: &ShardContext, now: Now) {
         let level = cx.image.features.level(TRANSACTION_VERSION);

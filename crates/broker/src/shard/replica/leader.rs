@@ -196,7 +196,9 @@ impl ReplicaManager {
                     leader.on_alter_partition_success(result.partition_epoch, isr, now.mono);
                 }
                 Err(error) => {
-                    tracing::info!(partition = %id, %error, "AlterPartition rejected; ISR unchanged");
+                    // The proposal has lost a race, or the failure of the whole request is logged above.
+                    let name = format_args!("{}-{}", partition.topic, id.partition);
+                    tracing::debug!(partition = %name, %error, "AlterPartition rejected; ISR unchanged");
                     is_rejected = true;
                     leader.on_alter_partition_error(error, now.mono);
                 }

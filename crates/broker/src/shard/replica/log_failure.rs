@@ -16,10 +16,10 @@ impl ReplicaManager {
     /// append may succeed. Any other error takes the log directory offline.
     pub(crate) fn append_failed(&mut self, cx: &mut ShardContext, id: PartitionId, error: &StorageError) {
         if error.is_full() {
-            tracing::warn!(partition = %id, %error, "append failed: the disk is full");
+            tracing::warn!(partition = self.name_of(id), %error, "append failed: the disk is full");
             self.resign(cx, id);
         } else if error.is_out_of_files() {
-            tracing::warn!(partition = %id, %error, "append failed: too many open files");
+            tracing::warn!(partition = self.name_of(id), %error, "append failed: too many open files");
         } else {
             self.fail_directory(cx, id, error);
         }

@@ -328,7 +328,8 @@ fn start(
     let mut active = match SharePartition::new(state, start_offset, leader_epoch, limits) {
         Ok(active) => Box::new(active),
         Err(error) => {
-            tracing::error!(partition = %key.id, group = &*key.group, %error, "failed to load share partition");
+            let (partition, group) = (partition.name(), &*key.group);
+            tracing::error!(partition, group, %error, "failed to load share partition");
             return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_SERVER_ERROR));
         }
     };

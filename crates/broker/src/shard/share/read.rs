@@ -188,7 +188,7 @@ fn read_one(
     let deadline = active.poll_deadline();
     share.share_partitions.deadline = share.share_partitions.deadline.min(deadline);
     read.map_err(|error| {
-        tracing::error!(partition = %id, %error, "read for a share group failed");
+        tracing::error!(partition = partition.name(), %error, "read for a share group failed");
         share_error(ErrorCode::KAFKA_STORAGE_ERROR)
     })
 }
