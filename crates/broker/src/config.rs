@@ -6,3 +6,4 @@ pub mod log_levels;
 pub mod source;
 
 pub use ottla_metadata::config::*;
+pub use ottla_metadata::topic_name::is_internal as is_internal_topic;

@@ -30,6 +30,7 @@ use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
 use ottla_protocol::random::{Random, SecretRandom};
 use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::PartitionId;
 use ottla_storage::io::Disk;
 
 use crate::budget::BrokerBudgets;
@@ -61,8 +62,11 @@ mod replica;
 mod rpc;
 mod share;
 
-pub use context::Identity;
+pub use context::{Identity, owner_of};
 pub use log_manager::dirs::LogDirs;
+pub use replica::snapshot::{
+    LogDirSnapshot, LogManagerSnapshot, LogSnapshot, OpenTransaction, ReplicaSnapshot,
+};
 pub use replica::status::ReplicaStatus;
 pub use rpc::{InterShardEnvelope, ShardEffect};
 
@@ -342,6 +346,18 @@ impl Shard {
     /// Returns the status of every replica whose log is open, in no particular order.
     pub fn replica_statuses(&self) -> impl Iterator<Item = ReplicaStatus> + '_ {
         self.replicas.statuses()
+    }
+
+    /// Returns the state of one replica. It opens no log and accesses no file.
+    #[must_use]
+    pub fn replica_snapshot(&self, id: PartitionId) -> ReplicaSnapshot {
+        self.replicas.snapshot(id)
+    }
+
+    /// Returns the state of the log directories, of recovery and of the cleaner. It accesses no file.
+    #[must_use]
+    pub fn log_manager_snapshot(&self) -> LogManagerSnapshot {
+        self.replicas.log_manager_snapshot()
     }
 
     fn apis(&mut self) -> Apis<'_> {

@@ -58,6 +58,7 @@ queries! {
     Disks(DisksQuery) -> Vec<DiskReport>;
     Topics(TopicsQuery) -> Listing<TopicSummary>;
     TopicUsage(TopicUsageQuery) -> Vec<TopicUsage>;
+    TopicLoad(TopicLoadQuery) -> Vec<TopicLoad>;
     Replicas(ReplicasQuery) -> Vec<ReplicaReport>;
     Groups(GroupsQuery) -> Listing<GroupSummary>;
     Group(GroupQuery) -> Option<GroupReport>;

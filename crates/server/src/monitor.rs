@@ -53,9 +53,9 @@ impl Monitor {
         tokio::join!(
             repeat(interval, async || {
                 self.traffic.sample(&self).await;
-                self.partitions.sample(&self).await;
                 self.clients.sample(&self).await;
             }),
+            repeat(interval, async || self.partitions.sample(&self).await),
             repeat(interval, async || self.groups.sample(&self).await),
             self.serve(queries),
         );
@@ -99,9 +99,10 @@ impl Monitor {
             AnyQuery::Events(query) => json(query, &events::recent(viewer, query)?),
 
             AnyQuery::Cluster(query) => json(query, &partitions.cluster(self, viewer)?),
-            AnyQuery::Disks(query) => json(query, &partitions.disks(viewer)?),
+            AnyQuery::Disks(query) => json(query, &partitions.disks(self, viewer)?),
             AnyQuery::Topics(query) => json(query, &partitions.topics(self, viewer, query)?),
             AnyQuery::TopicUsage(query) => json(query, &partitions.usage(self, viewer, query)?),
+            AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),
             AnyQuery::Replicas(query) => json(query, &partitions.replicas(self, viewer, query)?),
 
             AnyQuery::Groups(query) => json(query, &groups.list(viewer, query)?),

@@ -273,6 +273,12 @@ impl Log {
         self.producers.summaries()
     }
 
+    /// Returns the state of the producer whose open transaction has the lowest first offset.
+    #[must_use]
+    pub fn oldest_open_transaction(&self) -> Option<ProducerSummary> {
+        self.producers.oldest_open_transaction()
+    }
+
     /// Number of producers that the log has state for.
     #[must_use]
     pub fn producer_count(&self) -> usize {

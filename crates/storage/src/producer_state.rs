@@ -149,6 +149,17 @@ impl ProducerEntry {
         }
     }
 
+    fn summary(&self, producer_id: ProducerId) -> ProducerSummary {
+        ProducerSummary {
+            producer_id,
+            producer_epoch: self.epoch,
+            last_sequence: self.last_sequence(),
+            last_timestamp: self.last_timestamp,
+            coordinator_epoch: self.coordinator_epoch,
+            transaction_first_offset: self.transaction_first_offset,
+        }
+    }
+
     fn is_expired(&self, now: Timestamp, expiration_ms: i64) -> bool {
         self.transaction_first_offset.is_none()
             && now.0.saturating_sub(self.last_timestamp.0) >= expiration_ms
@@ -373,15 +384,12 @@ impl ProducerStates {
     }
 
     pub(crate) fn summaries(&self) -> Vec<ProducerSummary> {
-        let summary = |(producer_id, entry): (ProducerId, &ProducerEntry)| ProducerSummary {
-            producer_id,
-            producer_epoch: entry.epoch,
-            last_sequence: entry.last_sequence(),
-            last_timestamp: entry.last_timestamp,
-            coordinator_epoch: entry.coordinator_epoch,
-            transaction_first_offset: entry.transaction_first_offset,
-        };
-        self.entries().map(summary).collect()
+        self.entries().map(|(producer_id, entry)| entry.summary(producer_id)).collect()
+    }
+
+    pub(crate) fn oldest_open_transaction(&self) -> Option<ProducerSummary> {
+        let (_, producer_id) = self.ongoing.first_key_value()?;
+        Some(self.producers.get(producer_id)?.summary(*producer_id))
     }
 }
 

@@ -85,9 +85,7 @@ impl ShardContext {
             return ShardId(0);
         }
         let Some(topic) = self.image.topics.by_id(id.topic_id) else { return self.id };
-        let first = FxBuildHasher.hash_one(&*topic.name) >> 32;
-        let index = first + u64::from(id.partition.cast_unsigned());
-        ShardId((index % u64::from(self.shard_count)) as u16)
+        owner_of(&topic.name, id.partition, self.shard_count)
     }
 
     /// Returns the rights of a request's client under the current ACLs.
@@ -245,6 +243,13 @@ impl ShardContext {
         };
         self.rpc.send_to_peer(self.broker_address(broker), channel, body, timeout, kind);
     }
+}
+
+/// Returns the shard that owns a partition's replica on a broker with `shard_count` data shards.
+#[must_use]
+pub fn owner_of(topic: &str, partition: i32, shard_count: u16) -> ShardId {
+    let index = (FxBuildHasher.hash_one(topic) >> 32) + u64::from(partition.cast_unsigned());
+    ShardId((index % u64::from(shard_count.max(1))) as u16)
 }
 
 /// Converts a configured time in milliseconds. A negative one counts as 0.

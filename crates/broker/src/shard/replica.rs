@@ -42,6 +42,7 @@ mod recovery;
 mod reports;
 mod resignation;
 mod shutdown;
+pub(crate) mod snapshot;
 pub(crate) mod status;
 mod tiered;
 pub(crate) mod verification;

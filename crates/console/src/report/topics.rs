@@ -152,3 +152,29 @@ pub struct ReplicaReport {
     /// Records that are appended.
     pub records_in_rate: f64,
 }
+
+/// A query for the recent appends to the partitions that the node leads.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TopicLoadQuery {
+    /// The names. An empty list selects the topics with the node's busiest partitions, except internal ones.
+    pub topics: Vec<String>,
+}
+
+/// The records appended to one node's partitions of a topic, in the last two windows of 12 samples.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TopicLoad {
+    /// The name.
+    pub topic: String,
+    /// Number of partitions of the whole topic.
+    pub partition_count: usize,
+    /// Number of partitions that the node has led throughout both windows. The rates count only these.
+    pub measured_count: usize,
+    /// The sum of their mean rates.
+    pub total_rate: f64,
+    /// The index of the partition with the highest `busiest_rate`.
+    pub busiest_partition: i32,
+    /// Its rate in the window in which it was lower, so that a burst does not count.
+    pub busiest_rate: f64,
+    /// Its part of `total_rate`.
+    pub busiest_mean_rate: f64,
+}

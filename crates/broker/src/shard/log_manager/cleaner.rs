@@ -43,6 +43,8 @@ const SWAP_BACKOFF: Duration = Duration::from_millis(100);
 pub(crate) struct LogCleaner {
     /// Time of the next scan for the dirtiest log.
     next_scan: Monotonic,
+    /// Time of the last scan, or of the start.
+    last_scan: Monotonic,
     rounds: BTreeMap<PartitionId, Round>,
     /// Cancelled rounds whose slice is still running. Its result must not touch a new log of the partition.
     cancelled: BTreeSet<PartitionId>,
@@ -66,7 +68,7 @@ enum Round {
 
 impl LogCleaner {
     pub(crate) fn new(now: Monotonic, config: &LogManagerConfig) -> Self {
-        Self { next_scan: now + backoff(config), ..Self::default() }
+        Self { next_scan: now + backoff(config), last_scan: now, ..Self::default() }
     }
 
     /// Applies a changed config at once: the pause that the old backoff began may last for hours.
@@ -110,6 +112,16 @@ impl LogCleaner {
 }
 
 impl LogManager {
+    /// Returns the time of the last scan for a log to compact.
+    pub(crate) fn last_cleaner_scan(&self) -> Monotonic {
+        self.cleaner.last_scan
+    }
+
+    /// Returns `true` if a compaction of the log has failed, so that the cleaner skips the log.
+    pub(crate) fn is_uncleanable(&self, id: PartitionId) -> bool {
+        self.cleaner.uncleanable.contains(&id)
+    }
+
     /// Resumes the paused rounds that are due, and scans for the next log to compact.
     pub(crate) fn tick_cleaner(
         &mut self,
@@ -127,6 +139,7 @@ impl LogManager {
             }
         }
         while self.cleaner.next_scan <= now.mono {
+            self.cleaner.last_scan = now.mono;
             self.cleaner.next_scan = now.mono + backoff(&cx.config.log_manager);
             if self.clean_dirtiest(cx, logs, is_moving, now)
                 && self.cleaner.rounds.len() < Self::cleaner_threads(cx)

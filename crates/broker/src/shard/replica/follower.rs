@@ -323,6 +323,7 @@ impl ReplicaManager {
     /// Adopts the leader's high watermark and log start offset, clamped to the local log.
     fn follow_watermarks(&mut self, id: PartitionId, high_watermark: Offset, log_start: Offset) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
+        partition.leader_high_watermark = high_watermark;
         let Some(log) = partition.log_if_open() else { return };
         let bounds = (log.log_start_offset(), log.log_end_offset());
         let high_watermark = follower::high_watermark(high_watermark, bounds);

@@ -107,6 +107,8 @@ pub(crate) struct Partition {
     pub copied_up_to: Option<Offset>,
     /// After a resignation, the replica does not fetch before this time unless its disk has free space again.
     pub fetch_paused_until: Monotonic,
+    /// The leader's high watermark in the last response to this follower's fetch.
+    pub leader_high_watermark: Offset,
 }
 
 /// The delayed requests of a partition.
@@ -156,6 +158,7 @@ impl Partition {
             verifications: Verifications::default(),
             copied_up_to: None,
             fetch_paused_until: Monotonic(0),
+            leader_high_watermark: Offset::ZERO,
         }
     }
 

@@ -1,0 +1,132 @@
+//! Snapshots of a shard's replicas and log directories, for the node's monitor. Taking one opens no log and
+//! accesses no file.
+
+use std::path::PathBuf;
+
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::{Offset, PartitionId, ProducerId};
+
+use super::ReplicaManager;
+use super::partition::LogState;
+
+/// The state of one replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReplicaSnapshot {
+    /// The shard has no such replica, or has not opened its log yet.
+    Unknown,
+    /// The log is unusable: its directory has failed, or it is corrupt.
+    Offline,
+    /// The log is open.
+    Open(LogSnapshot),
+}
+
+/// The offsets and sizes of a replica whose log is open.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogSnapshot {
+    /// `true` if the replica is the leader.
+    pub is_leader: bool,
+    /// `true` if a compaction has failed, so that the cleaner skips the log.
+    pub is_uncleanable: bool,
+    /// Index in [`LogManagerSnapshot::dirs`].
+    pub log_dir: u32,
+    /// Number of segments.
+    pub segment_count: u32,
+    /// Number of producers that the log has state for.
+    pub producer_count: u32,
+    /// Size of all batches in bytes.
+    pub size: u64,
+    /// The first readable offset.
+    pub log_start_offset: Offset,
+    /// The offset of the next append.
+    pub log_end_offset: Offset,
+    /// Offset below which the replica knows every record to be committed.
+    pub high_watermark: Offset,
+    /// Offset below which no transaction is undecided.
+    pub last_stable_offset: Offset,
+    /// Number of committed offsets that a follower lacked after its last fetch. It is 0 for a leader.
+    pub follower_lag: u64,
+    /// The open transaction with the lowest first offset. It is boxed because most logs have none.
+    pub oldest_transaction: Option<Box<OpenTransaction>>,
+}
+
+/// A transaction without a marker in a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OpenTransaction {
+    /// The producer.
+    pub producer_id: ProducerId,
+    /// Offset of the transaction's first record in the log.
+    pub first_offset: Offset,
+    /// Sequence number of its last record. It changes while the producer keeps writing.
+    pub last_sequence: i32,
+}
+
+/// The state of a shard's log directories and of the background work on them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogManagerSnapshot {
+    /// The log directories, in the same order on every shard.
+    pub dirs: Vec<LogDirSnapshot>,
+    /// Number of logs that have not been opened yet after an unclean shutdown.
+    pub unrecovered_count: usize,
+    /// Time of the cleaner's last scan for a log to compact, or of the shard's start.
+    pub last_cleaner_scan: Monotonic,
+}
+
+/// The state of one log directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogDirSnapshot {
+    /// The absolute path.
+    pub path: PathBuf,
+    /// `true` if the directory has failed. It is not used until the broker restarts.
+    pub is_offline: bool,
+    /// `true` if a job in the directory is overdue.
+    pub is_stalled: bool,
+}
+
+impl ReplicaManager {
+    /// Returns the state of a replica. O(segments).
+    pub(crate) fn snapshot(&self, id: PartitionId) -> ReplicaSnapshot {
+        let Some(partition) = self.partitions.get(&id) else { return ReplicaSnapshot::Unknown };
+        let log = match partition.log_state() {
+            _ if !partition.is_online() => return ReplicaSnapshot::Offline,
+            LogState::Open(log) => log,
+            LogState::Closed { .. } | LogState::Offline => return ReplicaSnapshot::Unknown,
+        };
+        let narrow = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        let lag = partition.leader_high_watermark.0.saturating_sub(log.log_end_offset().0);
+        let oldest_transaction = log.oldest_open_transaction().and_then(|producer| {
+            Some(Box::new(OpenTransaction {
+                producer_id: producer.producer_id,
+                first_offset: producer.transaction_first_offset?,
+                last_sequence: producer.last_sequence,
+            }))
+        });
+        ReplicaSnapshot::Open(LogSnapshot {
+            is_leader: partition.is_leader,
+            is_uncleanable: self.logs.is_uncleanable(id),
+            log_dir: narrow(partition.log_dir),
+            segment_count: narrow(log.segment_count()),
+            producer_count: narrow(log.producer_count()),
+            size: log.size(),
+            log_start_offset: log.log_start_offset(),
+            log_end_offset: log.log_end_offset(),
+            high_watermark: partition.high_watermark,
+            last_stable_offset: log.last_stable_offset(partition.high_watermark),
+            follower_lag: if partition.is_leader { 0 } else { u64::try_from(lag).unwrap_or(0) },
+            oldest_transaction,
+        })
+    }
+
+    /// Returns the state of the log directories. O(directories).
+    pub(crate) fn log_manager_snapshot(&self) -> LogManagerSnapshot {
+        let dirs = self.logs.dirs().iter().map(|dir| LogDirSnapshot {
+            path: dir.path.clone(),
+            is_offline: dir.is_offline,
+            is_stalled: dir.is_stalled,
+        });
+        LogManagerSnapshot {
+            dirs: dirs.collect(),
+            unrecovered_count: if self.is_recovering { self.unopened.len() } else { 0 },
+            last_cleaner_scan: self.logs.last_cleaner_scan(),
+        }
+    }
+}
