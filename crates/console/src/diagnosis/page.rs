@@ -1,0 +1,81 @@
+//! The page of the diagnosis, and the findings on other pages.
+
+use maud::{Markup, Render, html};
+
+use super::{Health, Model, load};
+use crate::report::{Finding, Severity, Subject};
+use crate::view::{self, Icon, ListParams, Page, Section, Tone, prose};
+use crate::{HttpError, Session};
+
+pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup, HttpError> {
+    let Model { health, findings } = load(&session, &params).await?;
+    let body = html! {
+        (banner(&health, ""))
+        @for item in &findings.items { (finding(item, true)) }
+        @if findings.total == 0 && !params.filter.is_empty() {
+            (view::card("", view::empty_state(Icon::Search, "No finding matches the filter", "")))
+        } @else if findings.total == 0 {
+            (view::card("", view::empty_state(Icon::Pulse, "No findings", prose(
+                "Each node keeps checking for stalled and slow consumers, rebalance loops, hung \
+                 transactions, skewed partitions, throttled clients, filling disks and missing replicas. \
+                 `ottla diagnose` shows the same in a terminal.",
+            ))))
+        }
+        (view::pager(&params, findings.total))
+    };
+    Ok(Page::new(&session, Section::Diagnosis, "Diagnosis")
+        .subtitle(html! { "Problems, with their evidence and a remedy" })
+        .render(html! { (view::filter_box(&params, "Filter findings")) (view::live("findings", body)) }))
+}
+
+/// Returns the state of the cluster in one sentence, followed by `details`.
+pub(crate) fn banner(health: &Health, details: impl Render) -> Markup {
+    let tone = match health.severity {
+        Some(severity) if health.has_problems() => tone(severity),
+        _ if health.is_complete => Tone::Good,
+        _ => Tone::Neutral,
+    };
+    view::notice(tone, html! { strong { (health.summary) } (details) })
+}
+
+/// Returns the card of a finding. `has_link` adds a link to the page of its subject.
+pub(crate) fn finding(finding: &Finding, has_link: bool) -> Markup {
+    let severity = match finding.severity {
+        Severity::Notice => "Notice",
+        Severity::Warning => "Warning",
+        Severity::Critical => "Critical",
+    };
+    html! {
+        article.card.finding {
+            header {
+                (view::badge(tone(finding.severity), severity))
+                h2 { (prose(&finding.summary)) }
+                @if let Some((label, url)) = subject_page(&finding.subject).filter(|_| has_link) {
+                    a.button.small href=(url) { (label) }
+                }
+            }
+            dl {
+                div { dt { "Evidence" } @for line in &finding.evidence { dd { (prose(line)) } } }
+                div { dt { "Remedy" } dd { (prose(&finding.remedy)) } }
+            }
+        }
+    }
+}
+
+fn tone(severity: Severity) -> Tone {
+    match severity {
+        Severity::Notice => Tone::Info,
+        Severity::Warning => Tone::Warning,
+        Severity::Critical => Tone::Critical,
+    }
+}
+
+fn subject_page(subject: &Subject) -> Option<(&'static str, String)> {
+    match subject {
+        Subject::Cluster => None,
+        Subject::Broker(id) => Some(("View broker", format!("/brokers/{id}"))),
+        Subject::Topic(name) => Some(("View topic", view::topic_url(name))),
+        Subject::Group(id) => Some(("View group", view::group_url(id))),
+        Subject::Client(id) => Some(("View client", format!("/clients?filter={}", view::encode(id)))),
+    }
+}

@@ -1,0 +1,136 @@
+//! The model of one group: its members from Kafka's APIs, and its lag from its coordinator's monitor.
+
+use std::collections::BTreeMap;
+
+use ottla_client::{GroupDescription, GroupMember};
+use serde::Serialize;
+
+use super::{COORDINATOR_TIMEOUT, check_id};
+use crate::error::within;
+use crate::report::{
+    Finding, FindingsQuery, GroupQuery, GroupSummary, LagSample, PartitionLag, Rebalance, Subject,
+};
+use crate::view::{ListParams, Paged};
+use crate::{Cluster, HttpError, Unavailable};
+
+/// One group. The filter and the page apply to each of its lists.
+#[derive(Serialize)]
+pub(super) struct Group {
+    #[serde(flatten)]
+    pub summary: GroupSummary,
+    pub protocol_type: String,
+    pub assignor: String,
+    pub coordinator: i32,
+    pub findings: Vec<Finding>,
+    pub history: Vec<LagSample>,
+    pub partitions: Paged<Partition>,
+    pub members: Paged<Member>,
+    pub rebalances: Paged<Rebalance>,
+    pub unavailable: Vec<Unavailable>,
+}
+
+/// The progress in a partition, and the members that read it. Only a share group has several.
+#[derive(Serialize)]
+pub(super) struct Partition {
+    #[serde(flatten)]
+    pub progress: PartitionLag,
+    pub member_ids: Vec<String>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Member {
+    pub id: String,
+    pub instance_id: Option<String>,
+    pub client_id: String,
+    pub host: String,
+    /// The partition indexes, by topic.
+    pub assignment: BTreeMap<String, Vec<i32>>,
+    /// The sum over the assigned partitions whose lag is known.
+    pub lag: Option<u64>,
+}
+
+pub(super) async fn load(cluster: &Cluster, id: &str, params: &ListParams) -> Result<Group, HttpError> {
+    check_id(id)?;
+    let described = within(COORDINATOR_TIMEOUT, cluster.admin().describe_group(id)).await?;
+    let (coordinator, query) = (described.coordinator, GroupQuery { id: id.to_owned() });
+    let (report, findings) =
+        tokio::join!(cluster.query(coordinator, &query), cluster.query(coordinator, &FindingsQuery {}));
+    let failure = report.as_ref().err().or(findings.as_ref().err());
+    let unavailable = failure.map(|error| Unavailable { node: coordinator.0, reason: error.to_string() });
+    // A new group has no report until the next sample.
+    let mut report = report.ok().flatten().unwrap_or_default();
+    let mut findings = findings.unwrap_or_default();
+    findings.retain(|finding| matches!(&finding.subject, Subject::Group(group) if group == id));
+    findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+    report.rebalances.retain(|rebalance| {
+        let names = [&rebalance.member_id, &rebalance.client_id, &rebalance.host];
+        params.matches(&rebalance.cause) || names.into_iter().flatten().any(|name| params.matches(name))
+    });
+    let rebalance_count = report.rebalances.len();
+    Ok(Group {
+        members: members(&described, &report.partitions, params),
+        partitions: partitions(&described, report.partitions, params),
+        rebalances: params.select(report.rebalances, rebalance_count),
+        summary: GroupSummary {
+            id: described.id,
+            kind: described.group_type,
+            state: described.state,
+            member_count: described.members.len(),
+            ..report.summary
+        },
+        protocol_type: described.protocol_type,
+        assignor: described.assignor,
+        coordinator: coordinator.0,
+        findings,
+        history: report.history,
+        unavailable: unavailable.into_iter().collect(),
+    })
+}
+
+fn partitions(
+    group: &GroupDescription,
+    mut lags: Vec<PartitionLag>,
+    params: &ListParams,
+) -> Paged<Partition> {
+    lags.retain(|lag| params.matches(&format!("{}-{}", lag.topic, lag.partition)));
+    let total = lags.len();
+    let rows = lags.into_iter().map(|progress| Partition { progress, member_ids: Vec::new() });
+    let mut page = params.select(rows, total);
+    let mut owners: BTreeMap<_, _> = page
+        .items
+        .iter_mut()
+        .map(|row| ((row.progress.topic.as_str(), row.progress.partition), &mut row.member_ids))
+        .collect();
+    for member in &group.members {
+        for assigned in &member.assignment {
+            if let Some(ids) = owners.get_mut(&(&*assigned.topic, assigned.partition)) {
+                ids.push(member.id.clone());
+            }
+        }
+    }
+    page
+}
+
+fn members(group: &GroupDescription, lags: &[PartitionLag], params: &ListParams) -> Paged<Member> {
+    let lags: BTreeMap<_, _> = lags.iter().map(|it| ((it.topic.as_str(), it.partition), it.lag)).collect();
+    let is_match = |it: &&GroupMember| [&it.id, &it.client_id, &it.host].iter().any(|it| params.matches(it));
+    let mut members: Vec<_> = group.members.iter().filter(is_match).collect();
+    members.sort_by_key(|member| (&member.client_id, &member.id));
+    let describe = |member: &&GroupMember| {
+        let mut assignment = BTreeMap::<String, Vec<i32>>::new();
+        for assigned in &member.assignment {
+            assignment.entry(assigned.topic.to_string()).or_default().push(assigned.partition);
+        }
+        assignment.values_mut().for_each(|indexes| indexes.sort_unstable());
+        let known = member.assignment.iter().filter_map(|it| *lags.get(&(&*it.topic, it.partition))?);
+        Member {
+            id: member.id.clone(),
+            instance_id: member.instance_id.clone(),
+            client_id: member.client_id.clone(),
+            host: member.host.trim_start_matches('/').to_owned(),
+            assignment,
+            lag: known.reduce(u64::saturating_add),
+        }
+    };
+    params.select(members.iter().map(describe), members.len())
+}

@@ -1,0 +1,125 @@
+//! The page that previews and confirms a reset. It is not live, so that the offsets stay as they were read.
+
+use axum::extract::Query;
+use maud::{Markup, html};
+use serde_json::json;
+
+use super::reset::{Change, Options, Plan, preview};
+use crate::Session;
+use crate::report::GroupQuery;
+use crate::view::Column::{Number, Text};
+use crate::view::format::{self, count, optional};
+use crate::view::{self, Action, Page, Section, Tone, field};
+
+const TARGETS: [(&str, &str); 5] = [
+    ("earliest", "The earliest offset"),
+    ("latest", "The latest offset"),
+    ("time", "A point in time"),
+    ("offset", "An offset"),
+    ("shift", "The current offset, shifted"),
+];
+
+pub(super) async fn show(session: Session, Query(options): Query<Options>) -> Markup {
+    let plan =
+        async { if options.to.is_empty() { None } else { Some(preview(&session.cluster, &options).await) } };
+    let query = GroupQuery { id: options.id.clone() };
+    let (plan, reports) = tokio::join!(plan, session.cluster.query_all(&query));
+    let report = reports.into_iter().flat_map(|all| all.results).find_map(|(_, report)| report);
+    let summary = report.map(|report| report.summary).unwrap_or_default();
+    let subtitle = html! { "Group " (view::link(&view::group_url(&options.id), &options.id)) };
+    Page::detail(&session, Section::Groups, "Reset offsets").subtitle(subtitle).render(html! {
+        @if plan.is_none() && summary.member_count > 0 {
+            (view::notice(Tone::Warning, html! {
+                "The group has " (format::plural(summary.member_count, "member")) ". Stop its consumers \
+                 first, because they would overwrite the reset."
+            }))
+        }
+        (view::card("", form(&options, &summary.topics)))
+        @match &plan {
+            Some(Ok(plan)) => (confirmation(&options.id, plan)),
+            Some(Err(error)) => (view::notice(Tone::Critical, view::prose(&view::sentence(&error.message)))),
+            None => p.muted { "Nothing changes until you confirm the preview." },
+        }
+    })
+}
+
+fn form(options: &Options, topics: &[String]) -> Markup {
+    let time = options.instant().map_or(format::now() - 3_600_000, |time| time.as_millisecond());
+    html! {
+        form.padded.fields action="/groups/reset" data-outdates="preview" autocomplete="off" {
+            input type="hidden" name="id" value=(options.id);
+            (field("Topic", "", html! {
+                input name="topic" value=(options.topic) list="topics" placeholder="All with offsets";
+            }))
+            datalist #topics { @for topic in topics { option value=(topic) {} } }
+            (field("Partition", "", html! {
+                input type="number" name="partition" min="0" value=(options.partition) placeholder="All";
+            }))
+            (field("Reset to", "", html! {
+                select name="to" {
+                    @for (value, label) in TARGETS { option value=(value) selected[options.to == value] { (label) } }
+                }
+            }))
+            div data-when="to=time" hidden {
+                (field("Local time", "", html! {
+                    input type="datetime-local" name="time" step="1" data-instant=(time) required;
+                }))
+            }
+            div data-when="to=offset" hidden {
+                (field("Offset", "", html! { input type="number" name="offset" min="0" value=(options.offset) required; }))
+            }
+            div data-when="to=shift" hidden {
+                (field("Shift by", "", html! {
+                    input type="number" name="shift" value=(options.shift) placeholder="-100" required;
+                }))
+            }
+            button.button { "Preview" }
+        }
+    }
+}
+
+fn confirmation(id: &str, plan: &Plan) -> Markup {
+    let moves = || plan.offsets.iter().filter_map(|it| Some(it.new_offset.saturating_sub(it.old_offset?)));
+    let skipped = moves().filter(|distance| *distance > 0).fold(0, i64::saturating_add);
+    let repeated = moves().filter(|distance| *distance < 0).fold(0, i64::saturating_sub);
+    let consequence = format!(
+        "The group skips {} and reads {} again, in {}.",
+        format::plural(skipped, "record"),
+        count(repeated),
+        format::plural(plan.offsets.len(), "partition")
+    );
+    let offset =
+        |it: &Change| json!({ "topic": it.topic, "partition": it.partition, "new_offset": it.new_offset });
+    let apply =
+        Action::new("Reset offsets", "POST", &format!("/api/v1/groups/reset?id={}", view::encode(id)))
+            .class("primary")
+            .body(&json!({ "offsets": plan.offsets.iter().map(offset).collect::<Vec<_>>() }))
+            .confirm(&consequence, id)
+            .done("The offsets were reset. The lag follows with the next sample.")
+            .then(&view::group_url(id));
+    let columns = [
+        Text("Topic"),
+        Number("Partition"),
+        Number("Old offset"),
+        Number("New offset"),
+        Number("Change"),
+        Number("New lag"),
+    ];
+    let rows = html! {
+        @for change in &plan.offsets {
+            @let distance = change.old_offset.map(|old| change.new_offset.saturating_sub(old));
+            tr {
+                td { (view::name(&change.topic)) }
+                td.num { (change.partition) }
+                td.num { (optional(change.old_offset, count)) }
+                td.num {
+                    @if change.is_clamped { (view::badge(Tone::Warning, "Limited to the log")) " " }
+                    strong { (count(change.new_offset)) }
+                }
+                td.num { @if distance > Some(0) { "+" } (optional(distance, count)) }
+                td.num { (optional(change.end_offset, |end| count(end.saturating_sub(change.new_offset)))) }
+            }
+        }
+    };
+    html! { div #preview { (view::card_with("Preview", html! { (consequence) (apply) }, view::table(&columns, rows))) } }
+}

@@ -1,0 +1,190 @@
+//! One broker: its traffic, disks and configs.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use ottla_client::{ConfigResource, ConfigSource};
+use ottla_protocol::types::BrokerId;
+use serde::Serialize;
+
+use super::traffic;
+use crate::error::within;
+use crate::report::{
+    BrokerReport, ClusterQuery, DiskReport, DisksQuery, HistoryQuery, NodeQuery, NodeReport, Sample,
+};
+use crate::view::Column::{Number, Text};
+use crate::view::format::{self, bytes, count, optional};
+use crate::view::{self, Chart, Page, Section, Tone, Unit};
+use crate::{Cluster, HttpError, Session, Unavailable};
+
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time until a disk is full from which the forecast is shown, in seconds.
+const FORECAST_SECONDS_MAX: f64 = 7.0 * 86_400.0;
+
+#[derive(Serialize)]
+pub(super) struct Broker {
+    #[serde(flatten)]
+    report: BrokerReport,
+    /// The process, or `None` if the broker is fenced or did not respond.
+    node: Option<NodeReport>,
+    history: Vec<Sample>,
+    disks: Vec<DiskReport>,
+    /// The configs that are not defaults, or `None` if they could not be read.
+    configs: Option<Vec<Config>>,
+    unavailable: Vec<Unavailable>,
+}
+
+#[derive(Serialize)]
+struct Config {
+    name: String,
+    /// The value, or `None` if it is sensitive.
+    value: Option<String>,
+    source: &'static str,
+}
+
+async fn load(cluster: &Cluster, id: i32) -> Result<Broker, HttpError> {
+    let brokers = cluster.query_any(&ClusterQuery {}).await?.brokers;
+    let report = brokers.into_iter().find(|broker| broker.id == id);
+    let report = report.ok_or_else(|| HttpError::not_found(format!("the cluster has no broker {id}")))?;
+    let mut broker =
+        Broker { report, node: None, history: vec![], disks: vec![], configs: None, unavailable: vec![] };
+    if broker.report.is_fenced {
+        return Ok(broker);
+    }
+    let (node, history, disks, configs) = tokio::join!(
+        cluster.query(BrokerId(id), &NodeQuery {}),
+        cluster.query(BrokerId(id), &HistoryQuery { after: 0 }),
+        cluster.query(BrokerId(id), &DisksQuery {}),
+        within(CONFIG_TIMEOUT, configs(cluster, BrokerId(id))),
+    );
+    broker.configs = configs.ok();
+    match node.and_then(|node| Ok((Some(node), history?, disks?))).map_err(HttpError::from) {
+        Ok(parts) => (broker.node, broker.history, broker.disks) = parts,
+        Err(error) if error.status == StatusCode::FORBIDDEN => return Err(error),
+        Err(error) => broker.unavailable.push(Unavailable { node: id, reason: error.message }),
+    }
+    Ok(broker)
+}
+
+async fn configs(cluster: &Cluster, id: BrokerId) -> Result<Vec<Config>, ottla_client::Error> {
+    let mut entries = cluster.admin().describe_configs(&ConfigResource::Broker(id)).await?;
+    entries.retain(|entry| entry.source != ConfigSource::Default);
+    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(entries
+        .into_iter()
+        .map(|it| Config { name: it.name, value: it.value, source: it.source.name() })
+        .collect())
+}
+
+pub(super) async fn json(session: Session, Path(id): Path<i32>) -> Result<Json<Broker>, HttpError> {
+    load(&session.cluster, id).await.map(Json)
+}
+
+pub(super) async fn show(session: Session, Path(id): Path<i32>) -> Result<Markup, HttpError> {
+    let broker = load(&session.cluster, id).await?;
+    let (report, node) = (&broker.report, broker.node.as_ref());
+    let subtitle = html! {
+        (state(report, node.is_some()))
+        span {
+            (report.listeners.join(" · "))
+            @if let Some(rack) = &report.rack { " · rack " (view::name(rack)) }
+        }
+    };
+    let busy = broker.history.iter().map(|sample| (sample.at, sample.busy_ratio));
+    let disks = html! {
+        @for disk in &broker.disks { tr { td.wrap.mono { (disk.path) } (disk_cells(disk)) } }
+    };
+    let body = html! {
+        (view::unavailable(&broker.unavailable))
+        @if report.is_fenced {
+            (view::notice(Tone::Critical, view::prose(
+                "The controller has fenced this broker, because it is stopped, unreachable or still starting. \
+                 Start it, or remove it with `ottla cluster remove`.",
+            )))
+        }
+        (view::tiles(html! {
+            (view::tile("Leaders", count(report.leader_count), html! { "Of " (format::plural(report.replica_count, "replica")) }))
+            (view::tile("Connections", optional(node, |it| count(it.connection_count)), ""))
+            (view::tile("Shards", optional(node, |it| count(it.shard_count)), ""))
+            (view::tile("Memory", optional(node, |it| bytes(it.resident_bytes)), "Resident"))
+            (view::tile("Uptime", optional(node, uptime), html! { @if let Some(node) = node { "Version " (node.version) } }))
+        }))
+        @if node.is_some() {
+            (traffic::charts(&broker.history))
+            (Chart::new("Load", Unit::Ratio).series("Time in which the shards work", busy))
+            (view::card("Disks", view::table(&[Text("Directory"), Text("Used"), Number("Logs"), Number("Free")], disks)))
+            (view::card("Configs that are set", config_table(broker.configs.as_deref())))
+        }
+    };
+    let title = format!("Broker {id}");
+    Ok(Page::detail(&session, Section::Overview, &title)
+        .subtitle(subtitle)
+        .render(view::live("broker", body)))
+}
+
+fn config_table(configs: Option<&[Config]>) -> Markup {
+    let Some(configs) = configs else {
+        let text = "The configs could not be read. They need the right `DESCRIBE_CONFIGS` on the cluster.";
+        return html! { p.padded.muted { (view::prose(text)) } };
+    };
+    let rows = html! {
+        @for config in configs {
+            tr {
+                td.mono { (view::name(&config.name)) }
+                td.wrap {
+                    @match &config.value { Some(value) => span.mono { (value) }, None => span.muted { "Hidden" } }
+                }
+                td.muted {
+                    @match config.source {
+                        "STATIC_BROKER_CONFIG" => "At startup",
+                        "DYNAMIC_BROKER_CONFIG" => "Dynamic, this broker",
+                        "DYNAMIC_DEFAULT_BROKER_CONFIG" => "Dynamic, all brokers",
+                        other => (other),
+                    }
+                }
+            }
+        }
+    };
+    view::table(&[Text("Key"), Text("Value"), Text("Source")], rows)
+}
+
+/// Returns the badge of a broker's state.
+pub(super) fn state(broker: &BrokerReport, is_reporting: bool) -> Markup {
+    match broker {
+        BrokerReport { is_fenced: true, .. } => view::badge(Tone::Critical, "Fenced"),
+        BrokerReport { is_shutting_down: true, .. } => view::badge(Tone::Warning, "Shutting down"),
+        _ if is_reporting => view::badge(Tone::Good, "Online"),
+        _ => view::badge(Tone::Warning, "Not reporting"),
+    }
+}
+
+pub(super) fn uptime(node: &NodeReport) -> String {
+    format::duration((format::now().saturating_sub(node.started_at).max(0) / 1000) as f64)
+}
+
+/// Returns the cells of a disk's used share, the size of its logs, and its free space.
+pub(super) fn disk_cells(disk: &DiskReport) -> Markup {
+    let used = 1.0 - disk.free_bytes as f64 / disk.total_bytes as f64;
+    let tone = match used {
+        0.95.. => Tone::Critical,
+        0.85.. => Tone::Warning,
+        _ => Tone::Info,
+    };
+    html! {
+        @if disk.is_offline {
+            td colspan="3" { (view::badge(Tone::Critical, "Offline")) }
+        } @else {
+            td {
+                (view::meter(used, tone)) (format::percent(used))
+                @if let Some(seconds) = disk.seconds_until_full.filter(|it| *it < FORECAST_SECONDS_MAX) {
+                    div.small.muted { "Full in " (format::duration(seconds)) }
+                }
+            }
+            td.num { (bytes(disk.log_bytes)) }
+            td.num { (bytes(disk.free_bytes)) }
+        }
+    }
+}

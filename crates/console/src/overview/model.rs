@@ -1,0 +1,144 @@
+//! The model of the overview. Only the cluster's totals are required; any other part may be missing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_client::{QuorumDescription, QuorumReplica};
+use ottla_protocol::error::ErrorCode;
+use serde::Serialize;
+
+use super::events::{self, ClusterEvent};
+use super::traffic;
+use crate::diagnosis::{Health, diagnose};
+use crate::error::within;
+use crate::report::{
+    ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary, HistoryQuery,
+    NodeQuery, NodeReport, Sample,
+};
+use crate::view::ListParams;
+use crate::{Cluster, FanOut, HttpError, QueryError, Unavailable, groups};
+
+/// Maximum time to wait for the quorum's leader.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+const FINDING_COUNT: usize = 3;
+const GROUP_COUNT: usize = 5;
+const EVENT_COUNT: usize = 8;
+
+#[derive(Serialize)]
+pub(super) struct Overview {
+    pub health: Health,
+    /// The most severe findings.
+    pub findings: Vec<Finding>,
+    pub cluster: ClusterReport,
+    /// The addresses of some unfenced brokers, on the listener that the console uses.
+    pub bootstrap_servers: String,
+    /// `true` if the user may not describe the cluster, which leaves the nodes and all below them empty.
+    pub is_restricted: bool,
+    pub group_count: usize,
+    /// The groups with the largest lag.
+    pub groups: Vec<GroupSummary>,
+    pub nodes: BTreeMap<i32, NodeReport>,
+    pub disks: BTreeMap<i32, Vec<DiskReport>>,
+    /// The quorum, or `None` if its leader did not respond.
+    pub quorum: Option<Quorum>,
+    pub history: Vec<Sample>,
+    pub events: Vec<ClusterEvent>,
+    pub unavailable: Vec<Unavailable>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Quorum {
+    pub leader: Option<i32>,
+    pub leader_epoch: i32,
+    pub high_watermark: i64,
+    pub voters: Vec<Replica>,
+    pub observers: Vec<Replica>,
+}
+
+/// A replica of the metadata log.
+#[derive(Serialize)]
+pub(super) struct Replica {
+    pub id: i32,
+    /// Number of committed records that it lacks.
+    pub lag: Option<i64>,
+    pub seconds_since_fetch: Option<f64>,
+}
+
+pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
+    let (admin, first_groups) = (cluster.admin(), ListParams::first(GROUP_COUNT));
+    let latest_events = EventsQuery { filter: String::new(), limit: EVENT_COUNT };
+    let (report, diagnosis, groups, nodes, disks, history, events, quorum) = tokio::join!(
+        cluster.query_any(&ClusterQuery {}),
+        diagnose(cluster),
+        groups::load(cluster, &first_groups, None),
+        cluster.query_all(&NodeQuery {}),
+        cluster.query_all(&DisksQuery {}),
+        cluster.query_all(&HistoryQuery { after: 0 }),
+        cluster.query_all(&latest_events),
+        within(QUORUM_TIMEOUT, admin.describe_quorum()),
+    );
+    let (report, mut diagnosis, groups) = (report?, diagnosis?, groups?);
+    diagnosis.findings.truncate(FINDING_COUNT);
+    let is_restricted = nodes.as_ref().is_err_and(is_forbidden);
+    let mut unavailable = groups.unavailable;
+    let nodes = results(nodes, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect();
+    let disks = results(disks, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect();
+    let history = results(history, &mut unavailable)?.into_iter().map(|(_, it)| it).collect();
+    let mut events = events::merge(results(events, &mut unavailable)?);
+    events.truncate(EVENT_COUNT);
+    unavailable.sort_by_key(|missing| missing.node);
+    unavailable.dedup_by_key(|missing| missing.node);
+    let metadata = cluster.client().cluster();
+    let addresses: Vec<_> = metadata.brokers.values().take(3).map(|it| it.address.to_string()).collect();
+    Ok(Overview {
+        health: diagnosis.health,
+        findings: diagnosis.findings,
+        cluster: report,
+        bootstrap_servers: addresses.join(","),
+        is_restricted,
+        group_count: groups.groups.total,
+        groups: groups.groups.items,
+        nodes,
+        disks,
+        quorum: quorum.ok().as_ref().map(Quorum::from),
+        history: traffic::merge(history),
+        events,
+        unavailable,
+    })
+}
+
+fn is_forbidden(error: &QueryError) -> bool {
+    error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+}
+
+/// Returns the results of a query, which are empty if the user may not see them.
+fn results<T>(
+    all: Result<FanOut<T>, QueryError>,
+    unavailable: &mut Vec<Unavailable>,
+) -> Result<Vec<(ottla_protocol::types::BrokerId, T)>, QueryError> {
+    match all {
+        Ok(all) => {
+            unavailable.extend(all.unavailable);
+            Ok(all.results)
+        }
+        Err(error) if is_forbidden(&error) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+impl From<&QuorumDescription> for Quorum {
+    fn from(quorum: &QuorumDescription) -> Self {
+        let replica = |replica: &QuorumReplica| Replica {
+            id: replica.id.0,
+            lag: replica.log_end_offset.map(|end| quorum.high_watermark.0.saturating_sub(end.0).max(0)),
+            seconds_since_fetch: replica.since_fetch.map(|since| since.as_secs_f64()),
+        };
+        Self {
+            leader: quorum.leader.map(|id| id.0),
+            leader_epoch: quorum.leader_epoch.0,
+            high_watermark: quorum.high_watermark.0,
+            voters: quorum.voters.iter().map(replica).collect(),
+            observers: quorum.observers.iter().map(replica).collect(),
+        }
+    }
+}
