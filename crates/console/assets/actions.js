@@ -138,6 +138,7 @@
     }
   };
   ottla.on("input", "form", showConditionalParts);
+  ottla.on("input", "[data-outdates]", (form) => document.getElementById(form.dataset.outdates)?.remove());
 
   const open = (dialog, values) => {
     const form = dialog.querySelector("form");

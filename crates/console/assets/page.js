@@ -57,6 +57,12 @@ ottla.toast = (message, tone = "good") => {
 
   document.addEventListener("DOMContentLoaded", () => {
     ottla.localize(document);
+    for (const input of document.querySelectorAll("[data-instant]")) {
+      input.value = localTime(new Date(Number(input.dataset.instant))).slice(0, 19);
+      input.form.addEventListener("formdata", ({ formData }) => {
+        if (formData.get(input.name)) formData.set(input.name, new Date(input.value).toISOString());
+      });
+    }
     const current = document.querySelector(".sidebar [aria-current]");
     if (current) current.parentElement.scrollLeft = current.offsetLeft - innerWidth / 3;
     const message = ottla.stored("sessionStorage", "toast");

@@ -1,7 +1,182 @@
-//! The diagnosis of a whole cluster.
+//! The diagnosis of a whole cluster: the findings of all nodes, merged.
 
-use axum::Router;
+pub(crate) mod page;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use axum::routing::get;
+use axum::{Json, Router};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::BrokerId;
+use serde::Serialize;
+
+use crate::report::{Finding, FindingsQuery, NodeQuery, Severity, Subject};
+use crate::view::format::plural;
+use crate::view::{ListParams, Paged};
+use crate::{Cluster, HttpError, QueryError, Session, Unavailable};
+
+/// The findings about a cluster.
+#[derive(Clone, Debug, Serialize)]
+pub struct Diagnosis {
+    /// The state of the cluster.
+    #[serde(flatten)]
+    pub health: Health,
+    /// The findings, most severe first.
+    pub findings: Vec<Finding>,
+}
+
+/// The state of a cluster, in brief.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Health {
+    /// The state in one sentence.
+    pub summary: String,
+    /// The highest severity of a finding.
+    pub severity: Option<Severity>,
+    /// `false` if a node's findings are missing, or if the user may not describe the cluster.
+    pub is_complete: bool,
+}
+
+impl Health {
+    /// Returns `true` if a finding is a warning or worse.
+    #[must_use]
+    pub fn has_problems(&self) -> bool {
+        self.severity >= Some(Severity::Warning)
+    }
+}
+
+/// Collects the findings of all brokers. A broker that does not respond is itself a finding.
+///
+/// Errors: [`QueryError::Unsupported`] if all brokers run Apache Kafka; the brokers are unknown.
+pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
+    let (all, node) = tokio::join!(cluster.query_all(&FindingsQuery {}), cluster.query_any(&NodeQuery {}));
+    let all = all?;
+    if all.results.is_empty() && all.unavailable.iter().all(is_apache_kafka) {
+        return Err(QueryError::Unsupported);
+    }
+    let is_restricted =
+        node.is_err_and(|error| error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+    let mut findings = deduplicate(all.results);
+    findings.extend(all.unavailable.iter().map(missing_node));
+    findings.sort_by_cached_key(|it| (Reverse(it.severity), it.subject.clone(), it.kind.clone()));
+    Ok(Diagnosis { health: health(&findings, all.unavailable.len(), is_restricted), findings })
+}
 
 pub(crate) fn routes() -> Router {
     Router::new()
+        .route("/diagnosis", get(page::show))
+        .route("/api/v1/diagnosis", get(async |session, params| load(&session, &params).await.map(Json)))
+}
+
+/// One page of a diagnosis.
+#[derive(Serialize)]
+struct Model {
+    #[serde(flatten)]
+    health: Health,
+    #[serde(flatten)]
+    findings: Paged<Finding>,
+}
+
+async fn load(session: &Session, params: &ListParams) -> Result<Model, HttpError> {
+    let Diagnosis { health, mut findings } = diagnose(&session.cluster).await?;
+    findings.retain(|finding| params.matches(&finding.summary) || params.matches(&finding.kind));
+    let total = findings.len();
+    Ok(Model { health, findings: params.select(findings, total) })
+}
+
+/// Keeps, for each kind and subject, the findings of the first node that reports the highest severity. One
+/// node can have several, such as one for each of its disks.
+fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
+    let mut kept = BTreeMap::<(String, Subject), (BrokerId, Vec<Finding>)>::new();
+    for (node, findings) in results {
+        for finding in findings {
+            let key = (finding.kind.clone(), finding.subject.clone());
+            let (source, same) = kept.entry(key).or_insert((node, Vec::new()));
+            if *source == node {
+                same.push(finding);
+            } else if same.iter().all(|other| other.severity < finding.severity) {
+                (*source, *same) = (node, vec![finding]);
+            }
+        }
+    }
+    kept.into_values().flat_map(|(_, findings)| findings).collect()
+}
+
+fn is_apache_kafka(node: &Unavailable) -> bool {
+    node.reason == QueryError::Unsupported.to_string()
+}
+
+fn missing_node(missing: &Unavailable) -> Finding {
+    let Unavailable { node, reason } = missing;
+    let (kind, severity, state, remedy) = if is_apache_kafka(missing) {
+        ("undiagnosed_node", Severity::Notice, "runs Apache Kafka", "Monitor it with Kafka's own tools.")
+    } else {
+        let remedy = "Check that its process runs, and that its advertised address is reachable.";
+        ("unreachable_node", Severity::Warning, "does not respond", remedy)
+    };
+    Finding {
+        kind: kind.into(),
+        severity,
+        subject: Subject::Broker(*node),
+        summary: format!("Broker {node} {state}, so its partitions, groups and disks were not checked."),
+        evidence: vec![format!("The query for its findings failed: {}.", reason.trim_end_matches('.'))],
+        remedy: remedy.into(),
+    }
+}
+
+fn health(findings: &[Finding], missing_count: usize, is_restricted: bool) -> Health {
+    let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
+    let summary = match (count(Severity::Critical), count(Severity::Warning)) {
+        (0, 0) if missing_count > 0 => {
+            format!("No problems were found, but {} could not be checked.", plural(missing_count, "broker"))
+        }
+        (0, 0) if is_restricted => "No problems were found in the resources that you may describe.".into(),
+        (0, 0) => "The cluster is healthy.".into(),
+        (0, warnings) => format!("The cluster has {}.", plural(warnings, "warning")),
+        (critical, 0) => format!("The cluster has {}.", plural(critical, "critical problem")),
+        (critical, warnings) => format!(
+            "The cluster has {} and {}.",
+            plural(critical, "critical problem"),
+            plural(warnings, "warning")
+        ),
+    };
+    let severity = findings.iter().map(|finding| finding.severity).max();
+    Health { summary, severity, is_complete: missing_count == 0 && !is_restricted }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding(kind: &str, severity: Severity, summary: &str) -> Finding {
+        let (kind, summary) = (kind.into(), summary.into());
+        Finding {
+            kind,
+            severity,
+            subject: Subject::Cluster,
+            summary,
+            evidence: vec![],
+            remedy: String::new(),
+        }
+    }
+
+    #[test]
+    fn duplicates_of_other_nodes_are_dropped_unless_they_are_more_severe() {
+        use Severity::{Critical, Warning};
+        let first = vec![finding("a", Warning, "1"), finding("b", Warning, "2"), finding("b", Warning, "3")];
+        let second = vec![finding("a", Critical, "4"), finding("b", Warning, "5")];
+        let kept = deduplicate(vec![(BrokerId(1), first), (BrokerId(2), second)]);
+        assert_eq!(kept.iter().map(|finding| &finding.summary).collect::<Vec<_>>(), ["4", "2", "3"]);
+    }
+
+    #[test]
+    fn incomplete_diagnosis_never_claims_health() {
+        assert_eq!(
+            health(&[finding("a", Severity::Notice, "")], 0, false).summary,
+            "The cluster is healthy."
+        );
+        for health in [health(&[], 1, false), health(&[], 0, true)] {
+            assert!(!health.is_complete && !health.summary.contains("healthy"), "{health:?}");
+        }
+    }
 }

@@ -1,5 +1,7 @@
 //! The errors of pages and of the JSON API.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -34,6 +36,18 @@ impl HttpError {
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, message)
     }
+}
+
+/// Limits the time of a call to the cluster, whose retries would otherwise hold a page for a minute.
+pub(crate) async fn within<T, E: Into<HttpError>>(
+    timeout: Duration,
+    call: impl Future<Output = Result<T, E>>,
+) -> Result<T, HttpError> {
+    let Ok(result) = tokio::time::timeout(timeout, call).await else {
+        let message = format!("the cluster did not respond within {timeout:?}; see the diagnosis");
+        return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message));
+    };
+    result.map_err(Into::into)
 }
 
 fn status_of(code: Option<ErrorCode>) -> StatusCode {

@@ -1,7 +1,64 @@
 //! Groups of all four kinds.
 
-use axum::Router;
+mod detail;
+mod detail_page;
+mod list;
+mod reset;
+mod reset_page;
+
+use std::time::Duration;
+
+use axum::extract::Query;
+use axum::routing::get;
+use axum::{Json, Router};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+pub(crate) use list::{load, table};
+
+use crate::error::within;
+use crate::view::{Confirmation, ListParams};
+use crate::{HttpError, Session};
+
+/// Maximum time for the requests to a coordinator, including the retries while it moves.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The query parameter that names a group.
+#[derive(Deserialize)]
+struct GroupId {
+    id: String,
+}
 
 pub(crate) fn routes() -> Router {
+    let view = async |session: Session, Query(GroupId { id }), params: ListParams| {
+        detail::load(&session.cluster, &id, &params).await.map(Json)
+    };
     Router::new()
+        .route("/groups", get(list::show))
+        .route("/groups/view", get(detail_page::show))
+        .route("/groups/reset", get(reset_page::show))
+        .route("/api/v1/groups", get(list::json).delete(delete))
+        .route("/api/v1/groups/view", get(view))
+        .route("/api/v1/groups/reset", get(reset::json).post(reset::apply))
+}
+
+async fn delete(
+    session: Session,
+    Query(GroupId { id }): Query<GroupId>,
+    confirmation: Confirmation,
+) -> Result<Json<Value>, HttpError> {
+    check_id(&id)?;
+    confirmation.require(&id)?;
+    for (_, result) in within(COORDINATOR_TIMEOUT, session.cluster.admin().delete_groups(&[&id])).await? {
+        result?;
+    }
+    Ok(Json(json!({ "deleted": id })))
+}
+
+/// Rejects an id that does not fit into a string of Kafka's protocol.
+fn check_id(id: &str) -> Result<(), HttpError> {
+    match i16::try_from(id.len()) {
+        Ok(_) => Ok(()),
+        Err(_) => Err(HttpError::bad_request("a group id has at most 32,767 bytes")),
+    }
 }

@@ -31,6 +31,8 @@
 //! | `data-when="field=a,b"` | shows and sends a part of a form only for these values of a field |
 //! | `data-open="ID"`, `data-fill` | opens a dialog, and sets its fields from a JSON object |
 //! | `data-copy="TEXT"` | copies to the clipboard |
+//! | `data-instant="MILLIS"` | shows a `datetime-local` field in local time, and submits it in UTC |
+//! | `data-outdates="ID"` on a form | hides that element as soon as a field changes |
 //! | `data-filter` on a GET form | applies its fields to the URL and the live regions on each input |
 //!
 //! A checkbox is sent as a boolean, and a field `a[b]` as `{"a": {"b": ..}}`. `{field}` in a form's URL,
@@ -59,5 +61,6 @@ pub use errors::error_pages;
 pub(crate) use errors::not_found;
 pub use forms::{Action, Confirmation, FormDialog, field, open_button};
 pub use icons::Icon;
+pub(crate) use layout::sentence;
 pub use layout::{Page, Section, login_page};
 pub use list::{ListParams, Paged, encode, filter_box, filter_box_with, group_url, pager, topic_url};

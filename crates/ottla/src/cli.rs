@@ -3,6 +3,7 @@
 mod acl;
 mod cluster;
 mod connection;
+mod diagnose;
 mod group;
 mod quota;
 mod txn;
@@ -17,7 +18,8 @@ use ottla_client::{AcknowledgeType, Acks, Compression, IsolationLevel};
 pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
 pub use self::cluster::{ClusterArgs, ClusterCommand, MoveOptions};
 pub use self::connection::ClusterOptions;
-pub use self::group::{GroupArgs, GroupCommand, ResetOptions, ResetScope, ResetTarget, TopicPartitions};
+pub use self::diagnose::DiagnoseOptions;
+pub use self::group::{GroupArgs, GroupCommand, ResetOptions, ResetTarget, TopicPartitions};
 pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
 pub use self::txn::{TxnArgs, TxnCommand};
 pub use self::user::{PasswordOptions, UserArgs, UserCommand};
@@ -64,6 +66,8 @@ pub enum Command {
     Txn(TxnArgs),
     /// Show the cluster status, rebalance replicas, drain or remove nodes, and upgrade features.
     Cluster(ClusterArgs),
+    /// Find problems in a running cluster, such as stalled consumers or missing replicas, and their remedies.
+    Diagnose(DiagnoseOptions),
     /// Create, list and delete users, and change their passwords.
     User(UserArgs),
     /// Add, list and remove ACLs, and explain what they allow.

@@ -5,6 +5,7 @@ pub mod base64;
 pub mod cluster;
 pub mod connection;
 pub mod consume;
+pub mod diagnose;
 pub mod doctor;
 pub mod group;
 pub mod json_record;
@@ -41,6 +42,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Group(args) => block_on(group::run(args)),
         Command::Txn(args) => block_on(txn::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),
+        Command::Diagnose(options) => block_on(diagnose::run(options)),
         Command::User(args) => block_on(user::run(args)),
         Command::Acl(args) => block_on(acl::run(args)),
         Command::Quota(args) => block_on(quota::run(args)),

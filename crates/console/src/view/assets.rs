@@ -18,7 +18,11 @@ const ASSETS: &[(&str, &str, &str)] = &[
     (
         "console.css",
         "text/css; charset=utf-8",
-        concat!(include_str!("../../assets/layout.css"), include_str!("../../assets/components.css")),
+        concat!(
+            include_str!("../../assets/layout.css"),
+            include_str!("../../assets/components.css"),
+            include_str!("../../assets/pages.css")
+        ),
     ),
     (
         "console.js",

@@ -164,7 +164,7 @@ pub(super) fn error_page(session: Option<&Session>, error: &HttpError) -> Markup
 }
 
 /// Turns an error message into a sentence.
-fn sentence(message: &str) -> String {
+pub(crate) fn sentence(message: &str) -> String {
     let mut characters = message.trim_end_matches('.').chars();
     characters.next().into_iter().flat_map(char::to_uppercase).chain(characters).chain(['.']).collect()
 }

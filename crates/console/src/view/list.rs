@@ -64,6 +64,12 @@ impl ListParams {
         Ok(Self { filter, page, limit, path: uri.path().to_owned(), pairs })
     }
 
+    /// Selects the first `limit` items of a list that has no [`pager`].
+    #[must_use]
+    pub fn first(limit: usize) -> Self {
+        Self { filter: String::new(), page: 1, limit, path: String::new(), pairs: Vec::new() }
+    }
+
     /// Returns the number of items before the page.
     #[must_use]
     pub fn offset(&self) -> usize {
