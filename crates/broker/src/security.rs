@@ -17,7 +17,8 @@ pub enum Principal {
     Anonymous,
     /// `User:<name>`: an authenticated client.
     User(Arc<str>),
-    /// `User:<name>`: a client that has authenticated with a delegation token of this owner.
+    /// `User:<name>`: a client that has authenticated with a delegation token of this owner, or a node that
+    /// impersonates this user.
     Token(Arc<str>),
     /// This node itself. No connection has this principal, and it is allowed everything.
     Internal,

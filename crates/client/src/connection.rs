@@ -15,6 +15,7 @@ mod tests;
 mod throttle;
 mod tls;
 
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -63,12 +64,24 @@ pub struct ConnectionOptions {
     pub transport: Option<Arc<dyn Transport>>,
     /// The credentials of the SASL login (`None`: no login). The session is renewed before it expires.
     pub sasl: Option<Sasl>,
+    /// The user for which the connection acts after its login (`None`: its own). It needs an Ottla broker
+    /// with an authorizer, and `CLUSTER_ACTION` on the cluster. Otherwise the connection fails.
+    pub impersonate: Option<Impersonation>,
     /// The resolver of host names for plain TCP.
     pub resolver: Resolver,
     /// `SO_RCVBUF` for plain TCP, in bytes (`None`: the kernel tunes it).
     pub receive_buffer_bytes: Option<u32>,
     /// Sets further socket options on each plain TCP connection before it is used.
     pub configure_socket: Option<fn(&TcpStream) -> std::io::Result<()>>,
+}
+
+/// The identity to which a broker applies its ACLs and quotas, instead of the connection's own.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Impersonation {
+    /// The user name, without `User:`.
+    pub user: Arc<str>,
+    /// The IP address of the user.
+    pub address: IpAddr,
 }
 
 impl Default for ConnectionOptions {
@@ -82,6 +95,7 @@ impl Default for ConnectionOptions {
             tls: None,
             transport: None,
             sasl: None,
+            impersonate: None,
             resolver: Resolver::default(),
             receive_buffer_bytes: None,
             configure_socket: None,

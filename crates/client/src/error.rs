@@ -76,6 +76,9 @@ pub enum AuthenticationError {
     /// The listener requires one of these SASL mechanisms, but the client has no credentials.
     #[error("the listener requires a SASL login with {}", .0.join(" or "))]
     Required(Vec<String>),
+    /// The broker does not let the connection act for another user, for this reason.
+    #[error("cannot act for another user: {0}")]
+    Impersonation(String),
     /// The broker failed to authenticate itself to the client.
     #[error("the broker cannot be trusted: {0}")]
     UntrustedBroker(String),

@@ -76,7 +76,7 @@ pub use admin::{
 pub use client::{AutoCreate, Client, ClientBuilder, ClientOptions};
 pub use cluster::{Broker, Cluster, Partition, Topic};
 pub use connection::{
-    Connection, ConnectionOptions, InFlight, InFlightFrame, OneWay, Pipeline, connect_stream,
+    Connection, ConnectionOptions, Impersonation, InFlight, InFlightFrame, OneWay, Pipeline, connect_stream,
 };
 pub use consumer::{
     BatchFault, ConsumeError, Consumer, ConsumerBuilder, ConsumerOptions, GroupOptions, OffsetReset,

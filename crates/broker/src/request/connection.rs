@@ -1,6 +1,6 @@
 //! The state that a shard keeps for one client connection.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ottla_protocol::frame::RequestHead;
@@ -16,6 +16,8 @@ pub struct ConnectionState {
     remote_addr: SocketAddr,
     listener: Arc<str>,
     principal: Principal,
+    /// The address of the user that `principal` names, after OttlaImpersonate. Neither changes again.
+    impersonated_address: Option<IpAddr>,
     /// The client id of the last request, kept so that equal ones share one allocation.
     client_id: Option<Arc<str>>,
     /// The authentication state, on a SASL listener.
@@ -26,7 +28,15 @@ impl ConnectionState {
     /// Creates the state of a connection that was just accepted on `listener`.
     #[must_use]
     pub fn new(id: ConnectionId, remote_addr: SocketAddr, listener: Arc<str>) -> Self {
-        Self { id, remote_addr, listener, principal: Principal::Anonymous, client_id: None, sasl: None }
+        Self {
+            id,
+            remote_addr,
+            listener,
+            principal: Principal::Anonymous,
+            impersonated_address: None,
+            client_id: None,
+            sasl: None,
+        }
     }
 
     /// Sets the principal that the TLS handshake has established.
@@ -59,9 +69,21 @@ impl ConnectionState {
         &self.principal
     }
 
-    /// Sets the principal that a SASL login has established.
+    /// Sets the principal that a SASL login has established, unless the connection impersonates a user.
     pub(crate) fn set_principal(&mut self, principal: Principal) {
-        self.principal = principal;
+        if !self.is_impersonating() {
+            self.principal = principal;
+        }
+    }
+
+    /// Makes all later requests those of `principal`, from `address`.
+    pub(crate) fn impersonate(&mut self, principal: Principal, address: IpAddr) {
+        assert!(!self.is_impersonating(), "an impersonation is irreversible");
+        (self.principal, self.impersonated_address) = (principal, Some(address));
+    }
+
+    pub(crate) fn is_impersonating(&self) -> bool {
+        self.impersonated_address.is_some()
     }
 
     /// Returns the maximum number of bytes that the host should read at once. It is small during a SASL
@@ -88,7 +110,7 @@ impl ConnectionState {
             api_version: head.api_version,
             correlation_id: head.correlation_id,
             client_id: self.share_client_id(head.client_id.as_deref()),
-            client_address: self.remote_addr.ip(),
+            client_address: self.impersonated_address.unwrap_or(self.remote_addr.ip()),
             listener: Arc::clone(&self.listener),
             principal: self.principal.clone(),
         }

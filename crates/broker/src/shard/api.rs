@@ -50,6 +50,7 @@ mod fetch_session;
 mod find_coordinator;
 pub(crate) mod groups;
 mod handlers;
+mod impersonation;
 pub(crate) mod init_producer_id;
 mod list_config_resources;
 pub(crate) mod list_offsets;

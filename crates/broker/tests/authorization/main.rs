@@ -5,6 +5,7 @@
 
 mod cases;
 mod cluster;
+mod impersonation;
 mod scenarios;
 mod secrets;
 

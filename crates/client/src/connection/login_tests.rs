@@ -72,3 +72,24 @@ async fn rejected_login_is_not_retried() {
     assert!(!error.is_retriable() && error.to_string().contains("SASL_AUTHENTICATION_FAILED"), "{error}");
     assert_eq!(*received.lock().unwrap(), LOGIN);
 }
+
+#[tokio::test(start_paused = true)]
+async fn connection_fails_unless_broker_accepts_its_impersonation() {
+    use ottla_protocol::messages::ottla_impersonate_response::OttlaImpersonateResponse;
+    let connect = async |version: i16, code: ErrorCode| {
+        let broker = TestBroker::new(move |request| {
+            let response = OttlaImpersonateResponse::from_error(code);
+            (request.key == ApiKey::OttlaImpersonate).then(|| Reply::with(&response, request))
+        });
+        let options = ConnectionOptions {
+            transport: Some(Arc::new(broker.with_versions(ApiKey::OttlaImpersonate, version, version))),
+            impersonate: Some(Impersonation { user: "alice".into(), address: [10, 0, 0, 1].into() }),
+            ..ConnectionOptions::default()
+        };
+        let result = Connection::connect(&Address::new("b", 1), options).await;
+        result.err().map(|error| error.to_string()).unwrap_or_default()
+    };
+    assert_eq!(connect(0, ErrorCode::NONE).await, "");
+    assert!(connect(0, ErrorCode::CLUSTER_AUTHORIZATION_FAILED).await.contains("needs CLUSTER_ACTION"));
+    assert!(connect(99, ErrorCode::NONE).await.contains("cannot act for another user"));
+}

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::ottla_impersonate_request::OttlaImpersonateRequest;
 use ottla_protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use ottla_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use ottla_protocol::messages::{Message, Request};
@@ -15,8 +16,8 @@ use ottla_protocol::wire::{Reader, Writer};
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
-use super::ConnectionOptions;
 use super::frame::{self, FrameDecoder};
+use super::{ConnectionOptions, Impersonation};
 use crate::error::{ApiError, AuthenticationError, CloseReason, ConnectFailure, RequestError};
 use crate::sasl::Sasl;
 use crate::transport::{BoxReader, BoxWriter};
@@ -45,7 +46,7 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// Negotiates versions, and logs in if `options` has SASL credentials. No timeout applies.
+    /// Negotiates versions, and then logs in and impersonates a user, as `options` requires. No timeout applies.
     pub(super) async fn open(
         reader: BoxReader,
         writer: BoxWriter,
@@ -67,6 +68,9 @@ impl Stream {
             let version = versions.pick::<SaslAuthenticateRequest>().map_err(AuthenticationError::from)?;
             stream.sasl = Some((sasl.clone(), version));
             stream.authenticate().await?;
+        }
+        if let Some(impersonation) = &options.impersonate {
+            stream.impersonate(impersonation, &versions).await?;
         }
         Ok((stream, versions))
     }
@@ -131,6 +135,25 @@ impl Stream {
                 }
             }
         }
+    }
+
+    async fn impersonate(
+        &mut self,
+        Impersonation { user, address }: &Impersonation,
+        versions: &ApiVersions,
+    ) -> Result<(), AuthenticationError> {
+        let Ok(version) = versions.pick::<OttlaImpersonateRequest>() else {
+            return Err(AuthenticationError::Impersonation("the broker runs Apache Kafka".to_owned()));
+        };
+        let (user, address) = (user.to_string(), address.to_string());
+        let request = OttlaImpersonateRequest { user, address, ..Default::default() };
+        let reason = match ErrorCode(self.send(&request, version).await?.error_code) {
+            ErrorCode::NONE => return Ok(()),
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "the connection needs CLUSTER_ACTION on the cluster",
+            ErrorCode::SECURITY_DISABLED => "the broker has no authorizer",
+            code => code.message(),
+        };
+        Err(AuthenticationError::Impersonation(reason.to_owned()))
     }
 
     async fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, RequestError> {

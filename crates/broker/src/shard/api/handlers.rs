@@ -133,6 +133,7 @@ pub(super) fn run(
             apis.cx.rpc.push(ShardEffect::ToMonitor(Box::new(query)));
             Dispatch::Deferred
         }
+        // The pipeline handles this API for every request that has a connection.
         ShardApi::OttlaImpersonate => {
             respond(sink, context, OttlaImpersonateResponse::from_error(ErrorCode::INVALID_REQUEST))
         }

@@ -117,6 +117,12 @@ fn run_stages(
     let authorization = authorize(apis, route, listener, &context, &mut body)?;
     let origin = RequestOrigin { request, context };
 
+    // The only request that changes the state of its connection, to which handlers have no access.
+    if head.api_key == ApiKey::OttlaImpersonate && authorization == Authorization::Allowed {
+        let response = super::impersonation::handle(apis.cx, connection, &origin.context, body.bytes)?;
+        return Ok(crate::request::response::respond(sink, &origin.context, response));
+    }
+
     // Meter. Other nodes are exempt from quotas, and denied requests are not. Clients that share
     // a principal with the voters must not delay the setup of the quorum's connections either.
     if throttling::is_enabled(apis.cx) {
