@@ -62,5 +62,5 @@ pub(crate) use errors::not_found;
 pub use forms::{Action, Confirmation, FormDialog, field, open_button};
 pub use icons::Icon;
 pub(crate) use layout::sentence;
-pub use layout::{Page, Section, login_page};
+pub use layout::{LoginForm, Page, Section, login_page};
 pub use list::{ListParams, Paged, encode, filter_box, filter_box_with, group_url, pager, topic_url};

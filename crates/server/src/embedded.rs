@@ -51,7 +51,7 @@ impl EmbeddedBroker {
         let (to_caller, ready) = mpsc::channel();
         let thread = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
             let supervisor = Supervisor::start(&options, DefaultHttp::Disabled)?;
-            let http_address = supervisor.http_address();
+            let http_address = supervisor.http().map(|http| http.address);
             supervisor.run(
                 async || stop_requested.notified().await,
                 |ready| {

@@ -1,41 +1,101 @@
-//! The HTTP listener: metrics, health probes and the console.
+//! The HTTP listener: metrics, health probes and the console (docs/decisions/0046).
+//!
+//! | paths | checks |
+//! |---|---|
+//! | the probes, and the console's assets | none |
+//! | the metrics | [`gate::check_scrape`] |
+//! | `/login`, `/logout` | [`gate::check_request`] |
+//! | all others | [`gate::check_request`] and [`gate::add_session`] |
 
+mod browser;
+mod clusters;
+mod connections;
+mod gate;
 mod health;
+mod limits;
 mod listener;
+mod login_pages;
+mod login_table;
+mod logins;
 pub(crate) mod metrics;
+mod policy;
+#[cfg(test)]
+mod tests;
+mod throttle;
+mod write_timeout;
 
+use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::middleware::{Next, from_fn};
-use ottla_console::{Cluster, HttpError, Session};
-use tokio::sync::OnceCell;
+use axum::http::header::CONNECTION;
+use axum::middleware::{from_fn, from_fn_with_state, map_response};
+use axum::routing::get;
+use ottla_console::{HttpError, view};
 
-pub(crate) use self::listener::HttpListener;
+pub(crate) use self::browser::configured_hosts;
+use self::connections::Connections;
+use self::gate::Gate;
+pub(crate) use self::listener::{HttpEndpoint, HttpListener};
 use crate::monitor::Monitor;
 
-/// Serves HTTP until the future is dropped.
-pub(crate) async fn serve(listener: HttpListener, monitor: Arc<Monitor>) -> anyhow::Result<()> {
-    let shared = Arc::new((Arc::clone(&monitor), OnceCell::new()));
-    let console = ottla_console::routes().layer(from_fn(move |mut request: Request, next: Next| {
-        let shared = Arc::clone(&shared);
-        async move {
-            let (monitor, client) = &*shared;
-            let client = client.get_or_try_init(|| monitor.sources.connect(|_| {})).await;
-            let client =
-                client.map_err(|it| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, it.to_string()))?;
-            request.extensions_mut().insert(Session::anonymous(Cluster::new(client.clone())));
-            Ok::<_, HttpError>(next.run(request).await)
+/// Maximum number of connections until the node has divided its descriptors.
+const STARTING_CONNECTIONS_MAX: usize = 16;
+
+/// The server of a bound listener. Dropping it closes the listener and its connections.
+pub(crate) struct HttpServer {
+    endpoint: HttpEndpoint,
+    connections: Connections,
+}
+
+impl HttpServer {
+    /// Registers the listener with the current runtime.
+    pub fn new(HttpListener { endpoint, sockets }: HttpListener) -> io::Result<Self> {
+        Ok(Self { connections: Connections::new(sockets, Arc::clone(&endpoint.policies))?, endpoint })
+    }
+
+    /// Reports that the node is alive and not ready, until the future is dropped. It needs no monitor.
+    pub async fn serve_probes(&mut self) -> Infallible {
+        // A connection keeps its router, so it must not be reused.
+        let close = || [(CONNECTION, "close")];
+        let router = Router::new()
+            .route("/livez", get(async move || (close(), "ok\n")))
+            .fallback(async move || (close(), starting()))
+            .layer(map_response(browser::add_headers));
+        self.connections.serve(&router, STARTING_CONNECTIONS_MAX).await
+    }
+
+    /// Serves all routes, until the future is dropped.
+    ///
+    /// Errors: the system provides no random numbers.
+    pub async fn serve(mut self, monitor: Arc<Monitor>, connection_count_max: usize) -> anyhow::Result<()> {
+        let gate = Arc::new(Gate::new(monitor, &self.endpoint, connection_count_max)?);
+        let router = router(&gate);
+        tokio::select! {
+            never = self.connections.serve(&router, connection_count_max) => match never {},
+            never = gate.clusters.close_idle() => match never {},
         }
-    }));
-    let routes = Router::new().merge(health::routes()).merge(metrics::routes()).with_state(monitor);
-    let routes = routes.fallback_service(console);
-    let serving = listener.sockets.into_iter().map(async |socket| {
-        socket.set_nonblocking(true)?;
-        axum::serve(tokio::net::TcpListener::from_std(socket)?, routes.clone()).await
-    });
-    futures_util::future::try_join_all(serving).await?;
-    Ok(())
+    }
+}
+
+fn router(gate: &Arc<Gate>) -> Router {
+    let state = || Arc::clone(gate);
+    let console = login_pages::routes()
+        .with_state(state())
+        .fallback_service(ottla_console::routes().layer(from_fn_with_state(state(), gate::add_session)))
+        .layer(from_fn_with_state(state(), gate::check_request))
+        .layer(from_fn(view::error_pages));
+    Router::new()
+        .merge(health::routes())
+        .merge(metrics::routes().route_layer(from_fn_with_state(state(), gate::check_scrape)))
+        .with_state(Arc::clone(&gate.monitor))
+        .merge(view::routes())
+        .fallback_service(console)
+        .layer(map_response(browser::add_headers))
+}
+
+fn starting() -> HttpError {
+    HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "this node is starting; try again shortly")
 }

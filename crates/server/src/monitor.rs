@@ -8,6 +8,7 @@ pub(crate) mod control_plane;
 pub(crate) mod events;
 pub(crate) mod groups;
 pub(crate) mod partitions;
+pub(crate) mod route;
 pub(crate) mod sources;
 pub(crate) mod traffic;
 pub(crate) mod viewer;

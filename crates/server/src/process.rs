@@ -27,8 +27,8 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     if let Some(instructions) = supervisor.instructions() {
         std::io::stdout().write_all(instructions.as_bytes())?;
     }
-    if let Some(address) = supervisor.http_address() {
-        std::io::stdout().write_all(format!("console http://{address}\n").as_bytes())?;
+    if let Some(http) = supervisor.http() {
+        std::io::stdout().write_all(format!("console {}\n", http.url()).as_bytes())?;
     }
     let (mut terminate, mut interrupt) = {
         let _context = supervisor.enter_runtime();

@@ -23,6 +23,7 @@ use ottla_broker::config::{BrokerConfig, StaticConfig};
 use ottla_security::jaas::SCRAM_MODULE;
 use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
 
+use crate::http::configured_hosts;
 use crate::network::endpoints::host_name;
 use crate::options::Options;
 use authority::{Authority, NODE_NAME};
@@ -143,7 +144,8 @@ impl SecureMode {
             .map(|it| if it.is_wildcard() { host_name() } else { it.host.clone() });
         // The seeds of `--join` may name this machine differently than its listeners do.
         let local = [host_name(), "localhost".into(), "127.0.0.1".into(), "::1".into()];
-        let names: BTreeSet<_> = hosts.chain(local).collect();
+        let console = configured_hosts(config).filter(|host| !matches!(&**host, "" | "*" | "0.0.0.0" | "::"));
+        let names: BTreeSet<_> = hosts.chain(local).chain(console).collect();
         let certificate = authority.issue_node_certificate(names.into_iter().collect())?;
         if self.is_new {
             files::create_private_dir(&self.dir)?;

@@ -26,6 +26,7 @@ async fn embedded_broker_serves_records_and_releases_its_port_and_directory_on_s
     };
     let broker = EmbeddedBroker::start(options.clone()).unwrap();
     let address = broker.address();
+    assert_eq!(broker.http_address(), None);
     let client = Client::connect(&address.to_string()).await.unwrap();
     client.admin().create_topic(&NewTopic::new("orders").partitions(2)).await.unwrap();
     let producer = Producer::builder(&client).start();
@@ -38,7 +39,11 @@ async fn embedded_broker_serves_records_and_releases_its_port_and_directory_on_s
     broker.shutdown().unwrap();
     assert!(TcpStream::connect(address).is_err(), "the listener is closed");
 
-    let restarted = EmbeddedBroker::start(options).unwrap();
+    let restarted =
+        EmbeddedBroker::start(Options { http_listen: Some("127.0.0.1:0".into()), ..options }).unwrap();
+    let http_address = restarted.http_address().unwrap();
+    TcpStream::connect(http_address).unwrap();
     assert_record_is_fetched(&Client::connect(&restarted.address().to_string()).await.unwrap()).await;
     restarted.shutdown().unwrap();
+    assert!(TcpStream::connect(http_address).is_err(), "the HTTP listener is closed");
 }

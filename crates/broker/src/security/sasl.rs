@@ -18,6 +18,7 @@ use ottla_protocol::time::{Now, Timestamp};
 
 use super::Principal;
 
+mod direct;
 mod gssapi;
 mod oauthbearer;
 mod plain;
@@ -25,6 +26,7 @@ mod scram;
 pub(crate) mod session;
 mod standalone;
 
+pub use direct::Login;
 pub use gssapi::{GssapiAcceptor, GssapiContext, GssapiError, GssapiStep};
 pub use oauthbearer::{Jwt, JwtError, JwtValidator};
 pub use plain::PlainUsers;

@@ -111,9 +111,24 @@ impl<'a> Page<'a> {
     }
 }
 
-/// Returns the login page. Its form posts `username`, `password` and `next` to `/login`.
+/// The contents of the login page.
+#[derive(Clone, Copy)]
+pub struct LoginForm<'a> {
+    /// `true` if a user name and a password are accepted.
+    pub has_password: bool,
+    /// `true` if an OAuth token is accepted.
+    pub has_token: bool,
+    /// The user name of the previous attempt.
+    pub username: &'a str,
+    /// The path to open after the login.
+    pub next: &'a str,
+    /// The reason why the previous attempt failed.
+    pub error: Option<&'a str>,
+}
+
+/// Returns the login page. Its form posts `username` and `password`, or `token`, and `next` to `/login`.
 #[must_use]
-pub fn login_page(username: &str, next: &str, error: Option<&str>) -> Markup {
+pub fn login_page(LoginForm { has_password, has_token, username, next, error }: LoginForm<'_>) -> Markup {
     let content = html! {
         main.card.padded.stack {
             (brand())
@@ -124,14 +139,21 @@ pub fn login_page(username: &str, next: &str, error: Option<&str>) -> Markup {
             @if let Some(error) = error { (notice(Tone::Critical, prose(&sentence(error)))) }
             form.stack method="post" action="/login" {
                 input type="hidden" name="next" value=(next);
-                (field("User name", "", html! {
-                    input name="username" value=(username) autocomplete="username" autocapitalize="none"
-                        required autofocus[username.is_empty()];
-                }))
-                (field("Password", "", html! {
-                    input name="password" type="password" autocomplete="current-password" required
-                        autofocus[!username.is_empty()];
-                }))
+                @if has_password {
+                    (field("User name", "", html! {
+                        input name="username" value=(username) autocomplete="username" autocapitalize="none"
+                            required[!has_token] autofocus[username.is_empty()];
+                    }))
+                    (field("Password", "", html! {
+                        input name="password" type="password" autocomplete="current-password"
+                            required[!has_token] autofocus[!username.is_empty()];
+                    }))
+                }
+                @if has_token {
+                    (field(if has_password { "Or an OAuth token" } else { "OAuth token" }, "", html! {
+                        input name="token" type="password" autocomplete="off" required[!has_password];
+                    }))
+                }
                 button.button.primary { "Log in" }
             }
         }

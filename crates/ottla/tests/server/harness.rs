@@ -84,7 +84,12 @@ impl Server {
 
     /// Sends `signal` to the process and returns without waiting.
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(self.process.as_ref().unwrap()), signal).unwrap();
+        kill_process(self.pid(), signal).unwrap();
+    }
+
+    /// The id of the running process.
+    pub fn pid(&self) -> Pid {
+        Pid::from_child(self.process.as_ref().unwrap())
     }
 
     /// Sends `signal` (`TERM` for a clean stop, `KILL` for a crash) and waits for the process to exit.

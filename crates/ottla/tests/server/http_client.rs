@@ -88,7 +88,10 @@ impl Http {
         let socket = TcpStream::connect(&self.address)?;
         socket.set_read_timeout(Some(TIMEOUT))?;
         let Some(config) = &self.tls else { return exchange(socket, request) };
-        let session = ClientConnection::new(Arc::clone(config), socket.peer_addr()?.ip().into()).unwrap();
+        // The certificate must be valid for the `Host` header, unless that is an address with a port.
+        let host = self.headers.iter().find(|(name, _)| name == "Host").map(|(_, host)| host.clone());
+        let name = host.and_then(|host| host.try_into().ok()).unwrap_or(socket.peer_addr()?.ip().into());
+        let session = ClientConnection::new(Arc::clone(config), name).unwrap();
         exchange(StreamOwned::new(session, socket), request)
     }
 }

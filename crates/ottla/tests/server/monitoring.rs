@@ -1,4 +1,5 @@
 //! Logs, metrics, health probes and the console.
 
 mod http;
+mod login;
 mod logs;

@@ -9,21 +9,21 @@ use crate::command::Shell;
 use crate::harness::{Server, eventually, free_ports};
 
 /// Returns a node with `--secure` that is not started yet, and the address of its inter-broker listener.
-fn secure_node() -> (Server, String) {
+pub fn secure_node() -> (Server, String) {
     let (mut node, port) = (Server::new(2).set("offsets.topic.num.partitions", "2"), free_ports());
     node.arguments.extend(["--controller-listen".into(), format!("127.0.0.1:{port}"), "--secure".into()]);
     (node, format!("localhost:{}", port + 1))
 }
 
 /// Returns a node that joins `seed` with the join file of `issuer`.
-fn joining_node(seed: &str, issuer: &Server) -> Server {
+pub fn joining_node(seed: &str, issuer: &Server) -> Server {
     let (mut node, _) = secure_node();
     let join_file = issuer.path("data/ottla-join.pem").display().to_string();
     node.arguments.extend(["--join".into(), seed.into(), "--join-file".into(), join_file]);
     node
 }
 
-fn admin(node: &Server) -> Shell {
+pub fn admin(node: &Server) -> Shell {
     Shell::default().with("OTTLA_COMMAND_CONFIG", node.path("data/client.properties").display())
 }
 

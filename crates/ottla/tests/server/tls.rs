@@ -19,14 +19,14 @@ use tokio::time::timeout;
 
 use crate::harness::{Server, TIMEOUT, eventually};
 
-const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+pub const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-fn fixture(name: &str) -> String {
+pub fn fixture(name: &str) -> String {
     format!("{}/../security/tests/fixtures/tls/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 /// A node whose client listener (which the harness names PLAINTEXT) and controller listener use TLS.
-fn tls_server(shard_count: u16) -> Server {
+pub fn tls_server(shard_count: u16) -> Server {
     Server::new(shard_count)
         .set("listener.security.protocol.map", "PLAINTEXT:SSL,CONTROLLER:SSL,NEW:SSL")
         .set("ssl.keystore.location", &fixture("broker.pem"))

@@ -29,6 +29,8 @@ pub enum ClientAuth {
 #[derive(Clone)]
 pub struct ServerTls {
     config: Arc<ServerConfig>,
+    /// The same settings with `ssl.client.auth=none`.
+    config_without_client_auth: Arc<ServerConfig>,
     client_auth: ClientAuth,
     rules: Arc<PrincipalMappingRules>,
 }
@@ -48,22 +50,19 @@ impl ServerTls {
                 .map_err(|reason| TlsConfigError::new(&config.key, reason))?,
             None => PrincipalMappingRules::default(),
         };
-        let builder = policy::config_builder(configs, Role::Server, ServerConfig::builder_with_provider)?;
         let client_auth = client_auth(configs)?;
-        let builder = match client_auth {
-            ClientAuth::None => builder.with_no_client_auth(),
-            _ => builder.with_client_cert_verifier(Arc::new(ClientVerifier {
-                trust_store: stores.trust(),
-                is_required: client_auth == ClientAuth::Required,
-            })),
-        };
-        let mut config = builder.with_cert_resolver(Arc::new(KeySelector(stores.keys.clone())));
-        // A resumed session would skip the validation of a certificate that has expired since.
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.send_tls13_tickets = 0;
-        // As in Java, the order of `ssl.cipher.suites` is the server's preference.
-        config.ignore_client_order = non_blank(configs, "ssl.cipher.suites").is_some();
-        Ok(Self { config: Arc::new(config), client_auth, rules: Arc::new(rules) })
+        Ok(Self {
+            config: rustls_config(configs, stores, client_auth)?,
+            config_without_client_auth: rustls_config(configs, stores, ClientAuth::None)?,
+            client_auth,
+            rules: Arc::new(rules),
+        })
+    }
+
+    /// Returns the same settings, except that no client certificate is requested.
+    #[must_use]
+    pub fn without_client_auth(self) -> Self {
+        Self { config: Arc::clone(&self.config_without_client_auth), client_auth: ClientAuth::None, ..self }
     }
 
     /// Returns the rustls config for new connections.
@@ -93,6 +92,28 @@ impl fmt::Debug for ServerTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ServerTls").field("client_auth", &self.client_auth).finish_non_exhaustive()
     }
+}
+
+fn rustls_config(
+    configs: &dyn Configs,
+    stores: &Stores,
+    client_auth: ClientAuth,
+) -> Result<Arc<ServerConfig>, TlsConfigError> {
+    let builder = policy::config_builder(configs, Role::Server, ServerConfig::builder_with_provider)?;
+    let builder = match client_auth {
+        ClientAuth::None => builder.with_no_client_auth(),
+        _ => builder.with_client_cert_verifier(Arc::new(ClientVerifier {
+            trust_store: stores.trust(),
+            is_required: client_auth == ClientAuth::Required,
+        })),
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(KeySelector(stores.keys.clone())));
+    // A resumed session would skip the validation of a certificate that has expired since.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    // As in Java, the order of `ssl.cipher.suites` is the server's preference.
+    config.ignore_client_order = non_blank(configs, "ssl.cipher.suites").is_some();
+    Ok(Arc::new(config))
 }
 
 fn client_auth(configs: &dyn Configs) -> Result<ClientAuth, TlsConfigError> {

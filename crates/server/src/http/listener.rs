@@ -1,11 +1,14 @@
 //! The sockets of the HTTP listener.
 
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 
 use anyhow::Context;
-use ottla_broker::config::MonitorConfig;
+use ottla_broker::config::BrokerConfig;
 
+use super::policy::{Access, Policies};
 use crate::network::listener::{bind_host, is_in_use};
+use crate::security::NodeSecurity;
 
 /// Length of the accept queue.
 const BACKLOG: i32 = 1024;
@@ -14,9 +17,36 @@ const FALLBACK_ATTEMPTS: usize = 8;
 
 /// The bound HTTP listener.
 pub(crate) struct HttpListener {
+    pub endpoint: HttpEndpoint,
+    pub(super) sockets: Vec<TcpListener>,
+}
+
+/// The address and the security of the HTTP listener.
+#[derive(Clone)]
+pub(crate) struct HttpEndpoint {
     /// The address of the first socket, with the actual port.
     pub address: SocketAddr,
-    pub(super) sockets: Vec<TcpListener>,
+    /// `true` if only this machine can connect.
+    pub(super) is_loopback: bool,
+    pub(super) policies: Arc<Policies>,
+}
+
+impl HttpEndpoint {
+    /// Returns the URL of the console.
+    pub fn url(&self) -> String {
+        format!("{}://{}", if self.policies.current().tls.is_some() { "https" } else { "http" }, self.address)
+    }
+
+    /// Warns if the console is unusable, or if other machines can use it without a login.
+    pub fn warn_if_closed_or_exposed(&self) {
+        match self.policies.current().access {
+            Access::Closed(reason) => tracing::warn!(reason, "console is closed"),
+            Access::Open if !self.is_loopback => {
+                tracing::warn!(address = %self.address, "console is open to the network without a login");
+            }
+            Access::Open | Access::Login(_) => {}
+        }
+    }
 }
 
 impl HttpListener {
@@ -24,21 +54,24 @@ impl HttpListener {
     /// the system selects a port. It is an ephemeral one, which no other service expects to be free.
     ///
     /// Errors: the address is malformed or cannot be bound.
-    pub fn bind(config: &MonitorConfig) -> anyhow::Result<Option<Self>> {
-        let Some(text) = &config.listener else { return Ok(None) };
+    pub fn bind(config: &BrokerConfig, security: &Arc<NodeSecurity>) -> anyhow::Result<Option<Self>> {
+        let Some(text) = &config.monitor.listener else { return Ok(None) };
         let (host, port) = parse(text).with_context(|| {
             format!("ottla.http.listener (--http-listen) must be HOST:PORT or empty, not `{text}`")
         })?;
         let mut bound = bind_host(host, port, BACKLOG);
         for _ in 0..FALLBACK_ATTEMPTS {
-            if (config.is_default_listener || port == 0) && bound.as_ref().is_err_and(is_in_use) {
+            if (config.monitor.is_default_listener || port == 0) && bound.as_ref().is_err_and(is_in_use) {
                 bound = bind_host(host, 0, BACKLOG);
             }
         }
         let (address, sockets) = bound.with_context(|| {
             format!("cannot listen on {text} (choose another with ottla.http.listener or --http-listen)")
         })?;
-        Ok(Some(Self { address, sockets }))
+        let is_local = |socket: &TcpListener| socket.local_addr().is_ok_and(|it| it.ip().is_loopback());
+        let policies = Arc::new(Policies::new(config, Arc::clone(security)));
+        let endpoint = HttpEndpoint { address, is_loopback: sockets.iter().all(is_local), policies };
+        Ok(Some(Self { endpoint, sockets }))
     }
 }
 

@@ -1,19 +1,21 @@
 //! The monitor's access to the other threads of its node.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_broker::config::BrokerConfig;
 use ottla_broker::config::source::ConfigResolver;
-use ottla_broker::image::MetadataImage;
+use ottla_broker::image::{BrokerRegistration, MetadataImage};
 use ottla_broker::message::NodeResponse;
 use ottla_broker::node::status::NodeStatus;
 use ottla_broker::shard::{Shard, ShardInput};
-use ottla_client::{Client, ClientOptions};
+use ottla_client::{Address, Client, ClientOptions};
 use ottla_protocol::time::Now;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::control_plane::ControlPlane;
+use super::route::{LocalShortcut, Route};
 use crate::runtime::clock::Clock;
 use crate::runtime::shard_thread::ShardMessage;
 use crate::security::NodeSecurity;
@@ -27,6 +29,8 @@ pub(crate) struct Sources {
     pub cluster_id: String,
     pub clock: Clock,
     pub security: Arc<NodeSecurity>,
+    /// The bound address of the inter-broker listener, or `None` if the node is only a controller.
+    pub inter_broker_address: Option<SocketAddr>,
     /// The latest image that the control plane has published.
     pub images: watch::Receiver<Arc<MetadataImage>>,
     /// The state of the control plane, as of the last input that its thread has handled.
@@ -74,19 +78,31 @@ impl Sources {
     ///
     /// Errors: no broker is registered or reachable, or this node has no credentials for brokers.
     pub async fn connect(&self, configure: impl FnOnce(&mut ClientOptions)) -> anyhow::Result<Client> {
-        let (image, listener) = (self.image(), &self.config.node.inter_broker_listener);
-        anyhow::ensure!(
-            self.security.can_connect(listener),
-            "this node cannot connect to listener {listener}"
-        );
-        let endpoints = image.cluster.brokers.values().filter_map(|broker| broker.endpoint(listener));
-        let addresses: Vec<_> =
-            endpoints.map(|it| ottla_client::Address::new(&*it.host, it.port).to_string()).collect();
-        anyhow::ensure!(!addresses.is_empty(), "no broker with listener {listener} is registered yet");
-        let connection = self.security.connection_options(listener);
+        let listener = &self.config.node.inter_broker_listener;
+        anyhow::ensure!(self.security.can_connect(listener), "it has no credentials for listener {listener}");
+        let addresses: Vec<_> = self.route().brokers.iter().map(Address::to_string).collect();
+        anyhow::ensure!(!addresses.is_empty(), "no broker with listener {listener} is registered");
+        let mut connection = self.security.connection_options(listener);
+        let own = self.image().cluster.brokers.get(&self.config.node.id).and_then(|it| self.address_of(it));
+        if let (Some(advertised), Some(bound)) = (own, self.inter_broker_address) {
+            connection.transport = Some(Arc::new(LocalShortcut::new(advertised, bound)));
+        }
         let mut options = ClientOptions { connection, ..ClientOptions::default() };
         configure(&mut options);
         Ok(Client::builder(addresses.join(",")).options(options).connect().await?)
+    }
+
+    /// Returns the settings that [`Self::connect`] would use now.
+    pub fn route(&self) -> Route {
+        Route {
+            brokers: self.image().cluster.brokers.values().filter_map(|it| self.address_of(it)).collect(),
+            tls: self.security.tls.client(&self.config.node.inter_broker_listener).map(|tls| tls.config()),
+        }
+    }
+
+    fn address_of(&self, broker: &BrokerRegistration) -> Option<Address> {
+        let endpoint = broker.endpoint(&self.config.node.inter_broker_listener)?;
+        Some(Address::new(&*endpoint.host, endpoint.port))
     }
 
     pub(super) fn respond(&self, response: NodeResponse) {

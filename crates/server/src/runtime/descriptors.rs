@@ -5,7 +5,8 @@
 //! | 1/4 | files of the logs |
 //! | 1/2 | accepted connections on any listener |
 //! | 1/16 each | reserve of the inter-broker listener, and of the controller listeners |
-//! | 1/8 | outgoing connections, name lookups, open directories |
+//! | 1/32 | HTTP connections, from 4 to 256 |
+//! | 3/32 | outgoing connections, name lookups, open directories |
 
 use anyhow::ensure;
 use ottla_broker::config::BrokerConfig;
@@ -28,6 +29,8 @@ pub(crate) struct Descriptors {
     pub log_files: usize,
     /// The descriptors of accepted connections.
     pub connections: DescriptorPool,
+    /// Maximum number of HTTP connections.
+    pub http_connections: usize,
 }
 
 impl Descriptors {
@@ -51,6 +54,7 @@ impl Descriptors {
         Ok(Self {
             log_files: count / 4,
             connections: DescriptorPool::new(count / 2, count / 16, reserved_for),
+            http_connections: (count / 32).clamp(4, 256),
         })
     }
 }

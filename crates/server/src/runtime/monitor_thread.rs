@@ -1,47 +1,96 @@
 //! The thread of the monitor and the HTTP listener.
+//!
+//! It starts as soon as the listener is bound, so that the probes respond while the node waits for its seeds
+//! or reads its metadata log. It receives the monitor later.
 
 use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 
+use anyhow::Context;
 use ottla_broker::message::NodeRequest;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::http::{self, HttpListener};
+use super::node_thread::NodeEvent;
+use super::threads::watched;
+use crate::http::{HttpListener, HttpServer};
 use crate::monitor::Monitor;
 
-/// Maximum number of threads for queries, large responses and name lookups, started on demand.
+/// Maximum number of threads for queries, large responses and logins, started on demand.
 const BLOCKING_THREADS: usize = 4;
+const NAME: &str = "monitor";
 
-/// The arguments of the thread.
+/// The state that the thread receives once the node has booted.
 pub(crate) struct MonitorSetup {
     pub monitor: Arc<Monitor>,
-    pub listener: Option<HttpListener>,
     pub queries: mpsc::UnboundedReceiver<NodeRequest>,
+    /// Maximum number of HTTP connections.
+    pub connection_count_max: usize,
+    /// The channel on which the thread reports its failure.
+    pub events: mpsc::UnboundedSender<NodeEvent>,
     /// Ends the thread when its sender is dropped.
     pub stop: oneshot::Receiver<()>,
 }
 
-/// Runs the monitor and the HTTP listener until they are stopped.
-///
-/// Errors: the runtime cannot be created, or the listener cannot be set up.
-pub(crate) fn run(MonitorSetup { monitor, listener, queries, stop }: MonitorSetup) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .max_blocking_threads(BLOCKING_THREADS)
-        .build()?;
+/// The thread before it has a monitor. Dropping it ends the thread, and waits until the port is free.
+pub(crate) struct MonitorThread(Option<(oneshot::Sender<MonitorSetup>, JoinHandle<()>)>);
+
+impl MonitorThread {
+    /// Errors: the system lacks threads or descriptors.
+    pub fn start(listener: Option<HttpListener>) -> anyhow::Result<Self> {
+        let runtime =
+            Builder::new_current_thread().enable_all().max_blocking_threads(BLOCKING_THREADS).build()?;
+        let server = {
+            let _context = runtime.enter();
+            listener.map(HttpServer::new).transpose()?
+        };
+        let (sender, setup) = oneshot::channel();
+        let thread = thread::Builder::new().name(NAME.to_owned()).spawn(move || {
+            run(&runtime, server, setup);
+            // A blocking task must not delay the shutdown.
+            runtime.shutdown_background();
+        })?;
+        Ok(Self(Some((sender, thread))))
+    }
+
+    /// Starts the monitor, the metrics and the console. Errors: the thread has panicked.
+    pub fn start_monitor(mut self, setup: MonitorSetup) -> anyhow::Result<JoinHandle<()>> {
+        let thread = self.0.take().and_then(|(sender, thread)| sender.send(setup).ok().map(|()| thread));
+        thread.context("the monitor's thread has exited")
+    }
+}
+
+impl Drop for MonitorThread {
+    fn drop(&mut self) {
+        if let Some((sender, thread)) = self.0.take() {
+            drop(sender);
+            let _ = thread.join();
+        }
+    }
+}
+
+fn run(runtime: &Runtime, mut server: Option<HttpServer>, setup: oneshot::Receiver<MonitorSetup>) {
+    let starting = async {
+        let Some(server) = &mut server else { return setup.await };
+        tokio::select! {
+            setup = setup => setup,
+            never = server.serve_probes() => match never {},
+        }
+    };
+    let Ok(setup) = runtime.block_on(starting) else { return };
+    let MonitorSetup { monitor, queries, connection_count_max, events, stop } = setup;
     let serving = async {
-        match listener {
-            Some(listener) => http::serve(listener, Arc::clone(&monitor)).await,
+        match server {
+            Some(server) => server.serve(Arc::clone(&monitor), connection_count_max).await,
             None => std::future::pending().await,
         }
     };
-    let result = runtime.block_on(async {
+    let running = async {
         tokio::select! {
             () = Arc::clone(&monitor).run(queries) => Ok(()),
             result = serving => result,
             _ = stop => Ok(()),
         }
-    });
-    // A name lookup may hang, and must not delay the shutdown.
-    runtime.shutdown_background();
-    result
+    };
+    watched(NAME, &events, || runtime.block_on(running));
 }

@@ -19,10 +19,11 @@ use tokio::runtime::{EnterGuard, Runtime};
 
 use super::clock::Clock;
 use super::descriptors::Descriptors;
+use super::monitor_thread::MonitorThread;
 use super::node_thread::NodeEvent;
-use super::threads::{self, Inboxes, Threads};
+use super::threads::{self, Inboxes, Resources, Threads};
 use super::watchdog;
-use crate::http::HttpListener;
+use crate::http::{HttpEndpoint, HttpListener};
 use crate::inter_broker::join;
 use crate::inter_broker::peers::{Peers, ResponseHandler};
 use crate::logging;
@@ -62,7 +63,7 @@ pub(crate) struct Supervisor {
     listeners: Listeners,
     clock: Clock,
     instructions: Option<String>,
-    http_address: Option<SocketAddr>,
+    http: Option<HttpEndpoint>,
 }
 
 impl Supervisor {
@@ -89,9 +90,10 @@ impl Supervisor {
         listeners.warn_if_exposed(&security.tls);
         let http_listener = match default_http {
             DefaultHttp::Disabled if config.monitor.is_default_listener => None,
-            _ => HttpListener::bind(&config.monitor)?,
+            _ => HttpListener::bind(&config, &security)?,
         };
-        let http_address = http_listener.as_ref().map(|listener| listener.address);
+        let http = http_listener.as_ref().map(|listener| listener.endpoint.clone());
+        let monitor_thread = MonitorThread::start(http_listener)?;
         if let Some(seeds) = seeds {
             let local = join::LocalNode {
                 node_id: is_node_id_set.then_some(config.node.id),
@@ -126,23 +128,22 @@ impl Supervisor {
         if let Some(level) = logging::default_level() {
             booted.log_levels.start_with(&level);
         }
-        let (threads, inboxes) = Threads::start(
-            booted,
-            disk,
-            static_config,
-            (config, http_listener),
-            clock,
-            shard_count,
-            descriptors.connections,
-            security,
-        )?;
+        let inter_broker = listeners.clients.iter().find(|it| *it.name == config.node.inter_broker_listener);
+        let resources = Resources {
+            descriptors,
+            monitor_thread,
+            inter_broker_address: inter_broker.map(|it| it.address),
+        };
+        let (threads, inboxes) =
+            Threads::start(booted, disk, static_config, config, clock, shard_count, resources, security)?;
+        http.iter().for_each(HttpEndpoint::warn_if_closed_or_exposed);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { runtime, threads, inboxes, listeners, clock, instructions, http_address })
+        Ok(Self { runtime, threads, inboxes, listeners, clock, instructions, http })
     }
 
-    /// Returns the bound address of the HTTP listener, if there is one.
-    pub(crate) fn http_address(&self) -> Option<SocketAddr> {
-        self.http_address
+    /// Returns the HTTP listener, if there is one.
+    pub(crate) fn http(&self) -> Option<&HttpEndpoint> {
+        self.http.as_ref()
     }
 
     /// Returns the text for the operator of a secure cluster that this start has created.

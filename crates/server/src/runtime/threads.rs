@@ -1,5 +1,6 @@
 //! Starts and joins the broker's threads: one for the control plane, one for each shard, and the monitor's.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread;
@@ -20,12 +21,12 @@ use rustix::process::{Resource, getrlimit};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::clock::Clock;
+use super::descriptors::Descriptors;
 use super::job_pools::JobPools;
-use super::monitor_thread::{self, MonitorSetup};
+use super::monitor_thread::{MonitorSetup, MonitorThread};
 use super::node_thread::{self, NodeEvent};
 use super::shard_thread::{self, ShardMessage};
 use super::watchdog::Watchdog;
-use crate::http::HttpListener;
 use crate::inter_broker::peers::PeerOptions;
 use crate::monitor::Monitor;
 use crate::monitor::sources::Sources;
@@ -33,7 +34,6 @@ use crate::network::acceptor::ShardSender;
 use crate::network::admission::Admission;
 use crate::network::buffer_pool::BufferPool;
 use crate::network::connection::Limits;
-use crate::network::descriptor_pool::DescriptorPool;
 use crate::network::memory_budget::MemoryBudget;
 use crate::security::{NodeSecurity, TlsReloader};
 use crate::seed::{random_seed, secret_seed};
@@ -84,6 +84,14 @@ pub(crate) struct Inboxes {
     pub(crate) to_peers: mpsc::UnboundedReceiver<PeerRequest>,
 }
 
+/// The system resources that the supervisor has acquired for the threads.
+pub(crate) struct Resources {
+    pub(crate) descriptors: Descriptors,
+    pub(crate) monitor_thread: MonitorThread,
+    /// The bound address of the inter-broker listener, if the node has one.
+    pub(crate) inter_broker_address: Option<SocketAddr>,
+}
+
 impl Threads {
     /// Starts the control plane and the shards. In cluster mode only the controller shard starts now, and the
     /// data shards start in [`Self::start_shards`].
@@ -91,10 +99,10 @@ impl Threads {
         booted: Booted,
         disk: Arc<dyn Disk>,
         static_config: Arc<StaticConfig>,
-        (config, http_listener): (BrokerConfig, Option<HttpListener>),
+        config: BrokerConfig,
         clock: Clock,
         shard_count: u16,
-        descriptors: DescriptorPool,
+        Resources { descriptors, monitor_thread, inter_broker_address }: Resources,
         security: Arc<NodeSecurity>,
     ) -> anyhow::Result<(Self, Inboxes)> {
         let (to_node, node_inbox) = std::sync::mpsc::channel();
@@ -105,7 +113,8 @@ impl Threads {
             (0..total_count).map(|_| mpsc::unbounded_channel()).unzip();
         let config_resolver = ConfigResolver::new(Arc::clone(&static_config), config.node.id);
         let dynamic_config = config_resolver.broker_at_start(&booted.image)?;
-        let admission = Admission::new(&dynamic_config, &config_resolver.layers(&booted.image), descriptors);
+        let admission =
+            Admission::new(&dynamic_config, &config_resolver.layers(&booted.image), descriptors.connections);
         admission.set_ip_quotas(&booted.image.client_quotas);
         to_supervisor.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs)?);
@@ -119,15 +128,20 @@ impl Threads {
             cluster_id: booted.cluster_id.clone(),
             clock,
             security: Arc::clone(&security),
+            inter_broker_address,
             images: images.subscribe(),
             control_plane: control_plane.subscribe(),
             has_started: Arc::new(AtomicBool::new(false)),
             shards: to_shards.clone(),
             shard_count: shard_count.into(),
         });
-        let setup = MonitorSetup { monitor: Arc::clone(&monitor), listener: http_listener, queries, stop };
-        let monitor_thread =
-            spawn("monitor".to_owned(), to_supervisor.clone(), || monitor_thread::run(setup))?;
+        let monitor_thread = monitor_thread.start_monitor(MonitorSetup {
+            monitor: Arc::clone(&monitor),
+            queries,
+            connection_count_max: descriptors.http_connections,
+            events: to_supervisor.clone(),
+            stop,
+        })?;
         let node = node_thread::NodeSetup {
             images,
             control_plane,
@@ -299,23 +313,28 @@ fn default_shard_count(cores: usize) -> u16 {
     u16::try_from(cores.saturating_sub(1)).unwrap_or(u16::MAX).clamp(1, SHARDS_MAX)
 }
 
-/// Starts a thread whose failure ends the broker. That includes a panic, after which the state in memory may
-/// be inconsistent.
+/// Starts a thread whose failure ends the broker.
 fn spawn(
     name: String,
     events: mpsc::UnboundedSender<NodeEvent>,
     run: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
 ) -> std::io::Result<thread::JoinHandle<()>> {
-    let builder = thread::Builder::new().name(name.clone());
-    let watched = move || {
-        let reason = match std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)) {
-            Ok(Ok(())) => return,
-            Ok(Err(error)) => format!("thread {name} failed: {error}"),
-            Err(_) => format!("thread {name} panicked: this is a bug in Ottla"),
-        };
-        let _ = events.send(NodeEvent::Failed(reason));
+    thread::Builder::new().name(name.clone()).spawn(move || watched(&name, &events, run))
+}
+
+/// Runs the work of the thread `name`, and reports its failure to the supervisor. That includes a panic,
+/// after which the state in memory may be inconsistent.
+pub(super) fn watched(
+    name: &str,
+    events: &mpsc::UnboundedSender<NodeEvent>,
+    run: impl FnOnce() -> anyhow::Result<()>,
+) {
+    let reason = match std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)) {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => format!("thread {name} failed: {error}"),
+        Err(_) => format!("thread {name} panicked: this is a bug in Ottla"),
     };
-    builder.spawn(watched)
+    let _ = events.send(NodeEvent::Failed(reason));
 }
 
 /// Returns the minimum of the machine's memory, the container's limit and the resource limits of the process.

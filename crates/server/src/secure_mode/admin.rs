@@ -92,6 +92,8 @@ fn instructions(dir: &Path, internal: &Address) -> String {
   {CA_FILE:17}  the CA certificate, which every client must trust
   {NODE_FILE:17}  this node's key and certificate (secret)
   {JOIN_FILE:17}  the CA key, with which further nodes join (secret)
+To use the console, import {CA_FILE} into your browser, open the https:// address below, and log in
+as `{NAME}` with the password in {CLIENT_FILE}.
 To add a user:
   export OTTLA_COMMAND_CONFIG={client_file}
   ottla user create alice

@@ -74,6 +74,12 @@ impl NodeTls {
         self.get(listener)?.client.clone()
     }
 
+    /// Returns `true` if any listener requests or requires client certificates.
+    pub(crate) fn requests_certificates(&self) -> bool {
+        let listeners = self.listeners.read().unwrap_or_else(PoisonError::into_inner);
+        listeners.values().flat_map(|it| &it.server).any(|server| server.client_auth() != ClientAuth::None)
+    }
+
     pub(super) fn get(&self, listener: &str) -> Option<Arc<ListenerTls>> {
         self.listeners.read().unwrap_or_else(PoisonError::into_inner).get(listener).cloned()
     }

@@ -1,0 +1,129 @@
+//! The defenses against other web sites that are open in a user's browser (docs/decisions/0046).
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use axum::extract::Request;
+use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::response::Response;
+use ottla_broker::config::BrokerConfig;
+use ottla_console::HttpError;
+
+use super::login_pages::LOGIN_PATH;
+use crate::network::endpoints::host_name;
+
+/// The header of a request that changes something. A page of another origin cannot send it, because the
+/// browser would first need a permission that no response gives (CORS).
+const CHANGE_HEADER: &str = "x-ottla-console";
+
+/// Headers of every response that does not set them itself.
+const RESPONSE_HEADERS: [(&str, &str); 6] = [
+    (
+        "content-security-policy",
+        "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("referrer-policy", "same-origin"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+/// The host names under which the listener may be reached.
+///
+/// A web site can resolve its own name to this node's address, and then has the same origin as the console
+/// (DNS rebinding). Only the `Host` header reveals that.
+pub(super) struct AllowedHosts(BTreeSet<String>);
+
+impl AllowedHosts {
+    pub fn new(config: &BrokerConfig) -> Self {
+        let node = &config.node;
+        let listeners = [&node.listeners, &node.advertised_listeners, &node.advertised_controller_listeners];
+        let machine = [host_name(), rustix::system::uname().nodename().to_string_lossy().into_owned()];
+        let own = listeners.into_iter().flatten().map(|listener| &listener.host).chain(&machine);
+        Self(own.map(|name| name.to_lowercase()).chain(configured_hosts(config)).collect())
+    }
+
+    /// Errors: the request names another host.
+    pub fn check(&self, request: &Request) -> Result<(), HttpError> {
+        // Every browser sends the header.
+        let Some(value) = request.headers().get(header::HOST) else { return Ok(()) };
+        let host = host_of(&String::from_utf8_lossy(value.as_bytes()));
+        let is_local = host.parse::<IpAddr>().is_ok() || host == "localhost" || host.ends_with(".localhost");
+        if is_local || self.0.contains(&host) || self.0.contains("*") {
+            return Ok(());
+        }
+        let message = format!(
+            "`{host}` is not a name of this node; use its IP address, or add the name to \
+             ottla.http.allowed.hosts"
+        );
+        Err(HttpError::new(StatusCode::FORBIDDEN, message))
+    }
+}
+
+/// Returns the hosts in `ottla.http.listener` and `ottla.http.allowed.hosts`.
+pub(crate) fn configured_hosts(config: &BrokerConfig) -> impl Iterator<Item = String> {
+    config.monitor.listener.iter().chain(&config.monitor.allowed_hosts).map(|address| host_of(address))
+}
+
+/// Returns the host of `HOST[:PORT]`, in lower case and without brackets or a final dot.
+fn host_of(authority: &str) -> String {
+    let host = match authority.strip_prefix('[') {
+        Some(rest) => rest.split(']').next(),
+        None => authority.split(':').next(),
+    };
+    host.unwrap_or_default().trim_end_matches('.').to_lowercase()
+}
+
+/// Returns `true` if the request has one of the headers that only browsers send. Without TLS there is no
+/// `Sec-Fetch-Site`, and a script can replace the values of the others, but not remove `Accept-Language`.
+pub(super) fn is_from_browser(request: &Request) -> bool {
+    let names = ["sec-fetch-site", "origin", "referer", "accept-language"];
+    names.into_iter().any(|name| request.headers().contains_key(name))
+        || text(request, "user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
+}
+
+/// Returns `true` unless the request's method only reads.
+pub(super) fn is_change(request: &Request) -> bool {
+    !matches!(*request.method(), Method::GET | Method::HEAD)
+}
+
+/// Rejects cross-site request forgery. Another site may link to a page, and nothing else. Another port of the
+/// same host counts as another site, although browsers send it the same cookies.
+///
+/// Errors: the request comes from another origin, or is a change without [`CHANGE_HEADER`].
+pub(super) fn check_origin(request: &Request) -> Result<(), HttpError> {
+    let is_foreign = match (text(request, "sec-fetch-site"), text(request, "origin")) {
+        (Some(site), _) => !matches!(site, "same-origin" | "none"),
+        (None, Some(origin)) => {
+            let authorities = origin.split_once("://").zip(text(request, "host"));
+            !authorities.is_some_and(|((_, own), host)| own.eq_ignore_ascii_case(host))
+        }
+        (None, None) => false,
+    };
+    let is_link = !is_change(request) && text(request, "sec-fetch-dest") == Some("document");
+    // A form cannot send the header, but browsers send `Origin` with every POST.
+    let is_marked = request.headers().contains_key(CHANGE_HEADER)
+        || (request.uri().path() == LOGIN_PATH && request.headers().contains_key(header::ORIGIN));
+    let message = if is_foreign && !is_link {
+        "requests from other web sites are not allowed; a reverse proxy must pass the Host header unchanged"
+    } else if is_change(request) && !is_marked {
+        "a request that changes something needs the header `X-Ottla-Console: 1`"
+    } else {
+        return Ok(());
+    };
+    Err(HttpError::new(StatusCode::FORBIDDEN, message))
+}
+
+/// Adds the content security policy and the other protective headers.
+pub(super) async fn add_headers(mut response: Response) -> Response {
+    for (name, value) in RESPONSE_HEADERS {
+        response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// Returns the value of a header. It is empty if it is not ASCII.
+pub(super) fn text<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
+    request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
+}

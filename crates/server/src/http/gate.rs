@@ -1,0 +1,252 @@
+//! The checks between a connection and the handlers of the console and the metrics (docs/decisions/0046).
+//!
+//! ```text
+//! console   host ─► origin ─► started ─► TLS ─► login ─► read-only ─► slot ─► body ─► cluster ─► handler
+//! metrics   host and origin, of browsers ─► TLS ─► login ─► DESCRIBE on the cluster ─► slot ─► handler
+//! ```
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::header::{LOCATION, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Redirect, Response};
+use ottla_broker::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
+use ottla_broker::security::Principal;
+use ottla_client::Impersonation;
+use ottla_console::{HttpError, Session, view};
+
+use super::browser::{self, AllowedHosts};
+use super::clusters::Clusters;
+use super::connections::Peer;
+use super::limits::{Slots, read_body};
+use super::listener::HttpEndpoint;
+use super::login_pages::LOGIN_PATH;
+use super::logins::{Logins, unauthorized};
+use super::policy::{Access, LoginMethods, Policies, Policy};
+use crate::monitor::Monitor;
+use crate::security::{uses_sasl, uses_tls};
+
+/// Maximum number of concurrent requests to the console.
+const CONSOLE_SLOTS_MAX: usize = 64;
+/// Maximum number of concurrent requests for metrics, each of which may take megabytes.
+const METRICS_SLOTS_MAX: usize = 4;
+/// Maximum size in bytes of a request's body. It fits a record of the default maximum size in base64.
+const BODY_SIZE_MAX: usize = 2 << 20;
+
+/// The state of the checks.
+pub(super) struct Gate {
+    pub monitor: Arc<Monitor>,
+    pub policies: Arc<Policies>,
+    pub logins: Logins,
+    pub clusters: Clusters,
+    hosts: AllowedHosts,
+    /// `true` if only this machine can reach the listener.
+    is_loopback: bool,
+    console_slots: Slots,
+    metrics_slots: Slots,
+}
+
+impl Gate {
+    /// Errors: the system provides no random numbers.
+    pub fn new(
+        monitor: Arc<Monitor>,
+        endpoint: &HttpEndpoint,
+        connection_count_max: usize,
+    ) -> anyhow::Result<Self> {
+        Ok(Self {
+            logins: Logins::new(&monitor.sources)?,
+            hosts: AllowedHosts::new(&monitor.sources.config),
+            clusters: Clusters::default(),
+            // At least a quarter of the connections remain for the probes.
+            console_slots: Slots::new(CONSOLE_SLOTS_MAX.min(connection_count_max / 2)),
+            metrics_slots: Slots::new(METRICS_SLOTS_MAX.min(connection_count_max / 4)),
+            monitor,
+            policies: Arc::clone(&endpoint.policies),
+            is_loopback: endpoint.is_loopback,
+        })
+    }
+
+    /// Errors: the node is starting. Its credentials and ACLs may then be out of date.
+    fn check_started(&self) -> Result<(), HttpError> {
+        let has_started = self.monitor.sources.has_started.load(Ordering::Relaxed);
+        if has_started { Ok(()) } else { Err(super::starting()) }
+    }
+
+    /// Returns the user of a request, or `None` if the console has no login.
+    ///
+    /// Errors: the request needs a login, and has none.
+    async fn authenticate(&self, peer: &Peer, headers: &HeaderMap) -> Result<Option<Arc<str>>, HttpError> {
+        let Some(methods) = login_methods(self.policies.current(), peer)? else { return Ok(None) };
+        match self.logins.user(&self.monitor.sources, &methods, peer, headers).await? {
+            Some(user) => Ok(Some(user)),
+            None if methods.has_certificates => Err(unauthorized("log in with a client certificate")),
+            None => Err(unauthorized("log in, or send an Authorization header (curl --user NAME)")),
+        }
+    }
+
+    /// Errors: this node is only a controller and has no login, but the brokers may authenticate their
+    /// clients. Its console would bypass that through a plaintext inter-broker listener.
+    fn check_brokers_are_open(&self) -> Result<(), HttpError> {
+        let sources = &self.monitor.sources;
+        if sources.config.node.roles.broker {
+            return Ok(());
+        }
+        let image = sources.image();
+        let mut endpoints = image.cluster.brokers.values().flat_map(|broker| broker.endpoints.iter());
+        if endpoints.any(|it| uses_sasl(it.security_protocol) || uses_tls(it.security_protocol)) {
+            return Err(forbidden("this node is only a controller; open the console of a broker instead"));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the methods with which `peer` must log in, or `None` if there is no login.
+///
+/// Errors: no login is possible, or the connection does not protect one.
+pub(super) fn login_methods(policy: Policy, peer: &Peer) -> Result<Option<LoginMethods>, HttpError> {
+    if policy.tls.is_some() && !peer.is_tls {
+        return Err(HttpError::bad_request(
+            "this port needs TLS for everything but the probes; use https://",
+        ));
+    }
+    match policy.access {
+        Access::Open => Ok(None),
+        Access::Closed(reason) => Err(forbidden(format!("the console is closed: {reason}"))),
+        Access::Login(methods) if peer.is_tls || peer.address.is_loopback() => Ok(Some(methods)),
+        Access::Login(_) => Err(forbidden(
+            "this node has no certificate, so it accepts logins only from its own machine. Add a SASL_SSL \
+             listener, or use an SSH tunnel or a reverse proxy with TLS on that machine",
+        )),
+    }
+}
+
+/// The middleware of all pages and of the JSON API, including the login.
+pub(super) async fn check_request(
+    State(gate): State<Arc<Gate>>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+    next: Next,
+) -> Result<Response, HttpError> {
+    gate.hosts.check(&request)?;
+    browser::check_origin(&request)?;
+    gate.check_started()?;
+    // Behind a proxy that ends TLS, the redirect would be a loop.
+    if !peer.is_tls
+        && is_page(&request)
+        && !request.headers().contains_key("x-forwarded-proto")
+        && let Some(host) = browser::text(&request, "host")
+        && gate.policies.current().tls.is_some()
+    {
+        let url = format!("https://{host}{}", path_and_query(&request));
+        let text = "this port needs TLS; use https://\n";
+        return Ok((StatusCode::TEMPORARY_REDIRECT, [(LOCATION, url)], text).into_response());
+    }
+    Ok(next.run(request).await)
+}
+
+/// The middleware that gives a handler of the console its [`Session`].
+pub(super) async fn add_session(
+    State(gate): State<Arc<Gate>>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+    next: Next,
+) -> Result<Response, HttpError> {
+    let sources = &gate.monitor.sources;
+    let user = match gate.authenticate(&peer, request.headers()).await {
+        Ok(user) => user,
+        Err(error) => return Ok(challenge(&gate, &request, error)),
+    };
+    if user.is_none() {
+        gate.check_brokers_are_open()?;
+    }
+    let is_read_only = sources.config.monitor.is_read_only.unwrap_or(user.is_none() && !gate.is_loopback);
+    let size_max = match browser::is_change(&request) {
+        true if is_read_only => {
+            return Err(forbidden("this console is read-only; ottla.http.read.only=false allows changes"));
+        }
+        true => BODY_SIZE_MAX,
+        false => 0,
+    };
+    let impersonation = sources.config.authorizer.is_enabled.then(|| Impersonation {
+        user: user.clone().unwrap_or_else(|| Principal::ANONYMOUS_NAME.into()),
+        address: peer.address,
+    });
+    let handler = async {
+        let (mut parts, body) = request.into_parts();
+        let body = read_body(body, size_max).await?;
+        let cluster = gate.clusters.get(sources, impersonation).await?;
+        parts.extensions.insert(Session { cluster, user, is_read_only });
+        Ok(next.run(Request::from_parts(parts, body.into())).await)
+    };
+    gate.console_slots.run(&peer, handler).await
+}
+
+/// The middleware of the metrics. Prometheus scrapes them under any DNS name of the node.
+pub(super) async fn check_scrape(
+    State(gate): State<Arc<Gate>>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+    next: Next,
+) -> Result<Response, HttpError> {
+    if browser::is_from_browser(&request) {
+        gate.hosts.check(&request)?;
+        browser::check_origin(&request)?;
+    }
+    let sources = &gate.monitor.sources;
+    let config = &sources.config.authorizer;
+    let is_open = !config.is_enabled && matches!(gate.policies.current().access, Access::Open);
+    if sources.config.monitor.metrics_need_login && !is_open {
+        gate.check_started()?;
+        let user = match gate.authenticate(&peer, request.headers()).await {
+            Ok(user) => user,
+            Err(error) => return Ok(challenge(&gate, &request, error)),
+        };
+        let user = user.as_deref().unwrap_or(Principal::ANONYMOUS_NAME);
+        let (requester, image) = (Requester { user, address: peer.address }, sources.image());
+        let (operation, resource) = (AclOperation::Describe, ResourceType::Cluster);
+        if config.is_enabled
+            && !authorizer::decide(config, &image.acls, requester, operation, resource, CLUSTER_NAME)
+                .is_allowed()
+        {
+            return Err(forbidden(format!("User:{user} needs DESCRIBE on the cluster to read the metrics")));
+        }
+    }
+    gate.metrics_slots.run(&peer, async { Ok(next.run(request).await) }).await
+}
+
+/// Returns the response to a request that has failed to authenticate: the login page for a page, and
+/// otherwise the error with the schemes that the client can use.
+fn challenge(gate: &Gate, request: &Request, error: HttpError) -> Response {
+    let sasl = match gate.policies.current().access {
+        Access::Login(methods) if error.status == StatusCode::UNAUTHORIZED => methods.sasl,
+        _ => None,
+    };
+    let Some(sasl) = sasl else { return error.into_response() };
+    let is_browser = browser::is_from_browser(request);
+    if is_browser && is_page(request) && !request.headers().contains_key("authorization") {
+        let next = view::encode(path_and_query(request));
+        return Redirect::to(&format!("{LOGIN_PATH}?next={next}")).into_response();
+    }
+    // For `Basic`, a browser would show a dialog of its own, and resend the password after a logout.
+    let scheme = match sasl.accepts_passwords() && !is_browser {
+        true => "Basic realm=\"Ottla\", charset=\"UTF-8\"",
+        false => "Bearer realm=\"Ottla\"",
+    };
+    ([(WWW_AUTHENTICATE, HeaderValue::from_static(scheme))], error).into_response()
+}
+
+fn is_page(request: &Request) -> bool {
+    !browser::is_change(request) && !request.uri().path().starts_with("/api/")
+}
+
+fn path_and_query(request: &Request) -> &str {
+    request.uri().path_and_query().map_or("/", |path| path.as_str())
+}
+
+fn forbidden(message: impl Into<String>) -> HttpError {
+    HttpError::new(StatusCode::FORBIDDEN, message)
+}

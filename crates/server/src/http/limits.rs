@@ -1,0 +1,132 @@
+//! The bounds on the number, the size and the duration of requests.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, HttpBody};
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures_util::StreamExt;
+use hyper::body::{Frame, SizeHint};
+use ottla_console::HttpError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use super::connections::{Activity, Peer};
+
+/// Maximum time to wait for a slot.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time to receive the body of a request.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time until a handler starts its response.
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Size in bytes of the pieces in which a response is passed to its connection.
+const PIECE_SIZE: usize = 64 << 10;
+
+/// The bound on concurrent requests of one kind. A request keeps its slot until its response has been sent,
+/// so the slots also bound the memory of responses to slow readers.
+pub(super) struct Slots(Arc<Semaphore>);
+
+impl Slots {
+    pub fn new(count: usize) -> Self {
+        Self(Arc::new(Semaphore::new(count)))
+    }
+
+    /// Runs `handler` once a slot is free.
+    ///
+    /// Errors: no slot became free, or the handler failed or took too long.
+    pub async fn run(
+        &self,
+        peer: &Peer,
+        handler: impl Future<Output = Result<Response, HttpError>>,
+    ) -> Result<Response, HttpError> {
+        let Ok(Ok(_permit)) = timeout(QUEUE_TIMEOUT, Arc::clone(&self.0).acquire_owned()).await else {
+            let message = "this node is serving too many requests; try again, or use another node";
+            return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message));
+        };
+        peer.activity.set_busy();
+        let _slot = Slot { _permit, activity: Arc::clone(&peer.activity) };
+        let Ok(response) = timeout(HANDLER_TIMEOUT, handler).await else {
+            let message = "the cluster did not respond in time; a requested change may still take effect";
+            return Err(HttpError::new(StatusCode::GATEWAY_TIMEOUT, message));
+        };
+        Ok(response?.map(|body| Body::new(SlotBody { body, rest: Bytes::new(), _slot })))
+    }
+}
+
+/// Reads the body of a request.
+///
+/// Errors: it has more than `size_max` bytes, is incomplete, or arrives too slowly.
+pub(super) async fn read_body(body: Body, size_max: usize) -> Result<Bytes, HttpError> {
+    let too_large = || {
+        let message = format!("the body of this request may have at most {size_max} bytes");
+        HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
+    };
+    if body.size_hint().lower() > size_max as u64 {
+        return Err(too_large());
+    }
+    let reading = async {
+        let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|error| HttpError::bad_request(format!("invalid body: {error}")))?;
+            if chunk.len() > size_max - bytes.len() {
+                return Err(too_large());
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok(bytes.into())
+    };
+    let timed_out = || HttpError::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time");
+    timeout(BODY_TIMEOUT, reading).await.map_err(|_| timed_out())?
+}
+
+struct Slot {
+    _permit: OwnedSemaphorePermit,
+    activity: Arc<Activity>,
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.activity.set_idle();
+    }
+}
+
+/// The body of a response, with the slot of its request. hyper drops a body as soon as it has buffered the
+/// last frame, however large, so this one yields small frames.
+struct SlotBody {
+    body: Body,
+    /// The unsent part of the current frame of `body`.
+    rest: Bytes,
+    _slot: Slot,
+}
+
+impl HttpBody for SlotBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if self.rest.is_empty() {
+            match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+                Some(Ok(frame)) if frame.is_data() => self.rest = frame.into_data().unwrap_or_default(),
+                other => return Poll::Ready(other),
+            }
+        }
+        let size = self.rest.len().min(PIECE_SIZE);
+        // A slice would keep the whole frame allocated.
+        Poll::Ready(Some(Ok(Frame::data(Bytes::copy_from_slice(&self.rest.split_to(size))))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.rest.is_empty() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let exact = self.body.size_hint().exact();
+        exact.map_or_else(SizeHint::new, |size| SizeHint::with_exact(size + self.rest.len() as u64))
+    }
+}

@@ -1,0 +1,197 @@
+//! The authentication of HTTP requests: by `Authorization` header, session cookie or client certificate.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::http::header::{AUTHORIZATION, COOKIE};
+use axum::http::{HeaderMap, StatusCode};
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use ottla_broker::security::sasl::{Login, SaslListener};
+use ottla_console::HttpError;
+use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use super::connections::Peer;
+use super::login_table::LoginTable;
+use super::policy::LoginMethods;
+use super::throttle::Throttle;
+use crate::monitor::sources::Sources;
+use crate::seed::secret_seed;
+
+/// Maximum duration of a browser session.
+const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// Time without a request after which a browser session ends.
+const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Time after which the credentials of an `Authorization` header are verified again.
+const CACHE_LIFETIME: Duration = Duration::from_secs(300);
+/// Maximum time that a login waits for the verifications before it.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A secret that a client presents. It does not implement `Debug`.
+pub(super) enum Credentials {
+    Password { user: String, password: String },
+    Token(String),
+}
+
+/// The logins of a node's HTTP listener. Other nodes do not know them.
+pub(super) struct Logins {
+    /// Browser sessions, by the value of their cookie.
+    sessions: LoginTable,
+    /// Verified `Authorization` headers.
+    verified: LoginTable,
+    /// Cookies ignore ports, so each node on a host needs a name of its own.
+    cookie_name: String,
+    /// Allows one verification at a time, so that a flood of logins delays only other logins.
+    verifier: Arc<Semaphore>,
+    successes: Throttle,
+    failures: Throttle,
+}
+
+impl Logins {
+    /// Errors: the system provides no random numbers.
+    pub fn new(sources: &Sources) -> anyhow::Result<Self> {
+        let node = Sha256::digest(format!("{} {}", sources.cluster_id, sources.config.node.id.0));
+        Ok(Self {
+            sessions: LoginTable::new(secret_seed()?, SESSION_LIFETIME, SESSION_IDLE_TIMEOUT),
+            verified: LoginTable::new(secret_seed()?, CACHE_LIFETIME, CACHE_LIFETIME),
+            cookie_name: format!("ottla-{}", URL_SAFE_NO_PAD.encode(&node[..9])),
+            verifier: Arc::new(Semaphore::new(1)),
+            successes: Throttle::default(),
+            failures: Throttle::default(),
+        })
+    }
+
+    /// Returns the user of a request, or `None` if it has no credentials or its session has ended.
+    ///
+    /// Errors: the credentials in its `Authorization` header are rejected.
+    pub async fn user(
+        &self,
+        sources: &Sources,
+        methods: &LoginMethods,
+        peer: &Peer,
+        headers: &HeaderMap,
+    ) -> Result<Option<Arc<str>>, HttpError> {
+        let Some(sasl) = &methods.sasl else { return Ok(peer.certificate_user.clone()) };
+        let valid = |table: &LoginTable, secret: &str| {
+            let login = table.get(secret, Instant::now())?;
+            login.is_valid(&sources.image().scram, sources.clock.now().wall).then_some(login.user)
+        };
+        let Some(header) = headers.get(AUTHORIZATION) else {
+            return Ok(self.cookies(peer, headers).find_map(|cookie| valid(&self.sessions, cookie)));
+        };
+        let header = header.to_str().unwrap_or_default();
+        if let Some(user) = valid(&self.verified, header) {
+            return Ok(Some(user));
+        }
+        let malformed = "the Authorization header must be `Basic BASE64(USER:PASSWORD)` or `Bearer TOKEN`";
+        let credentials = parse_authorization(header).ok_or_else(|| unauthorized(malformed))?;
+        let login = self.verify(sources, sasl, peer, credentials).await?;
+        self.verified.insert(header, login.clone(), Instant::now());
+        Ok(Some(login.user))
+    }
+
+    /// Starts a browser session, and returns the value of its `Set-Cookie` header.
+    ///
+    /// Errors: the credentials are rejected.
+    pub async fn log_in(
+        &self,
+        sources: &Sources,
+        sasl: &Arc<SaslListener>,
+        peer: &Peer,
+        credentials: Credentials,
+    ) -> Result<String, HttpError> {
+        let login = self.verify(sources, sasl, peer, credentials).await?;
+        let secret = URL_SAFE_NO_PAD.encode(secret_seed().map_err(internal_error)?);
+        if let Some(suppressed) = self.successes.allow() {
+            tracing::info!(user = ?login.user, peer = %peer.address, suppressed, "console login");
+        }
+        self.sessions.insert(&secret, login, Instant::now());
+        Ok(self.set_cookie(peer, &secret, SESSION_LIFETIME))
+    }
+
+    /// Ends the request's session, and returns the value of the `Set-Cookie` header that removes its cookie.
+    pub fn log_out(&self, peer: &Peer, headers: &HeaderMap) -> String {
+        self.cookies(peer, headers).for_each(|cookie| self.sessions.remove(cookie));
+        self.set_cookie(peer, "", Duration::ZERO)
+    }
+
+    async fn verify(
+        &self,
+        sources: &Sources,
+        sasl: &Arc<SaslListener>,
+        peer: &Peer,
+        credentials: Credentials,
+    ) -> Result<Login, HttpError> {
+        let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, Arc::clone(&self.verifier).acquire_owned()).await else {
+            return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "too many logins; try again later"));
+        };
+        let message = match credentials {
+            Credentials::Password { .. } => "the user name or the password is wrong",
+            Credentials::Token(_) => "the token is invalid or has expired",
+        };
+        let (listener, image, now) = (Arc::clone(sasl), sources.image(), sources.clock.now().wall);
+        let checking = tokio::task::spawn_blocking(move || {
+            // The check continues if the client disconnects, so the permit must too.
+            let _permit = permit;
+            match credentials {
+                Credentials::Password { user, password } => {
+                    listener.check_password(&image.scram, &user, &password)
+                }
+                Credentials::Token(token) => listener.check_bearer_token(&token, now),
+            }
+        });
+        let reason = match checking.await.map_err(internal_error)? {
+            Ok(login) => return Ok(login),
+            Err(reason) => reason,
+        };
+        if let Some(suppressed) = self.failures.allow() {
+            let peer = peer.address;
+            tracing::warn!(%peer, listener = "http", reason, suppressed, "authentication failed");
+        }
+        sleep(sasl.failure_delay).await;
+        Err(unauthorized(message))
+    }
+
+    /// Returns the name of the session cookie. With the prefix, a browser accepts it only from this host, and
+    /// only over TLS.
+    fn cookie_name(&self, peer: &Peer) -> String {
+        format!("{}{}", if peer.is_tls { "__Host-" } else { "" }, self.cookie_name)
+    }
+
+    fn set_cookie(&self, peer: &Peer, value: &str, lifetime: Duration) -> String {
+        let (name, secure) = (self.cookie_name(peer), if peer.is_tls { "; Secure" } else { "" });
+        // With `Strict`, a link in an alert would lead to the login page.
+        format!("{name}={value}; Path=/; Max-Age={}; HttpOnly; SameSite=Lax{secure}", lifetime.as_secs())
+    }
+
+    /// Returns the values of the session cookie. Other programs' cookies need not be ASCII.
+    fn cookies<'a>(&self, peer: &Peer, headers: &'a HeaderMap) -> impl Iterator<Item = &'a str> {
+        let prefix = self.cookie_name(peer) + "=";
+        let cookies = headers.get_all(COOKIE).iter().flat_map(|all| all.as_bytes().split(|it| *it == b';'));
+        cookies.filter_map(move |cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(&prefix))
+    }
+}
+
+/// Source: RFC 7617, RFC 6750.
+fn parse_authorization(header: &str) -> Option<Credentials> {
+    let (scheme, value) = header.split_once(' ')?;
+    match scheme.to_ascii_lowercase().as_str() {
+        "basic" => {
+            let decoded = String::from_utf8(STANDARD.decode(value.trim()).ok()?).ok()?;
+            let (user, password) = decoded.split_once(':')?;
+            Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() })
+        }
+        "bearer" => Some(Credentials::Token(value.trim().to_owned())),
+        _ => None,
+    }
+}
+
+pub(super) fn unauthorized(message: &str) -> HttpError {
+    HttpError::new(StatusCode::UNAUTHORIZED, message)
+}
+
+fn internal_error(error: impl ToString) -> HttpError {
+    HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+}

@@ -1,0 +1,131 @@
+//! The security of the HTTP listener, which follows from that of the node's other listeners
+//! (docs/decisions/0046).
+//!
+//! The console's connections carry the node's own credentials. It must therefore not be open if any listener
+//! is not.
+
+use std::sync::Arc;
+
+use ottla_broker::config::BrokerConfig;
+use ottla_broker::image::SecurityProtocol;
+use ottla_broker::security::sasl::SaslListener;
+use ottla_security::tls::{ClientAuth, ServerTls};
+
+use crate::security::{NodeSecurity, uses_sasl};
+
+/// The security of the HTTP listener at one time.
+pub(super) struct Policy {
+    /// The TLS settings. If there are any, only requests that need no login are served without TLS.
+    pub tls: Option<ServerTls>,
+    pub access: Access,
+}
+
+/// The condition for using the console.
+pub(super) enum Access {
+    /// None. If the node has an authorizer, each request has the rights of `User:ANONYMOUS`.
+    Open,
+    Login(LoginMethods),
+    /// The node is secured, but no login is possible. The text states the remedy.
+    Closed(String),
+}
+
+/// The logins of one listener that work over HTTP. There is at least one.
+pub(super) struct LoginMethods {
+    /// The listener's mechanisms, if it has PLAIN, SCRAM or OAUTHBEARER.
+    pub sasl: Option<Arc<SaslListener>>,
+    /// `true` if a client certificate identifies its user.
+    pub has_certificates: bool,
+}
+
+/// The source of the current [`Policy`], which changes with reloaded stores and dynamic `ssl.*` configs.
+pub(super) struct Policies {
+    security: Arc<NodeSecurity>,
+    has_authorizer: bool,
+    /// `ottla.http.security.listener.name`.
+    configured: Option<String>,
+    listeners: Vec<Candidate>,
+}
+
+/// A listener of the static configuration.
+struct Candidate {
+    name: String,
+    protocol: SecurityProtocol,
+    /// `true` for the inter-broker listener and the controller listeners.
+    is_for_nodes: bool,
+    /// `false` for a controller listener of a broker: its users may have no access to records.
+    is_eligible: bool,
+}
+
+impl Policies {
+    pub fn new(config: &BrokerConfig, security: Arc<NodeSecurity>) -> Self {
+        let node = &config.node;
+        let listeners = node.listeners.iter().map(|listener| {
+            let is_controller = node.controller_listener_names.contains(&listener.name);
+            Candidate {
+                name: listener.name.clone(),
+                protocol: listener.security_protocol,
+                is_for_nodes: is_controller || listener.name == node.inter_broker_listener,
+                is_eligible: !is_controller || !node.roles.broker,
+            }
+        });
+        Self {
+            security,
+            has_authorizer: config.authorizer.is_enabled,
+            configured: config.monitor.security_listener.clone().filter(|name| !name.is_empty()),
+            listeners: listeners.collect(),
+        }
+    }
+
+    pub fn current(&self) -> Policy {
+        let authenticates = self.listeners.iter().any(|listener| uses_sasl(listener.protocol))
+            || self.security.tls.requests_certificates();
+        let selected = match &self.configured {
+            Some(name) => self.listeners.iter().find(|listener| listener.name == *name),
+            None if authenticates || self.has_authorizer => self.best_listener(),
+            None => return Policy { tls: None, access: Access::Open },
+        };
+        let access = match (selected.and_then(|listener| self.methods(listener)), &self.configured) {
+            (Some(methods), _) => Access::Login(methods),
+            (None, Some(name)) if selected.is_none() => Access::Closed(format!(
+                "ottla.http.security.listener.name is {name}, but this node has no such listener"
+            )),
+            (None, _) if !authenticates => Access::Open,
+            (None, name) => Access::Closed(format!(
+                "this node authenticates its clients, but {} none of the logins that the console supports. \
+                 Enable SCRAM, PLAIN, OAUTHBEARER or ssl.client.auth on a listener, and name it in \
+                 ottla.http.security.listener.name",
+                name.as_ref().map_or("its client listeners have".into(), |it| format!("listener {it} has"))
+            )),
+        };
+        Policy { tls: self.tls(selected), access }
+    }
+
+    /// Returns the first of the listeners that are the most likely to be used by people.
+    fn best_listener(&self) -> Option<&Candidate> {
+        self.listeners.iter().filter(|listener| listener.is_eligible).min_by_key(|listener| {
+            let lacks_tls = self.security.tls.server(&listener.name).is_none();
+            let lacks_login = self.methods(listener).is_none();
+            (lacks_login, listener.is_for_nodes, lacks_tls, !uses_sasl(listener.protocol))
+        })
+    }
+
+    fn methods(&self, listener: &Candidate) -> Option<LoginMethods> {
+        if uses_sasl(listener.protocol) {
+            let sasl = self.security.sasl.listener(&listener.name)?;
+            let is_usable = sasl.accepts_passwords() || sasl.accepts_bearer_tokens();
+            return is_usable.then(|| LoginMethods { sasl: Some(Arc::clone(sasl)), has_certificates: false });
+        }
+        let has_certificates = self.security.tls.server(&listener.name)?.client_auth() != ClientAuth::None;
+        has_certificates.then_some(LoginMethods { sasl: None, has_certificates })
+    }
+
+    /// Returns the settings of `selected`, or else the certificate of another listener.
+    fn tls(&self, selected: Option<&Candidate>) -> Option<ServerTls> {
+        let of = |listener: &Candidate| self.security.tls.server(&listener.name);
+        selected.and_then(of).or_else(|| {
+            let others = self.listeners.iter().filter_map(|it| Some((it.is_for_nodes, of(it)?)));
+            let (_, tls) = others.min_by_key(|(is_for_nodes, _)| *is_for_nodes)?;
+            Some(tls.without_client_auth())
+        })
+    }
+}
