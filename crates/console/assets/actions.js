@@ -30,6 +30,7 @@
     json: JSON.parse,
     list: (text) => split(text, /[,\n]/),
     pairs: (text) => Object.fromEntries(split(text, "\n").map(pair)),
+    entries: (text) => split(text, "\n").map(pair).map(([name, value]) => ({ name, value })),
   };
 
   const readForm = (form) => {

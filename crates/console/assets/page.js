@@ -58,7 +58,8 @@ ottla.toast = (message, tone = "good") => {
   document.addEventListener("DOMContentLoaded", () => {
     ottla.localize(document);
     for (const input of document.querySelectorAll("[data-instant]")) {
-      input.value = localTime(new Date(Number(input.dataset.instant))).slice(0, 19);
+      const date = new Date(Math.min(Number(input.dataset.instant), Date.UTC(9999, 0)));
+      input.value = localTime(date).slice(0, 19);
       input.form.addEventListener("formdata", ({ formData }) => {
         if (formData.get(input.name)) formData.set(input.name, new Date(input.value).toISOString());
       });

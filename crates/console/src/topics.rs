@@ -1,7 +1,30 @@
-//! Topics and their records.
+//! Topics and their records. No request of this module lets a broker create a topic automatically.
+
+mod changes;
+mod configs;
+mod consumers;
+mod detail;
+mod frame;
+mod list;
+mod metadata;
+mod partitions;
+mod produce;
+mod records;
 
 use axum::Router;
+use axum::routing::{get, put};
 
 pub(crate) fn routes() -> Router {
     Router::new()
+        .route("/topics", get(list::page))
+        .route("/topics/{name}/partitions", get(partitions::page))
+        .route("/topics/{name}/groups", get(consumers::page))
+        .route("/topics/{name}/configs", get(configs::page))
+        .route("/api/v1/topics", get(list::api).post(changes::create))
+        .route("/api/v1/topics/{name}", get(detail::api).delete(changes::delete))
+        .route("/api/v1/topics/{name}/partitions", get(partitions::api).post(changes::add_partitions))
+        .route("/api/v1/topics/{name}/groups", get(consumers::api))
+        .route("/api/v1/topics/{name}/configs", get(configs::api))
+        .route("/api/v1/topics/{name}/configs/{key}", put(configs::set).delete(configs::reset))
+        .merge(records::routes())
 }

@@ -27,6 +27,7 @@
 //! | `data-confirm`, `data-confirm-name` | opens a confirmation, and adds `confirm=NAME` to the URL's query |
 //! | `data-done`, `data-then` | shows a message after success; opens a URL instead of refreshing |
 //! | `data-type` on a field | `number`, `json`, `list` (commas or lines) or `pairs` (`key=value` lines) |
+//! | `data-type="entries"` | sends `name=value` lines as a list, which keeps their order and repeated names |
 //! | `data-keep-empty` on a field | sends an empty value, which is otherwise omitted |
 //! | `data-when="field=a,b"` | shows and sends a part of a form only for these values of a field |
 //! | `data-open="ID"`, `data-fill` | opens a dialog, and sets its fields from a JSON object |

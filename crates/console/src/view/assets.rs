@@ -21,7 +21,8 @@ const ASSETS: &[(&str, &str, &str)] = &[
         concat!(
             include_str!("../../assets/layout.css"),
             include_str!("../../assets/components.css"),
-            include_str!("../../assets/pages.css")
+            include_str!("../../assets/pages.css"),
+            include_str!("../../assets/topics.css")
         ),
     ),
     (
@@ -33,6 +34,7 @@ const ASSETS: &[(&str, &str, &str)] = &[
             include_str!("../../assets/actions.js"),
         ),
     ),
+    ("records.js", SCRIPT, include_str!("../../assets/records.js")),
     ("logo.svg", "image/svg+xml", include_str!("../../assets/logo.svg")),
 ];
 

@@ -1,0 +1,135 @@
+//! Creating and deleting topics, and adding partitions.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use maud::{Markup, Render, html};
+use ottla_client::NewTopic;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::metadata::check_name;
+use crate::report::TopicSummary;
+use crate::view::{self, Action, Confirmation, FormDialog, field, format};
+use crate::{HttpError, Session};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Creation {
+    name: String,
+    partitions: Option<i32>,
+    replication_factor: Option<i16>,
+    #[serde(default)]
+    configs: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Growth {
+    /// The new number of partitions.
+    count: i32,
+}
+
+pub(super) async fn create(
+    session: Session,
+    Json(creation): Json<Creation>,
+) -> Result<(StatusCode, Json<Value>), HttpError> {
+    check_name(&creation.name)?;
+    creation.configs.iter().try_for_each(|(key, value)| super::configs::check_size(key, value))?;
+    // With -1 the broker uses its default.
+    let topic = NewTopic::new(&creation.name)
+        .partitions(creation.partitions.unwrap_or(-1))
+        .replication_factor(creation.replication_factor.unwrap_or(-1));
+    let topic = creation.configs.into_iter().fold(topic, |topic, (key, value)| topic.config(key, value));
+    let created = session.cluster.admin().create_topic(&topic).await?;
+    let result = json!({
+        "name": creation.name,
+        "id": created.id.to_string(),
+        "partition_count": created.partitions,
+        "replication_factor": created.replication_factor,
+    });
+    Ok((StatusCode::CREATED, Json(result)))
+}
+
+pub(super) async fn add_partitions(
+    session: Session,
+    Path(name): Path<String>,
+    Json(growth): Json<Growth>,
+) -> Result<Json<Value>, HttpError> {
+    reject_internal(&session, &name).await?;
+    session.cluster.admin().create_partitions(&name, growth.count).await?;
+    Ok(Json(json!({ "name": name, "partition_count": growth.count })))
+}
+
+pub(super) async fn delete(
+    session: Session,
+    Path(name): Path<String>,
+    confirmation: Confirmation,
+) -> Result<Json<Value>, HttpError> {
+    confirmation.require(&name)?;
+    reject_internal(&session, &name).await?;
+    for (_, result) in session.cluster.admin().delete_topics(&[&name]).await? {
+        result?;
+    }
+    Ok(Json(json!({ "name": name })))
+}
+
+/// Rejects changes that would lose the state of groups or transactions. The brokers allow them.
+async fn reject_internal(session: &Session, name: &str) -> Result<(), HttpError> {
+    if super::metadata::describe(session.cluster.client(), name).await?.is_internal {
+        return Err(HttpError::bad_request(format!(
+            "`{name}` is an internal topic; the console does not delete it or change its partitions"
+        )));
+    }
+    Ok(())
+}
+
+pub(super) fn create_dialog() -> Markup {
+    FormDialog::new("create", "Create topic", "POST", "/api/v1/topics")
+        .done("Created the topic {name}.")
+        .then("/topics/{name}")
+        .render(html! {
+            (field("Name", "Letters, digits, `.`, `_` and `-`.", html! {
+                input name="name" required maxlength="249" autocapitalize="none" spellcheck="false";
+            }))
+            div.field-pair {
+                (field("Partitions", "", html! {
+                    input name="partitions" type="number" min="1" placeholder="Broker's default";
+                }))
+                (field("Replication factor", "", html! {
+                    input name="replication_factor" type="number" min="1" placeholder="Broker's default";
+                }))
+            }
+            (field("Configs", "Optional. One `key=value` per line.", html! {
+                textarea name="configs" data-type="pairs" rows="3" spellcheck="false"
+                    placeholder="cleanup.policy=compact" {}
+            }))
+        })
+}
+
+pub(super) fn add_partitions_dialog(topic: &TopicSummary) -> Markup {
+    let url = format!("/api/v1{}/partitions", view::topic_url(&topic.name));
+    let dialog = FormDialog::new("add-partitions", "Add partitions", "POST", &url);
+    let current = format!("The topic has {}.", format::plural(topic.partition_count, "partition"));
+    let page = format!("{}/partitions", view::topic_url(&topic.name));
+    dialog.done("The topic now has {count} partitions.").then(&page).render(html! {
+        p.muted {
+            "Partitions cannot be removed. Producers will send some keys to other partitions than before, so \
+             the records of such a key can be read out of order."
+        }
+        (field("New number of partitions", &current, html! {
+            input name="count" type="number" required min=(topic.partition_count + 1);
+        }))
+    })
+}
+
+pub(super) fn delete_button(name: &str) -> Markup {
+    Action::new("Delete topic", "DELETE", &format!("/api/v1{}", view::topic_url(name)))
+        .class("danger")
+        .confirm_by_typing("This deletes the topic with all its records. It cannot be undone.", name)
+        .done(&format!("Deleted the topic {name}."))
+        .then("/topics")
+        .render()
+}

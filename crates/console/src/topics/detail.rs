@@ -1,0 +1,111 @@
+//! The summary of a topic: its metadata, and the sum of the nodes' shares of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum::extract::Path;
+use maud::{Markup, html};
+use ottla_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use serde::Serialize;
+
+use super::metadata;
+use crate::report::{TopicSummary, TopicUsageQuery};
+use crate::view::{Tone, badge, format};
+use crate::{Cluster, HttpError, Session, Unavailable};
+
+/// Maximum number of groups that a summary names.
+const GROUP_COUNT_MAX: usize = 10;
+
+/// The size and the traffic of a topic in the whole cluster, as of the monitors' latest samples.
+#[derive(Default, Serialize)]
+pub(super) struct Usage {
+    /// Size of the leaders' logs.
+    pub size_bytes: u64,
+    /// Size of all replicas.
+    pub replica_bytes: u64,
+    /// Number of offsets, which includes transaction markers and the gaps of compaction.
+    pub record_count: u64,
+    pub records_in_rate: f64,
+    /// The first groups that read the topic.
+    pub groups: BTreeSet<String>,
+    pub group_count: usize,
+}
+
+/// One topic.
+#[derive(Serialize)]
+pub(super) struct TopicRow {
+    #[serde(flatten)]
+    pub summary: TopicSummary,
+    #[serde(flatten)]
+    pub usage: Usage,
+}
+
+/// One topic, with the data that only its own page needs.
+#[derive(Serialize)]
+pub(super) struct TopicDetail {
+    #[serde(flatten)]
+    pub row: TopicRow,
+    pub id: String,
+    pub unavailable: Vec<Unavailable>,
+}
+
+pub(super) async fn api(session: Session, Path(name): Path<String>) -> Result<Json<TopicDetail>, HttpError> {
+    let topic = metadata::describe(session.cluster.client(), &name).await?;
+    load(&session.cluster, &name, &topic).await.map(Json)
+}
+
+pub(super) async fn load(
+    cluster: &Cluster,
+    name: &str,
+    topic: &MetadataResponseTopic,
+) -> Result<TopicDetail, HttpError> {
+    let count = |is_counted: fn(&&MetadataResponsePartition) -> bool| {
+        topic.partitions.iter().filter(is_counted).count()
+    };
+    let summary = TopicSummary {
+        name: name.to_owned(),
+        is_internal: topic.is_internal,
+        partition_count: topic.partitions.len(),
+        replication_factor: topic.partitions.first().map_or(0, |first| first.replica_nodes.len()),
+        under_replicated_count: count(|each| each.isr_nodes.len() < each.replica_nodes.len()),
+        offline_count: count(|each| each.leader_id < 0),
+    };
+    let (mut usages, unavailable) = load_usage(cluster, vec![name.to_owned()]).await?;
+    let row = TopicRow { summary, usage: usages.remove(name).unwrap_or_default() };
+    Ok(TopicDetail { row, id: topic.topic_id.to_string(), unavailable })
+}
+
+/// Returns the usage of `topics` by name, and the nodes whose shares are missing from it.
+pub(super) async fn load_usage(
+    cluster: &Cluster,
+    topics: Vec<String>,
+) -> Result<(BTreeMap<String, Usage>, Vec<Unavailable>), HttpError> {
+    let shares = cluster.query_all(&TopicUsageQuery { topics }).await?;
+    let mut usages: BTreeMap<String, Usage> = BTreeMap::new();
+    for share in shares.results.into_iter().flat_map(|(_, shares)| shares) {
+        let usage = usages.entry(share.topic).or_default();
+        usage.size_bytes = usage.size_bytes.saturating_add(share.leader_bytes);
+        usage.replica_bytes = usage.replica_bytes.saturating_add(share.replica_bytes);
+        usage.record_count = usage.record_count.saturating_add(share.record_count);
+        usage.records_in_rate += share.records_in_rate;
+        usage.group_count += share.groups.len();
+        usage.groups.extend(share.groups.into_iter().take(GROUP_COUNT_MAX));
+        while usage.groups.len() > GROUP_COUNT_MAX {
+            usage.groups.pop_last();
+        }
+    }
+    Ok((usages, shares.unavailable))
+}
+
+/// Returns the badge for the worst state of a topic's partitions.
+pub(super) fn health(topic: &TopicSummary) -> Markup {
+    html! {
+        @if topic.offline_count > 0 {
+            (badge(Tone::Critical, format!("{} offline", format::count(topic.offline_count))))
+        } @else if topic.under_replicated_count > 0 {
+            (badge(Tone::Warning, format!("{} under-replicated", format::count(topic.under_replicated_count))))
+        } @else {
+            (badge(Tone::Good, "Healthy"))
+        }
+    }
+}

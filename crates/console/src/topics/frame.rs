@@ -1,0 +1,52 @@
+//! The part that all tabs of a topic's page share: its heading, actions and key figures.
+
+use maud::{Markup, html};
+
+use super::detail::{TopicDetail, TopicRow, health};
+use super::{changes, produce};
+use crate::Session;
+use crate::view::{self, Page, Section, Tone, format};
+
+/// The label and the path suffix of each tab.
+const TABS: [(&str, &str); 4] =
+    [("Records", ""), ("Partitions", "/partitions"), ("Groups", "/groups"), ("Configs", "/configs")];
+
+/// Returns the page with `content` below the tab whose label is `tab`.
+pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content: &Markup) -> Markup {
+    let TopicRow { summary, usage } = &topic.row;
+    let url = view::topic_url(&summary.name);
+    let subtitle = html! {
+        (health(summary))
+        @if summary.is_internal { (view::badge(Tone::Neutral, "internal")) }
+        span.small { "Topic id " span.mono { (topic.id) } }
+    };
+    // Clients may not write to internal topics, and changing their partitions would lose the state in them.
+    let actions = html! {
+        @if !summary.is_internal {
+            (changes::delete_button(&summary.name))
+            button.button.write type="button" data-open="add-partitions" { "Add partitions" }
+            (view::open_button("produce", "Produce record"))
+        }
+    };
+    let replicas = format!("{} of each", format::plural(summary.replication_factor, "replica"));
+    let total = format!("{} in all replicas", format::bytes(usage.replica_bytes));
+    let figures = html! {
+        (view::unavailable(&topic.unavailable))
+        (view::tiles(html! {
+            (view::tile("Records", format::count(usage.record_count), "by their offsets"))
+            (view::tile("Records in", format::rate(usage.records_in_rate), format!("read by {}", format::plural(usage.group_count, "group"))))
+            (view::tile("Size", format::bytes(usage.size_bytes), total))
+            (view::tile("Partitions", format::count(summary.partition_count), replicas))
+        }))
+    };
+    let page = Page::detail(session, Section::Topics, &summary.name).subtitle(subtitle).actions(actions);
+    page.script("records.js").render(html! {
+        (view::live("figures", figures))
+        (view::tabs(&TABS.map(|(label, suffix)| (label, format!("{url}{suffix}"))), tab))
+        (content)
+        @if !summary.is_internal {
+            (produce::dialog(summary))
+            (changes::add_partitions_dialog(summary))
+        }
+    })
+}

@@ -1,0 +1,128 @@
+//! The partitions of a topic.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::Path;
+use maud::{Markup, html};
+use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
+use serde::Serialize;
+
+use super::{detail, frame, metadata};
+use crate::report::{ReplicaReport, ReplicasQuery};
+use crate::view::{self, Column, ListParams, Paged, Tone, format};
+use crate::{Cluster, HttpError, Session, Unavailable};
+
+#[derive(Serialize)]
+struct Partition {
+    partition: i32,
+    leader: Option<i32>,
+    leader_epoch: i32,
+    replicas: Vec<i32>,
+    isr: Vec<i32>,
+    /// The leader's log, or `None` if the leader has not reported it.
+    log: Option<ReplicaReport>,
+}
+
+#[derive(Serialize)]
+pub(super) struct PartitionList {
+    #[serde(flatten)]
+    partitions: Paged<Partition>,
+    unavailable: Vec<Unavailable>,
+}
+
+pub(super) async fn api(
+    session: Session,
+    Path(name): Path<String>,
+    params: ListParams,
+) -> Result<Json<PartitionList>, HttpError> {
+    let topic = metadata::describe(session.cluster.client(), &name).await?;
+    load(&session.cluster, &name, &topic, &params).await.map(Json)
+}
+
+pub(super) async fn page(
+    session: Session,
+    Path(name): Path<String>,
+    params: ListParams,
+) -> Result<Markup, HttpError> {
+    let cluster = &session.cluster;
+    let topic = metadata::describe(cluster.client(), &name).await?;
+    let (topic, list) =
+        tokio::try_join!(detail::load(cluster, &name, &topic), load(cluster, &name, &topic, &params))?;
+    let list = html! { (table(&name, &list.partitions.items)) (view::pager(&params, list.partitions.total)) };
+    Ok(frame::render(&session, &topic, "Partitions", &view::live("partitions", view::card("", list))))
+}
+
+async fn load(
+    cluster: &Cluster,
+    name: &str,
+    topic: &MetadataResponseTopic,
+    params: &ListParams,
+) -> Result<PartitionList, HttpError> {
+    let first_partition = i32::try_from(params.offset()).unwrap_or(i32::MAX);
+    let query = ReplicasQuery { topic: name.to_owned(), first_partition, limit: params.limit };
+    let reports = cluster.query_all(&query).await?;
+    let mut logs = BTreeMap::new();
+    for (node, replicas) in reports.results {
+        logs.extend(replicas.into_iter().map(|replica| ((replica.partition, node.0), replica)));
+    }
+    let Paged { items, total, page, limit } = params.select(&topic.partitions, topic.partitions.len());
+    let items = items.into_iter().map(|each| Partition {
+        partition: each.partition_index,
+        leader: (each.leader_id >= 0).then_some(each.leader_id),
+        leader_epoch: each.leader_epoch,
+        replicas: each.replica_nodes.clone(),
+        isr: each.isr_nodes.clone(),
+        log: logs.remove(&(each.partition_index, each.leader_id)),
+    });
+    let partitions = Paged { items: items.collect(), total, page, limit };
+    Ok(PartitionList { partitions, unavailable: reports.unavailable })
+}
+
+fn table(name: &str, partitions: &[Partition]) -> Markup {
+    let columns = [
+        Column::Text("Partition"),
+        Column::Text("Leader"),
+        Column::Text("Replicas"),
+        Column::Text("In sync"),
+        Column::Number("Start offset"),
+        Column::Number("High watermark"),
+        Column::Number("Records in"),
+        Column::Number("Size"),
+    ];
+    let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
+    let largest = partitions.iter().flat_map(|each| &each.log).map(|log| log.size_bytes).max().unwrap_or(0);
+    let rows = html! {
+        @for each in partitions {
+            @let log = each.log.as_ref();
+            @let lagging: Vec<i32> = each.replicas.iter().copied().filter(|id| !each.isr.contains(id)).collect();
+            tr {
+                td {
+                    a.resource href={ (view::topic_url(name)) "?partition=" (each.partition) }
+                        title="Browse its records" { (each.partition) }
+                }
+                td {
+                    @if let Some(leader) = each.leader { (leader) } @else { (view::badge(Tone::Critical, "Offline")) }
+                }
+                td { (ids(&each.replicas)) }
+                td {
+                    (ids(&each.isr))
+                    @if !lagging.is_empty() { " " (view::badge(Tone::Warning, format!("without {}", ids(&lagging)))) }
+                }
+                td.num { (format::optional(log.map(|log| log.log_start_offset), format::count)) }
+                td.num {
+                    @if let Some(log) = log.filter(|log| log.last_stable_offset < log.high_watermark) {
+                        (view::badge(Tone::Info, format!("stable to {}", format::count(log.last_stable_offset)))) " "
+                    }
+                    (format::optional(log.map(|log| log.high_watermark), format::count))
+                }
+                td.num { (format::optional(log.map(|log| log.records_in_rate), format::rate)) }
+                td.num {
+                    (format::optional(log.map(|log| log.size_bytes), format::bytes))
+                    (view::meter(log.map_or(0.0, |log| log.size_bytes as f64 / largest as f64), Tone::Info))
+                }
+            }
+        }
+    };
+    view::table(&columns, rows)
+}

@@ -1,0 +1,151 @@
+//! The batches of one partition in a fetch response, in any message format. Their bytes are untrusted.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+
+use ottla_protocol::messages::fetch_response::AbortedTransaction;
+use ottla_protocol::record::control::ControlRecordType;
+use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
+use ottla_protocol::record::{BatchError, BatchView, Compression, TimestampType, records};
+
+use super::record::{BatchInfo, Entry};
+
+/// Maximum size of a decompressed batch. A larger one is skipped and reported.
+pub(super) const DECOMPRESSED_SIZE_MAX: usize = 32 << 20;
+
+/// One complete batch.
+pub(super) struct Batch<'a> {
+    bytes: &'a [u8],
+    header: AnyHeader,
+    /// `true` if the fetch response lists the batch's transaction as aborted.
+    pub is_aborted: bool,
+}
+
+/// Returns the complete batches in `bytes`, without decompressing them. A broker may truncate the last one.
+///
+/// Errors: the first header is invalid.
+/// Source: Kafka `CompletedFetch.nextFetchedRecord`.
+pub(super) fn split<'a>(
+    mut bytes: &'a [u8],
+    aborted: &[AbortedTransaction],
+) -> Result<Vec<Batch<'a>>, BatchError> {
+    let mut pending: Vec<_> = aborted.iter().collect();
+    pending.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
+    let mut aborted_producers = BTreeSet::new();
+    let mut batches = Vec::new();
+    loop {
+        let header = match AnyHeader::parse(bytes) {
+            Ok(header) => header,
+            Err(error) if batches.is_empty() && !matches!(error, BatchError::Incomplete { .. }) => {
+                return Err(error);
+            }
+            Err(_) => return Ok(batches),
+        };
+        let Some((whole, rest)) = bytes.split_at_checked(header.size_bytes()) else { return Ok(batches) };
+        bytes = rest;
+        while let Some(begun) = pending.pop_if(|next| next.first_offset <= header.last_offset().0) {
+            aborted_producers.insert(begun.producer_id);
+        }
+        let mut batch = Batch { bytes: whole, header, is_aborted: false };
+        if let AnyHeader::Current(header) = header {
+            // Any marker ends the producer's transaction.
+            if header.attributes.is_control() {
+                aborted_producers.remove(&header.producer_id.0);
+            }
+            batch.is_aborted =
+                header.attributes.is_transactional() && aborted_producers.contains(&header.producer_id.0);
+        }
+        batches.push(batch);
+    }
+}
+
+impl Batch<'_> {
+    /// Returns the first offset, or `None` for a compressed legacy set, whose header lacks it.
+    pub fn base_offset(&self) -> Option<i64> {
+        self.header.base_offset().map(|offset| offset.0)
+    }
+
+    pub fn next_offset(&self) -> i64 {
+        self.header.next_offset().0
+    }
+
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub fn max_timestamp(&self) -> i64 {
+        self.header.max_timestamp().0
+    }
+
+    pub fn is_control(&self) -> bool {
+        matches!(self.header, AnyHeader::Current(header) if header.attributes.is_control())
+    }
+
+    /// Decompresses the batch, and passes its records to `select` in the order of their offsets. Returns the
+    /// result of `select`, and the number of bytes that decompression has added.
+    ///
+    /// Errors: the batch is corrupt, or exceeds [`DECOMPRESSED_SIZE_MAX`].
+    pub fn read<T>(
+        &self,
+        select: impl FnOnce(&mut dyn Iterator<Item = Entry<'_>>, BatchInfo) -> T,
+    ) -> Result<(T, usize), Box<dyn Error>> {
+        let AnyHeader::Current(header) = self.header else { return self.read_legacy(select) };
+        let batch = BatchView::first_of(self.bytes)?;
+        batch.verify_crc()?;
+        let bytes = batch.uncompressed_records(DECOMPRESSED_SIZE_MAX)?;
+        let control_type = || {
+            let record = records(&bytes, header.record_count).next()?.ok()?;
+            ControlRecordType::from_key(record.key).ok()?
+        };
+        let info = BatchInfo {
+            timestamp_type: Some(header.attributes.timestamp_type().name()),
+            compression: header.attributes.compression()?.name(),
+            producer_id: header.has_producer_id().then_some(header.producer_id.0),
+            is_transactional: header.attributes.is_transactional(),
+            marker: self.is_control().then(|| match control_type() {
+                Some(ControlRecordType::Commit) => "commit",
+                Some(ControlRecordType::Abort) => "abort",
+                _ => "control",
+            }),
+        };
+        let mut fault = None;
+        let mut entries = records(&bytes, header.record_count).map_while(|record| {
+            let record = record.map_err(|error| fault = Some(error)).ok()?;
+            Some(Entry {
+                offset: record.offset(&header).0,
+                timestamp: record.timestamp(&header).0,
+                key: record.key,
+                value: record.value,
+                headers: Some(record.headers),
+            })
+        });
+        let selected = select(&mut entries, info);
+        fault.map_or(Ok((selected, bytes.len().saturating_sub(self.size()))), |fault| Err(fault.into()))
+    }
+
+    fn read_legacy<T>(
+        &self,
+        select: impl FnOnce(&mut dyn Iterator<Item = Entry<'_>>, BatchInfo) -> T,
+    ) -> Result<(T, usize), Box<dyn Error>> {
+        let set = LegacyView::first_of(self.bytes)?;
+        set.verify_crc()?;
+        let info = BatchInfo {
+            timestamp_type: set.header().timestamp_type().map(TimestampType::name),
+            compression: set.header().compression().map(Compression::name)?,
+            producer_id: None,
+            is_transactional: false,
+            marker: None,
+        };
+        let records = set.records(DECOMPRESSED_SIZE_MAX)?;
+        let size: usize =
+            records.iter().flat_map(|record| [record.key, record.value]).flatten().map(<[u8]>::len).sum();
+        let mut entries = records.iter().map(|record| Entry {
+            offset: record.offset.0,
+            timestamp: record.timestamp.0,
+            key: record.key,
+            value: record.value,
+            headers: None,
+        });
+        Ok((select(&mut entries, info), size.saturating_sub(self.size())))
+    }
+}

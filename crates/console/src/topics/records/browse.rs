@@ -1,0 +1,197 @@
+//! One page of a topic's records: the offsets with which a scan starts, and the summary of its result.
+
+use std::ops::Range;
+
+use axum::http::StatusCode;
+use ottla_client::Client;
+use ottla_protocol::types::BrokerId;
+use serde::Serialize;
+
+use super::budget::{Admission, Budget, Stop, Work};
+use super::cursor::{CursorScope, Positions};
+use super::leaders::{ByPartition, EARLIEST, LATEST, Leaders};
+use super::params::{ScanParams, Start};
+use super::reader::{Problem, Reader, Selection};
+use super::record::{Record, Truncation};
+use super::scan::{Order, ROUND_SIZE_MAX, Scan};
+use crate::HttpError;
+use crate::topics::metadata;
+
+/// Maximum `partition_max_bytes` of a partition's first fetch. Most pages need no more.
+const FIRST_FETCH_SIZE_MAX: usize = 128 << 10;
+/// Maximum number of problems in a page.
+const PROBLEM_COUNT_MAX: usize = 20;
+
+/// The topic, partition and offset of a record.
+pub(super) type RecordPath = (String, u32, u64);
+
+/// The result of one scan.
+#[derive(Serialize)]
+pub(super) struct RecordPage {
+    pub records: Vec<Record>,
+    /// The parameter with which the next scan continues.
+    pub cursor: String,
+    pub stop: Stop,
+    pub scanned: Work,
+    /// Number of offsets that the scan has left. A tail skips them; other scans continue with them.
+    pub remaining: u64,
+    /// The timestamp at which those offsets start, if it is known.
+    pub reached_timestamp: Option<i64>,
+    /// `false` if a bound ended the scan before it could rule out records that precede these.
+    pub is_ordered: bool,
+    pub first_partition: usize,
+    pub last_partition: usize,
+    /// Number of partitions of the topic.
+    pub partition_count: usize,
+    /// The first problems.
+    pub problems: Vec<Problem>,
+}
+
+/// Runs the scan that `params` describe.
+///
+/// Errors: a parameter is invalid, the topic does not exist, the user may not read it, or too many scans are
+/// running.
+pub(super) async fn browse(
+    client: &Client,
+    admission: &Admission,
+    name: &str,
+    params: &ScanParams,
+    truncation: Truncation,
+) -> Result<RecordPage, HttpError> {
+    let (start, limit, bounds) = (params.start()?, params.limit()?, params.bounds()?);
+    let (is_read_committed, filter) = (params.is_read_committed()?, params.filter()?);
+    let permit = admission.admit().await?;
+    let topic = metadata::describe(client, name).await?;
+    let range = params.partitions(topic.partitions.len())?;
+    let scope = CursorScope { topic_id: topic.topic_id, kind: start.kind(), first_partition: range.start };
+    let cursor = (!params.cursor.is_empty()).then(|| scope.decode(&params.cursor)).transpose()?;
+    let selected = topic.partitions.iter().take(range.end).skip(range.start);
+    let partitions: Vec<_> = selected.map(|each| (each.partition_index, BrokerId(each.leader_id))).collect();
+    let leaders = Leaders {
+        shared: client.clone(),
+        own: client.with_own_connections(),
+        topic: name.to_owned(),
+        topic_id: topic.topic_id,
+        is_read_committed,
+    };
+
+    // A partition that is newer than the cursor has only records that are newer than the cursor too.
+    let mut positions = cursor.clone().unwrap_or_default();
+    positions.resize(partitions.len(), cursor.map(|_| 0));
+    let readers = open_readers(&leaders, &partitions, &positions, start, limit).await;
+    let opened: Vec<_> =
+        readers.iter().map(|reader| (!reader.has_failed).then_some(reader.unread.end)).collect();
+    let (budget, _cancel) = Budget::start(bounds, permit);
+    let selection = Selection { is_backward: start.is_backward(), is_read_committed, filter, truncation };
+    let scan = Scan { readers, selection, budget, limit, page: Vec::new() };
+    let (mut scan, stop) = scan.run(&leaders).await?;
+
+    // Without this, a scan that cannot reach all partitions within its bounds would never return a record.
+    let ordered_count = scan.page.len();
+    if ordered_count == 0 || start == Start::Tail {
+        scan.merge(Order::Approximate);
+    }
+    let mut remaining: u64 = 0;
+    for ((reader, end), position) in scan.readers.iter().zip(opened).zip(&mut positions) {
+        let (Some(end), left) = (end, reader.remaining(&scan.selection)) else { continue };
+        remaining = remaining.saturating_add(left.end.abs_diff(left.start));
+        *position = Some(match start {
+            Start::Tail => end,
+            Start::Newest => left.end,
+            Start::Oldest | Start::Offset(_) | Start::Time(_) => left.start,
+        });
+    }
+    let problems = scan.readers.iter().flat_map(|reader| &reader.problems);
+    Ok(RecordPage {
+        cursor: scope.encode(positions.into_iter()),
+        stop,
+        scanned: scan.budget.used(),
+        remaining,
+        reached_timestamp: scan.reached_timestamp(),
+        is_ordered: scan.page.len() == ordered_count,
+        first_partition: range.start,
+        last_partition: range.end.saturating_sub(1),
+        partition_count: topic.partitions.len(),
+        problems: problems.take(PROBLEM_COUNT_MAX).cloned().collect(),
+        records: scan.page,
+    })
+}
+
+/// Returns the record at one offset, whether or not its transaction has been committed.
+///
+/// Errors: as for [`browse`], and if the offset has no record or cannot be read.
+pub(super) async fn find(
+    client: &Client,
+    admission: &Admission,
+    (name, partition, offset): &RecordPath,
+    truncation: Truncation,
+) -> Result<Record, HttpError> {
+    let params = ScanParams {
+        from: "offset".to_owned(),
+        offset: offset.to_string(),
+        partition: partition.to_string(),
+        limit: "1".to_owned(),
+        ..ScanParams::default()
+    };
+    let page = browse(client, admission, name, &params, truncation).await?;
+    let next = page.records.into_iter().next();
+    let unavailable = |reason: &str| {
+        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, format!("failed to read the record: {reason}"))
+    };
+    match (next, page.problems.first()) {
+        (Some(record), _) if u64::try_from(record.offset) == Ok(*offset) => Ok(record),
+        (_, Some(problem)) => Err(unavailable(&problem.reason)),
+        (None, None) if page.stop == Stop::Time => Err(unavailable("the leader did not respond in time")),
+        _ => Err(HttpError::not_found(format!(
+            "partition {partition} has no record at offset {offset}; retention or compaction may have removed it"
+        ))),
+    }
+}
+
+/// Looks up the offsets to read, and returns one reader for each of `partitions`.
+async fn open_readers(
+    leaders: &Leaders,
+    partitions: &[(i32, BrokerId)],
+    positions: &Positions,
+    start: Start,
+    limit: usize,
+) -> Vec<Reader> {
+    let (starts, ends) =
+        tokio::join!(leaders.list_offsets(partitions, EARLIEST), leaders.list_offsets(partitions, LATEST));
+    // The lookup by time comes last, so that it covers every record below `ends`.
+    let times = match start {
+        Start::Time(time) if positions.contains(&None) => leaders.list_offsets(partitions, time).await,
+        _ => ByPartition::new(),
+    };
+    let unread = |index: i32, position: Option<i64>| -> Result<Range<i64>, String> {
+        let get = |offsets: &ByPartition<i64>| {
+            offsets.get(&index).cloned().unwrap_or_else(|| Err("the leader returned no offset".to_owned()))
+        };
+        let (first, end) = (get(&starts)?.max(0), get(&ends)?.max(0));
+        let position = match (position, start) {
+            (Some(position), _) | (None, Start::Offset(position)) => position,
+            (None, Start::Newest | Start::Tail) => end,
+            (None, Start::Oldest) => first,
+            (None, Start::Time(_)) => Some(get(&times)?).filter(|offset| *offset >= 0).unwrap_or(end),
+        };
+        let position = position.max(first);
+        Ok(if start == Start::Newest {
+            first.min(end)..position.min(end)
+        } else {
+            position..end.max(position)
+        })
+    };
+    let ranges: Vec<_> =
+        partitions.iter().zip(positions).map(|((index, _), at)| unread(*index, *at)).collect();
+    let count = ranges.iter().flatten().filter(|range| !range.is_empty()).count().max(1);
+    let window = (2 * limit).div_ceil(count).min(limit) as i64;
+    let fetch_size = (ROUND_SIZE_MAX / count).min(FIRST_FETCH_SIZE_MAX);
+    let open = |(&(index, leader), range): (&(i32, BrokerId), Result<Range<i64>, String>)| {
+        let mut reader = Reader::new(index, leader, range.clone().unwrap_or_default(), window, fetch_size);
+        if let Err(reason) = range {
+            reader.fail(reason);
+        }
+        reader
+    };
+    partitions.iter().zip(ranges).map(open).collect()
+}

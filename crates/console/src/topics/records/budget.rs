@@ -1,0 +1,154 @@
+//! The bounds of one scan, and the limit on concurrent scans.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use axum::Extension;
+use axum::body::{Body, HttpBody, to_bytes};
+use axum::http::StatusCode;
+use axum::response::Response;
+use bytes::Bytes;
+use serde::Serialize;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::HttpError;
+
+/// Maximum number of scans that run at once on one node, for all users.
+const SCAN_COUNT_MAX: usize = 4;
+/// Maximum time that a scan waits for another one to end.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Size above which a response counts as a running scan until it has been sent.
+const LARGE_RESPONSE_SIZE: u64 = 1 << 20;
+
+/// The limit on concurrent scans. Clones share it.
+#[derive(Clone)]
+pub(super) struct Admission(Arc<Semaphore>);
+
+/// The reason why a scan ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Stop {
+    /// All readable partitions have been read.
+    End,
+    /// The page is full.
+    Limit,
+    Bytes,
+    Records,
+    Time,
+}
+
+/// An amount of work: the bounds of a scan, or the part that it has used.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(super) struct Work {
+    /// Number of records that are compared with the filter.
+    pub records: u64,
+    /// Number of bytes that are fetched, plus those that decompression adds.
+    pub bytes: u64,
+    pub milliseconds: u64,
+}
+
+/// The bounds of a running scan. It holds the scan's permit, so that the permit is released only after the
+/// last decompression has ended.
+pub(super) struct Budget {
+    bounds: Work,
+    used: Work,
+    started: Instant,
+    /// Set once the cursor has moved. Only the time limit stops a scan before that, so that continuing a scan
+    /// always makes progress.
+    pub has_progress: bool,
+    is_canceled: Arc<AtomicBool>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// A guard that exhausts a [`Budget`] when it is dropped. It stops the work on the blocking pool when the HTTP
+/// client disconnects, which drops the handler's future.
+pub(super) struct CancelOnDrop(Arc<AtomicBool>);
+
+/// A response body that holds a permit.
+struct AdmittedBody {
+    bytes: Bytes,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// Attaches a permit to a large response. Otherwise each slow client could keep one in memory.
+pub(super) async fn bound_large_response(
+    Extension(admission): Extension<Admission>,
+    response: Response,
+) -> Result<Response, HttpError> {
+    if response.body().size_hint().lower() <= LARGE_RESPONSE_SIZE {
+        return Ok(response);
+    }
+    let permit = admission.admit().await?;
+    let (parts, body) = response.into_parts();
+    let failed = |error: axum::Error| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
+    let bytes = to_bytes(body, usize::MAX).await.map_err(failed)?;
+    Ok(Response::from_parts(parts, Body::from(Bytes::from_owner(AdmittedBody { bytes, _permit: permit }))))
+}
+
+impl AsRef<[u8]> for AdmittedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Default for Admission {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(SCAN_COUNT_MAX)))
+    }
+}
+
+impl Admission {
+    /// Waits until another scan may run.
+    ///
+    /// Errors: 429 if all permits stay in use.
+    pub async fn admit(&self) -> Result<OwnedSemaphorePermit, HttpError> {
+        let permit = tokio::time::timeout(ADMISSION_TIMEOUT, Arc::clone(&self.0).acquire_owned()).await;
+        permit.ok().and_then(Result::ok).ok_or_else(|| {
+            let message = format!("this node is already running {SCAN_COUNT_MAX} scans; try again shortly");
+            HttpError::new(StatusCode::TOO_MANY_REQUESTS, message)
+        })
+    }
+}
+
+impl Budget {
+    /// Starts the clock of a scan.
+    pub fn start(bounds: Work, permit: OwnedSemaphorePermit) -> (Self, CancelOnDrop) {
+        let is_canceled = Arc::new(AtomicBool::new(false));
+        let guard = CancelOnDrop(Arc::clone(&is_canceled));
+        let (used, started) = (Work::default(), Instant::now());
+        (Self { bounds, used, started, has_progress: false, is_canceled, _permit: permit }, guard)
+    }
+
+    pub fn charge(&mut self, records: u64, bytes: usize) {
+        self.used.records = self.used.records.saturating_add(records);
+        self.used.bytes = self.used.bytes.saturating_add(bytes as u64);
+    }
+
+    pub fn deadline(&self) -> Instant {
+        self.started + Duration::from_millis(self.bounds.milliseconds)
+    }
+
+    /// Returns the bound that has been reached, if any.
+    pub fn exhausted(&self) -> Option<Stop> {
+        if self.is_canceled.load(Ordering::Relaxed) || Instant::now() >= self.deadline() {
+            Some(Stop::Time)
+        } else if self.has_progress && self.used.bytes >= self.bounds.bytes {
+            Some(Stop::Bytes)
+        } else if self.has_progress && self.used.records >= self.bounds.records {
+            Some(Stop::Records)
+        } else {
+            None
+        }
+    }
+
+    pub fn used(&self) -> Work {
+        Work { milliseconds: self.started.elapsed().as_millis() as u64, ..self.used }
+    }
+}
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}

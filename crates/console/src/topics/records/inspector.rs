@@ -1,0 +1,165 @@
+//! The page of one record. The record browser shows the same content below an opened row.
+
+use axum::Extension;
+use axum::extract::{Path, Query};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::browse::{RecordPath, find};
+use super::budget::Admission;
+use super::format::{hex_dump, is_json, is_printable, json, visible};
+use super::record::{Field, Record, Truncation};
+use super::rows::{preview, record_url};
+use super::scan::blocking;
+use crate::view::{self, Page, Section, Tone, format};
+use crate::{HttpError, Session};
+
+/// Maximum number of bytes of a field that the text and the hex view show.
+const TEXT_SIZE_MAX: usize = 256 << 10;
+const HEX_SIZE_MAX: usize = 32 << 10;
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum View {
+    Json,
+    Text,
+    Hex,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Options {
+    /// The view of the key and the value. By default, each gets the first one that suits it.
+    view: Option<View>,
+}
+
+pub(super) async fn page(
+    session: Session,
+    Extension(admission): Extension<Admission>,
+    Path(path): Path<RecordPath>,
+    Query(options): Query<Options>,
+) -> Result<Markup, HttpError> {
+    let record = find(session.cluster.client(), &admission, &path, Truncation::DETAIL).await?;
+    blocking(move || {
+        let (topic, partition, offset) = &path;
+        let list = format!("{}?from=offset&offset={offset}&partition={partition}", view::topic_url(topic));
+        Page::detail(&session, Section::Topics, &format!("Record at offset {offset}"))
+            .subtitle(
+                html! { span { "Partition " (partition) " of " a href=(list) { (view::name(topic)) } } },
+            )
+            .render(view::card("", inspector(topic, &record, options.view)))
+    })
+    .await
+}
+
+fn inspector(topic: &str, record: &Record, requested: Option<View>) -> Markup {
+    let url = record_url(topic, record);
+    let shown = record.value.as_ref().or(record.key.as_ref());
+    let current = shown.map(|field| suitable(field, requested));
+    let views = [(View::Json, "json", "JSON"), (View::Text, "text", "Text"), (View::Hex, "hex", "Hex")];
+    let has_json = shown.is_some_and(|field| suitable(field, None) == View::Json);
+    html! {
+        div.inspector {
+            div.stack {
+                @if let Some(marker) = record.batch.marker {
+                    p {
+                        "This " (marker) " marker ends a transaction. It has an offset, but applications do not \
+                         receive it."
+                    }
+                } @else {
+                    (part("Key", record.key.as_ref(), requested, &format!("/api/v1{url}/key")))
+                    (part("Value", record.value.as_ref(), requested, &format!("/api/v1{url}/value")))
+                }
+                @if record.header_count > 0 { (headers(record)) }
+            }
+            div.stack {
+                @if shown.is_some() {
+                    nav.segments aria-label="Format" {
+                        @for (view, name, label) in views.into_iter().skip(usize::from(!has_json)) {
+                            a href={ (url) "?view=" (name) } data-view=(name)
+                                aria-current=[(current == Some(view)).then_some("true")] { (label) }
+                        }
+                    }
+                }
+                (properties(record))
+                a.small.permalink href=(url) { "Link to this record" }
+            }
+        }
+    }
+}
+
+/// Returns `requested` if the field can be shown in it, and otherwise the first view that suits the field.
+fn suitable(field: &Field, requested: Option<View>) -> View {
+    match (requested, field.text()) {
+        (Some(view @ (View::Text | View::Hex)), _) => view,
+        (_, Some(text)) if !field.is_truncated() && is_json(text) => View::Json,
+        (_, Some(text)) if is_printable(text) => View::Text,
+        _ => View::Hex,
+    }
+}
+
+fn part(label: &str, field: Option<&Field>, requested: Option<View>, download: &str) -> Markup {
+    let Some(field) = field.filter(|field| field.size > 0) else {
+        return html! { section.part { header.row { h3 { (label) } (preview(field, 0)) } } };
+    };
+    let view = suitable(field, requested);
+    let size_max = if view == View::Hex { HEX_SIZE_MAX } else { TEXT_SIZE_MAX };
+    let bytes = field.bytes.get(..size_max).unwrap_or(&field.bytes);
+    html! {
+        section.part {
+            header.row {
+                h3 { (label) }
+                span.muted.small { (format::bytes(field.size as u64)) }
+                @if !field.is_utf8 { (view::badge(Tone::Neutral, "not UTF-8")) }
+                @if bytes.len() < field.size {
+                    (view::badge(Tone::Warning, format!("first {} shown", format::bytes(bytes.len() as u64))))
+                }
+                a.small href=(download) download aria-label={ "Download the " (label.to_lowercase()) } { "Download" }
+            }
+            // A browser drops a line break that directly follows the start tag.
+            pre.hex[view == View::Hex] tabindex="0" {
+                "\n"
+                @match view {
+                    View::Json => (json(field.text().unwrap_or_default())),
+                    View::Text => (visible(&String::from_utf8_lossy(bytes))),
+                    View::Hex => (hex_dump(bytes)),
+                }
+            }
+        }
+    }
+}
+
+fn headers(record: &Record) -> Markup {
+    html! {
+        section.part {
+            header.row {
+                h3 { "Headers" }
+                span.muted.small { (format::count(record.header_count)) }
+                @if record.headers.len() < record.header_count {
+                    (view::badge(Tone::Warning, format!("first {} shown", record.headers.len())))
+                }
+            }
+            dl.headers.mono {
+                @for header in &record.headers {
+                    dt { bdi { (visible(&header.name)) } }
+                    dd { (preview(header.value.as_ref(), Truncation::DETAIL.header)) }
+                }
+            }
+        }
+    }
+}
+
+fn properties(record: &Record) -> Markup {
+    let batch = &record.batch;
+    html! {
+        dl.properties {
+            div {
+                dt { (batch.timestamp_type.unwrap_or("Timestamp")) }
+                dd { (format::precise_time(record.timestamp)) }
+            }
+            div { dt { "Compression" } dd { (batch.compression) } }
+            @if let Some(id) = batch.producer_id {
+                div { dt { "Producer id" } dd { (id) @if batch.is_transactional { ", transactional" } } }
+            }
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The copy of a record that a scan returns, with its fields truncated.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ottla_protocol::record::records::RecordHeaders;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+
+/// A record of any message format, borrowed from its decompressed batch.
+#[derive(Clone, Copy)]
+pub(super) struct Entry<'a> {
+    pub offset: i64,
+    pub timestamp: i64,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    /// The headers, or `None` in the formats before Kafka 0.11.
+    pub headers: Option<RecordHeaders<'a>>,
+}
+
+/// The properties that the records of a batch share.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct BatchInfo {
+    /// `CreateTime`, `LogAppendTime`, or `None` in the format without timestamps.
+    pub timestamp_type: Option<&'static str>,
+    pub compression: &'static str,
+    pub producer_id: Option<i64>,
+    pub is_transactional: bool,
+    /// `commit` or `abort` for a transaction marker.
+    pub marker: Option<&'static str>,
+}
+
+/// The maximum sizes of the fields of a [`Record`], in bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Truncation {
+    pub key: usize,
+    pub value: usize,
+    /// The limit of a header's name, and that of its value.
+    pub header: usize,
+    pub header_count: usize,
+}
+
+impl Truncation {
+    /// The limits for lists, which keep a record below 10 KiB.
+    pub const PREVIEW: Self = Self { key: 1 << 10, value: 4 << 10, header: 128, header_count: 16 };
+    /// The limits for a single record.
+    pub const DETAIL: Self = Self { key: 64 << 10, value: 1 << 20, header: 4 << 10, header_count: 256 };
+    /// The limits for the download of a key or a value.
+    pub const DOWNLOAD: Self = Self { key: usize::MAX, value: usize::MAX, header: 0, header_count: 0 };
+}
+
+/// One record. A key or value of `None` is null.
+#[derive(Debug, Serialize)]
+pub(super) struct Record {
+    pub partition: i32,
+    pub offset: i64,
+    /// Unix time in milliseconds, or -1.
+    pub timestamp: i64,
+    pub key: Option<Field>,
+    pub value: Option<Field>,
+    /// The first headers.
+    pub headers: Vec<Header>,
+    /// Number of all headers.
+    pub header_count: usize,
+    #[serde(flatten)]
+    pub batch: BatchInfo,
+}
+
+/// One header of a record.
+#[derive(Debug, Serialize)]
+pub(super) struct Header {
+    /// The name, with U+FFFD for invalid UTF-8.
+    pub name: String,
+    pub value: Option<Field>,
+}
+
+/// The start of a key, a value or a header's value.
+#[derive(Debug)]
+pub(super) struct Field {
+    /// Size of the whole field.
+    pub size: usize,
+    /// The first bytes. They end at a character boundary if `is_utf8` is set.
+    pub bytes: Vec<u8>,
+    /// `true` if the whole field is valid UTF-8.
+    pub is_utf8: bool,
+}
+
+impl Record {
+    /// Copies `entry`. A marker's key and value are part of the protocol and not data, so they are omitted.
+    pub fn new(partition: i32, entry: &Entry<'_>, batch: BatchInfo, limits: Truncation) -> Self {
+        let field = |bytes: Option<&[u8]>, limit| {
+            bytes.filter(|_| batch.marker.is_none()).map(|bytes| Field::new(bytes, limit))
+        };
+        let headers = entry.headers.into_iter().flatten().take(limits.header_count).map(|header| Header {
+            name: String::from_utf8_lossy(&Field::new(header.key, limits.header).bytes).into_owned(),
+            value: field(header.value, limits.header),
+        });
+        Self {
+            partition,
+            offset: entry.offset,
+            timestamp: entry.timestamp,
+            key: field(entry.key, limits.key),
+            value: field(entry.value, limits.value),
+            headers: headers.collect(),
+            header_count: entry.headers.map_or(0, |headers| headers.len()),
+            batch,
+        }
+    }
+}
+
+impl Field {
+    fn new(bytes: &[u8], limit: usize) -> Self {
+        let text = str::from_utf8(bytes).ok();
+        let end = text.map_or(limit, |text| text.floor_char_boundary(limit));
+        Self { size: bytes.len(), bytes: bytes.get(..end).unwrap_or(bytes).to_vec(), is_utf8: text.is_some() }
+    }
+
+    /// Returns the copied part as text, or `None` if the field is not valid UTF-8.
+    pub fn text(&self) -> Option<&str> {
+        str::from_utf8(&self.bytes).ok().filter(|_| self.is_utf8)
+    }
+
+    pub fn is_truncated(&self) -> bool {
+        self.bytes.len() < self.size
+    }
+}
+
+impl Serialize for Field {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(3))?;
+        match self.text() {
+            Some(text) => map.serialize_entry("text", text)?,
+            None => map.serialize_entry("base64", &STANDARD.encode(&self.bytes))?,
+        }
+        map.serialize_entry("size", &self.size)?;
+        map.serialize_entry("is_truncated", &self.is_truncated())?;
+        map.end()
+    }
+}
