@@ -9,6 +9,7 @@ use ottla_metadata::config::BrokerConfig;
 use crate::budget::cleaner_threads::CleanerThreads;
 use crate::quota::client::ClientQuotaUsage;
 use crate::quota::replication::{ReplicationQuota, ReplicationQuotas};
+use crate::telemetry::instances::ClientInstances;
 
 pub use ottla_protocol::budget::{Budget, Reservation};
 
@@ -21,6 +22,10 @@ pub struct BrokerBudgets {
     pub replication: ReplicationQuotas,
     /// Usage of the quotas of users and client ids.
     pub(crate) client_quotas: ClientQuotaUsage,
+    /// The clients that send telemetry.
+    pub(crate) client_instances: ClientInstances,
+    /// Bytes of client telemetry that waits for the monitor.
+    pub(crate) telemetry_bytes: Budget,
     /// Rounds of compaction (`log.cleaner.threads`).
     pub(crate) cleaner_threads: CleanerThreads,
     /// Byte rate of compaction (`log.cleaner.io.max.bytes.per.second`).

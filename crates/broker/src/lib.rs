@@ -22,6 +22,7 @@ pub mod quota;
 pub mod request;
 pub mod security;
 pub mod shard;
+pub mod telemetry;
 #[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
 

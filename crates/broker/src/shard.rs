@@ -42,6 +42,7 @@ use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
 use crate::security::authorizer::Authorizer;
 use crate::security::sasl::SaslListener;
+use crate::telemetry::TelemetryQueue;
 use api::{ApiState, Apis, delayed};
 use context::ShardContext;
 use coordinator::{CoordinatorEvent, CoordinatorRuntime};
@@ -337,6 +338,11 @@ impl Shard {
         requests.min(coordinators).min(self.replicas.next_deadline(&self.cx))
     }
 
+    /// Removes and returns the client telemetry that waits for the monitor.
+    pub fn take_telemetry(&mut self) -> TelemetryQueue {
+        std::mem::take(&mut self.api.telemetry.queue)
+    }
+
     /// Returns `true` if another broker has replicated or sent heartbeats on this connection.
     #[must_use]
     pub fn is_inter_broker(&self, connection: ConnectionId) -> bool {
@@ -570,7 +576,7 @@ impl Shard {
             self.cx.authorizer.update(&image);
         }
         self.cx.image = image;
-        self.api.on_metadata();
+        self.api.on_metadata(&self.cx, changes);
         self.replicas.apply_metadata(&mut self.cx, changes, now);
         self.dispatch_events(now);
         if changes.acls && self.cx.authorizer.is_enabled() {

@@ -63,6 +63,7 @@ queries! {
     Groups(GroupsQuery) -> Listing<GroupSummary>;
     Group(GroupQuery) -> Option<GroupReport>;
     Clients(ClientsQuery) -> Listing<ClientReport>;
+    Client(ClientQuery) -> Listing<ClientDetails>;
     Findings(FindingsQuery) -> Vec<Finding>;
 }
 

@@ -110,12 +110,13 @@ impl Monitor {
             AnyQuery::Group(query) => json(query, &groups.describe(viewer, query)?),
 
             AnyQuery::Clients(query) => json(query, &clients.list(viewer, query)?),
+            AnyQuery::Client(query) => json(query, &clients.describe(viewer, query)?),
 
             AnyQuery::Findings(query) => {
                 let findings = [
                     partitions.findings(self, viewer),
                     groups.findings(self, viewer),
-                    clients.findings(viewer),
+                    clients.findings(self, viewer),
                 ];
                 json(query, &findings.concat())
             }

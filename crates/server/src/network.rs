@@ -16,3 +16,4 @@ pub(crate) mod memory_budget;
 mod mute;
 mod output;
 mod stream;
+pub(crate) mod usage;

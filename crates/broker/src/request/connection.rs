@@ -4,10 +4,46 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ottla_protocol::frame::RequestHead;
+use ottla_protocol::message::Message;
+use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
+use ottla_protocol::wire::Reader;
 
 use crate::request::{ConnectionId, RequestContext};
 use crate::security::Principal;
 use crate::security::sasl::session::SharedSession;
+
+/// Maximum size in bytes of an ApiVersions request whose client software is recorded.
+const API_VERSIONS_SIZE_MAX: usize = 256;
+
+/// The name and version of a client's library, from its ApiVersions request (KIP-511).
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClientSoftware(Option<Arc<(Box<str>, Box<str>)>>);
+
+impl ClientSoftware {
+    /// Kafka's name and version for a client that has sent none.
+    const UNKNOWN: &'static str = "unknown";
+
+    /// Returns the name, such as `librdkafka`, or `unknown`.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.0.as_deref().map_or(Self::UNKNOWN, |(name, _)| name)
+    }
+
+    /// Returns the version, or `unknown`.
+    #[must_use]
+    pub fn version(&self) -> &str {
+        self.0.as_deref().map_or(Self::UNKNOWN, |(_, version)| version)
+    }
+
+    /// Returns `true` if `text` is a valid name or version: letters and digits, with dots and dashes inside.
+    /// Source: Kafka `ApiVersionsRequest.isValid`.
+    pub(crate) fn is_valid(text: &str) -> bool {
+        let bytes = text.as_bytes();
+        let is_edge = |byte: &u8| byte.is_ascii_alphanumeric();
+        let is_inner = |byte: &u8| is_edge(byte) || matches!(byte, b'.' | b'-');
+        bytes.first().is_some_and(is_edge) && bytes.last().is_some_and(is_edge) && bytes.iter().all(is_inner)
+    }
+}
 
 /// The identity of a connection: its id, remote address, listener and principal.
 #[derive(Clone, Debug)]
@@ -20,6 +56,7 @@ pub struct ConnectionState {
     impersonated_address: Option<IpAddr>,
     /// The client id of the last request, kept so that equal ones share one allocation.
     client_id: Option<Arc<str>>,
+    software: ClientSoftware,
     /// The authentication state, on a SASL listener.
     pub(crate) sasl: Option<SharedSession>,
 }
@@ -35,6 +72,7 @@ impl ConnectionState {
             principal: Principal::Anonymous,
             impersonated_address: None,
             client_id: None,
+            software: ClientSoftware::default(),
             sasl: None,
         }
     }
@@ -67,6 +105,37 @@ impl ConnectionState {
     #[must_use]
     pub fn principal(&self) -> &Principal {
         &self.principal
+    }
+
+    /// Returns the client id of the latest request.
+    #[must_use]
+    pub fn client_id(&self) -> Option<&Arc<str>> {
+        self.client_id.as_ref()
+    }
+
+    /// Returns the client's library.
+    #[must_use]
+    pub fn software(&self) -> &ClientSoftware {
+        &self.software
+    }
+
+    /// Returns `true` on a SASL listener, until the first request after the login.
+    #[must_use]
+    pub fn is_logging_in(&self) -> bool {
+        self.sasl.is_some() && self.principal == Principal::Anonymous
+    }
+
+    /// Records the client's library from the body of an ApiVersions request, unless it is known or invalid.
+    pub(crate) fn record_software(&mut self, version: i16, body: &[u8]) {
+        if self.software.0.is_none()
+            && body.len() <= API_VERSIONS_SIZE_MAX
+            && let Ok(request) = ApiVersionsRequest::decode(&mut Reader::new(body), version)
+            && let (name, version) = (request.client_software_name, request.client_software_version)
+            && ClientSoftware::is_valid(&name)
+            && ClientSoftware::is_valid(&version)
+        {
+            self.software = ClientSoftware(Some(Arc::new((name.into(), version.into()))));
+        }
     }
 
     /// Sets the principal that a SASL login has established, unless the connection impersonates a user.

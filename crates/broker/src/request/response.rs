@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_metadata::image::ClientQuotaType;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame::{self, FrameStart};
 use ottla_protocol::message::Response;
@@ -40,6 +41,8 @@ pub struct ResponseSink {
     /// Set if the client is over a quota. The host must start no further request of the connection before
     /// this time. A request that has no response yet, or none at all, can set it too.
     pub muted_until: Option<Monotonic>,
+    /// The quota that has caused `muted_until`.
+    pub muted_by: Option<ClientQuotaType>,
 }
 
 /// Returns a response as a whole frame, or `None` if it is too large for one.

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_metadata::delta::MetadataChanges;
 use ottla_protocol::api::Listener;
 use ottla_protocol::message::Request;
 use ottla_protocol::time::{Monotonic, Now};
@@ -28,6 +29,7 @@ use fetch_session::FetchSessions;
 use produce::ValidationQueue;
 use request_memory::RequestMemory;
 use share::sessions::ShareSessions;
+use telemetry::Telemetry;
 use throttling::MeteredRequests;
 use verification::PendingVerifications;
 
@@ -81,6 +83,7 @@ pub(crate) struct ApiState {
     sessions: FetchSessions,
     share_sessions: ShareSessions,
     api_versions: ApiVersionsCache,
+    pub telemetry: Telemetry,
     /// Connections on which other brokers send heartbeats to this node's controller.
     heartbeat_connections: BTreeSet<ConnectionId>,
     logins: authentication::Logins,
@@ -115,6 +118,7 @@ impl ApiState {
             sessions: FetchSessions::new(slots, session_bytes_max, &cx.budgets, seed),
             share_sessions: ShareSessions::new(session_bytes_max, &cx.budgets),
             api_versions: ApiVersionsCache::default(),
+            telemetry: Telemetry::new(cx),
             heartbeat_connections: BTreeSet::new(),
             logins: authentication::Logins::default(),
             rejection_log: LogThrottle::default(),
@@ -128,8 +132,9 @@ impl ApiState {
         purgatory.min(self.request_memory.next_deadline()).min(self.validation_queue.next_deadline())
     }
 
-    /// Drops the cached responses that depend on the metadata image.
-    pub fn on_metadata(&mut self) {
+    /// Updates the state that depends on the metadata image.
+    pub fn on_metadata(&mut self, cx: &ShardContext, changes: &MetadataChanges) {
+        self.telemetry.on_metadata(cx, changes);
         self.api_versions.invalidate();
     }
 
@@ -172,6 +177,7 @@ pub(crate) fn on_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now
     apis.state.amendments.disconnected(connection);
     apis.state.request_memory.disconnected(connection);
     apis.state.metered.disconnected(connection);
+    apis.state.telemetry.disconnected(apis.cx, connection);
     apis.state.traced_requests.extract_if(connection.requests(), |_, _| true).for_each(drop);
     on_broker_disconnected(apis, connection, now);
     for member in apis.state.share_sessions.disconnected(connection) {

@@ -575,6 +575,11 @@ impl BrokerHost {
         &self.connections[&self.current].0
     }
 
+    /// Removes and returns the telemetry that all shards have queued for the monitor.
+    pub fn take_telemetry(&mut self) -> Vec<crate::telemetry::TelemetryQueue> {
+        self.shards.iter_mut().map(Shard::take_telemetry).collect()
+    }
+
     /// Closes a connection.
     pub fn disconnect(&mut self, id: ConnectionId) {
         self.connections.remove(&id);

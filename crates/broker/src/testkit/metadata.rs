@@ -122,6 +122,11 @@ pub fn group_config(group: &str, name: &str, value: &str) -> MetadataRecord {
     config(32, group, name, Some(value))
 }
 
+/// Returns the record that sets, or with `None` deletes, a config of a client metrics subscription.
+pub fn client_metrics_config(subscription: &str, name: &str, value: Option<&str>) -> MetadataRecord {
+    config(16, subscription, name, value)
+}
+
 /// Returns the record that deletes a topic.
 pub fn delete(topic: Topic) -> MetadataRecord {
     MetadataRecord::RemoveTopic(remove_topic_record::RemoveTopicRecord { topic_id: topic.id.0 })

@@ -27,6 +27,7 @@ mod sessions;
 pub(crate) mod setup;
 mod share_groups;
 mod streams_groups;
+mod telemetry;
 mod tiered;
 mod transactions;
 

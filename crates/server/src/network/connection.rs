@@ -8,7 +8,7 @@
 //! Small frames are read through a buffer that all connections of a shard share, so that an idle connection
 //! holds no buffer. An incomplete frame is kept in a per-connection buffer, which grows only as bytes arrive.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
@@ -35,6 +35,7 @@ use super::memory_budget::{Allocation, MemoryBudget, QueueKind, WaitingFor};
 use super::mute::Mute;
 use super::output::Output;
 use super::stream::Stream;
+use super::usage::Counters;
 
 /// The interface between a connection and the thread of its shard.
 pub(crate) trait ConnectionHost {
@@ -96,6 +97,9 @@ const DRAINING_MUTE_MAX: Duration = Duration::from_secs(300);
 /// connection.
 pub(crate) struct Mailbox {
     listener: Arc<str>,
+    /// Borrowed mutably while the shard handles a request.
+    pub(super) state: RefCell<ConnectionState>,
+    pub(super) counters: Counters,
     slots: RefCell<Slots>,
     waker: RefCell<Option<Waker>>,
     closed: Cell<bool>,
@@ -107,7 +111,7 @@ pub(crate) struct Mailbox {
     active_at: Cell<Monotonic>,
     /// Bytes of in-memory responses that have not been written to the socket.
     unsent_bytes: Cell<usize>,
-    mute: Mute,
+    pub(super) mute: Mute,
 }
 
 #[derive(Default)]
@@ -149,9 +153,11 @@ impl Slots {
 }
 
 impl Mailbox {
-    pub(crate) fn new(listener: Arc<str>, allocation: Allocation, now: Monotonic) -> Self {
+    pub(crate) fn new(state: ConnectionState, allocation: Allocation, now: Monotonic) -> Self {
         Self {
-            listener,
+            listener: Arc::clone(state.listener()),
+            state: RefCell::new(state),
+            counters: Counters::new(now),
             slots: RefCell::default(),
             waker: RefCell::default(),
             closed: Cell::new(false),
@@ -171,7 +177,7 @@ impl Mailbox {
 
     /// Stores the response to the deferred request with this sequence number.
     pub(crate) fn deliver(&self, sequence: u64, response: ResponseSink) {
-        self.mute.extend(response.muted_until);
+        self.mute.extend(response.muted_until, response.muted_by);
         let mut slots = self.slots.borrow_mut();
         let Some(index) = sequence.checked_sub(slots.first) else { return };
         let size = response.memory_size();
@@ -247,7 +253,6 @@ pub(crate) async fn serve<H: ConnectionHost>(
     mut stream: TcpStream,
     tls: Option<Box<ServerConnection>>,
     host: Rc<H>,
-    state: ConnectionState,
     mailbox: Rc<Mailbox>,
 ) {
     let (stream, write_half) = stream.split();
@@ -260,7 +265,6 @@ pub(crate) async fn serve<H: ConnectionHost>(
         unsent: RefCell::new(host.response_budget().reserve(0)),
         slice_end: Monotonic::NEVER,
         host,
-        state,
         mailbox,
         partial: PartialFrame::default(),
         output: Output::default(),
@@ -279,7 +283,7 @@ pub(crate) async fn serve<H: ConnectionHost>(
     });
     // An error means that the client disconnected or violated the protocol. It affects only this connection.
     if let Err(reason) = served.await {
-        tracing::debug!(peer = %connection.state.remote_addr(), %reason, "connection closed");
+        tracing::debug!(peer = %connection.state().remote_addr(), %reason, "connection closed");
     }
     connection.stream.notify_close();
 }
@@ -288,7 +292,6 @@ struct Connection<'a, H> {
     stream: Stream<'a>,
     limits: Limits,
     host: Rc<H>,
-    state: ConnectionState,
     mailbox: Rc<Mailbox>,
     partial: PartialFrame,
     output: Output,
@@ -336,7 +339,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
             let sent_before = self.output.total_sent;
             let flushed = self.output.poll_flush(&mut self.stream, self.host.read_buffer(), cx)?;
             if self.output.total_sent != sent_before {
-                self.record_transfer(self.output.total_sent - sent_before);
+                self.record_transfer(&self.mailbox.counters.bytes_out, self.output.total_sent - sent_before);
             }
             if let Some(reason) = self.close_reason.take() {
                 // Requests that started before the error still get their responses.
@@ -388,7 +391,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
     fn report_half_close(&mut self) {
         if self.mailbox.is_half_closed.get() && self.half_close_reported_at != Some(self.sequence) {
             self.half_close_reported_at = Some(self.sequence);
-            self.host.half_closed(self.state.id());
+            self.host.half_closed(self.state().id());
         }
     }
 
@@ -463,7 +466,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
         if unsent != self.mailbox.unsent_bytes.get() {
             self.unsent.borrow_mut().resize(unsent);
             if unsent > self.mailbox.unsent_bytes.replace(unsent) {
-                self.host.limit_unsent_responses(self.state.id());
+                self.host.limit_unsent_responses(self.state().id());
             }
         }
     }
@@ -480,8 +483,13 @@ impl<H: ConnectionHost> Connection<'_, H> {
         Poll::Pending
     }
 
-    /// Records that `bytes` were received or sent.
-    fn record_transfer(&self, bytes: u64) {
+    fn state(&self) -> Ref<'_, ConnectionState> {
+        self.mailbox.state.borrow()
+    }
+
+    /// Records that `bytes` were received or sent, and adds them to `counter`.
+    fn record_transfer(&self, counter: &Cell<u64>, bytes: u64) {
+        counter.set(counter.get() + bytes);
         self.mailbox.active_at.set(self.host.monotonic());
         self.mailbox.allocation.borrow_mut().record_transfer(bytes);
     }
@@ -533,10 +541,11 @@ impl<H: ConnectionHost> Connection<'_, H> {
     /// Reads once, and dispatches the complete frames. Returns the number of bytes read, or 0 at the end of
     /// the stream.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let bytes_max = self.state().read_size_max();
         if self.partial.buffer.is_empty() && self.partial.last_large_size == 0 {
-            self.poll_fill_shared(self.state.read_size_max(), cx)
+            self.poll_fill_shared(bytes_max, cx)
         } else {
-            self.poll_fill_own(self.state.read_size_max(), cx)
+            self.poll_fill_own(bytes_max, cx)
         }
     }
 
@@ -552,7 +561,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
             }
         };
         self.partial.filled += read;
-        self.record_transfer(read as u64);
+        self.record_transfer(&self.mailbox.counters.bytes_in, read as u64);
         if read > 0 {
             self.dispatch_buffered();
         }
@@ -566,7 +575,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
         let mut into = ReadBuf::new(&mut shared[..size]);
         ready!(Pin::new(&mut self.stream).poll_read(cx, &mut into))?;
         let read = into.filled().len();
-        self.record_transfer(read as u64);
+        self.record_transfer(&self.mailbox.counters.bytes_in, read as u64);
         let consumed = self.dispatch_frames(&mut shared[..read]);
         let rest = &shared[consumed..read];
         if !rest.is_empty() {
@@ -584,7 +593,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
         while let Some(size) = bytes.get(consumed..consumed + 4) {
             let size = i32::from_be_bytes([size[0], size[1], size[2], size[3]]);
             let size = usize::try_from(size).ok().filter(|size| *size <= self.limits.frame_bytes);
-            let Some(size) = size.and_then(|size| self.state.accepted_size(size)) else {
+            let Some(size) = size.and_then(|size| self.state().accepted_size(size)) else {
                 self.close_reason = Some(io::Error::new(io::ErrorKind::InvalidData, "invalid frame size"));
                 consumed = bytes.len();
                 break;
@@ -616,14 +625,15 @@ impl<H: ConnectionHost> Connection<'_, H> {
     }
 
     fn dispatch_frame(&mut self, class: RequestClass, frame: &mut [u8]) -> io::Result<()> {
-        let request = RequestId { connection: self.state.id(), sequence: self.sequence };
+        let request = RequestId { connection: self.state().id(), sequence: self.sequence };
         let is_next = self.mailbox.slots.borrow().queue.is_empty();
         let mut deferred = ResponseSink::default();
         let sink = if is_next { &mut self.output.sink } else { &mut deferred };
-        let outcome = self.host.request(&mut self.state, request, frame, sink);
-        self.mailbox.mute.extend(sink.muted_until.take());
+        let outcome = self.host.request(&mut self.mailbox.state.borrow_mut(), request, frame, sink);
+        self.mailbox.mute.extend(sink.muted_until.take(), sink.muted_by);
         let sink_is_broken = sink.is_broken;
         self.sequence += 1;
+        self.mailbox.counters.request_count.set(self.sequence);
         let mut slots = self.mailbox.slots.borrow_mut();
         if sink_is_broken {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "response too large for a frame"));
@@ -704,7 +714,9 @@ mod tests {
 
     #[test]
     fn out_of_order_responses_are_counted_until_sent() {
-        let mailbox = Mailbox::new("PLAINTEXT".into(), Allocation::new(&MemoryBudget::new(0)), Monotonic(0));
+        let state =
+            ConnectionState::new(ConnectionId(0), ([127, 0, 0, 1], 50_000).into(), "PLAINTEXT".into());
+        let mailbox = Mailbox::new(state, Allocation::new(&MemoryBudget::new(0)), Monotonic(0));
         for _ in 0..3 {
             mailbox.slots.borrow_mut().push(RequestClass::WriteTxnMarkers, 10, None);
         }

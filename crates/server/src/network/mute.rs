@@ -6,7 +6,9 @@
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::task::Context;
+use std::time::Duration;
 
+use ottla_broker::image::ClientQuotaType;
 use ottla_protocol::time::Monotonic;
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -18,14 +20,21 @@ pub(super) struct Mute {
     /// Set until [`Self::poll_end`] has reached `until`, so that other connections need not read the clock.
     is_active: Cell<bool>,
     timer: RefCell<Option<Pin<Box<Sleep>>>>,
+    /// The quota of the latest throttle time.
+    cause: Cell<Option<ClientQuotaType>>,
+    /// Start of the current throttle time, once [`Self::poll_end`] has read the clock.
+    since: Cell<Option<Monotonic>>,
+    /// Sum of the throttle times that have ended.
+    earlier_time: Cell<Duration>,
 }
 
 impl Mute {
     /// Mutes the connection until this time, if it is later than the current end.
-    pub(super) fn extend(&self, until: Option<Monotonic>) {
+    pub(super) fn extend(&self, until: Option<Monotonic>, cause: Option<ClientQuotaType>) {
         if let Some(until) = until.filter(|until| *until > self.until.get()) {
             self.until.set(until);
             self.is_active.set(true);
+            self.cause.set(cause);
         }
     }
 
@@ -38,16 +47,31 @@ impl Mute {
         self.until.get()
     }
 
+    /// Returns the quota of the latest throttle time.
+    pub(super) fn cause(&self) -> Option<ClientQuotaType> {
+        self.cause.get()
+    }
+
+    /// Returns the time for which the connection has been muted before `now`.
+    pub(super) fn total_time(&self, now: Monotonic) -> Duration {
+        self.earlier_time.get()
+            + self.since.get().map_or(Duration::ZERO, |since| now.min(self.until()) - since)
+    }
+
     /// Unmutes the connection if its throttle time is over. Otherwise wakes the task when it is.
     pub(super) fn poll_end(&self, now: impl FnOnce() -> Monotonic, cx: &mut Context<'_>) {
         if !self.is_active() {
             return;
         }
-        let (remaining, mut timer) = (self.until() - now(), self.timer.borrow_mut());
+        let now = now();
+        self.since.set(self.since.get().or(Some(now)));
+        let (remaining, mut timer) = (self.until() - now, self.timer.borrow_mut());
         if remaining.is_zero()
             || timer.insert(Box::pin(sleep_until(Instant::now() + remaining))).as_mut().poll(cx).is_ready()
         {
             self.is_active.set(false);
+            self.earlier_time.set(self.total_time(self.until()));
+            self.since.set(None);
             *timer = None;
         }
     }

@@ -19,7 +19,7 @@ use ottla_broker::shard::{Shard, ShardEffect, ShardInput, ShardSetup};
 use ottla_protocol::time::{Monotonic, Now};
 use tokio::net::TcpStream;
 use tokio::runtime::LocalOptions;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::clock::Clock;
@@ -32,6 +32,7 @@ use crate::network::buffer_pool::BufferPool;
 use crate::network::connection::{self, ConnectionHost, Limits, Mailbox};
 use crate::network::handshake::Established;
 use crate::network::memory_budget::{Allocation, MemoryBudget};
+use crate::network::usage::{ConnectionPage, Sampler};
 use crate::security::NodeSecurity;
 
 /// Size in bytes of the shared buffer through which a shard reads small frames.
@@ -60,6 +61,8 @@ pub(crate) enum ShardMessage {
     Listener(ListenerEvent),
     /// A function with which the monitor reads the shard's state.
     Read(Box<ShardReader>),
+    /// The monitor's request for the first or the next page of the shard's connections.
+    SampleConnections { is_first: bool, reply: oneshot::Sender<ConnectionPage> },
 }
 
 /// The function of [`ShardMessage::Read`].
@@ -138,6 +141,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         buffers: setup.buffers,
         read_buffer: RefCell::new(vec![0; READ_BUFFER]),
         mailboxes: RefCell::default(),
+        sampler: RefCell::default(),
         peers: RefCell::new(Peers::new(setup.peers, response_handler(Weak::clone(host)))),
         to_shards: setup.to_shards,
         to_node: setup.to_node,
@@ -253,11 +257,7 @@ fn open(
         host.shard.borrow_mut().require_login(&mut state, Arc::clone(sasl), host.clock.now());
     }
     host.close_excess(&admitted);
-    let mailbox = Rc::new(Mailbox::new(
-        Arc::clone(&admitted.listener),
-        Allocation::new(&host.budget),
-        host.monotonic(),
-    ));
+    let mailbox = Rc::new(Mailbox::new(state, Allocation::new(&host.budget), host.monotonic()));
     host.mailboxes.borrow_mut().insert(id, Rc::clone(&mailbox));
     let host = Rc::clone(host);
     connections.tasks.spawn_local(async move {
@@ -269,10 +269,12 @@ fn open(
         };
         tokio::select! {
             biased;
-            () = connection::serve(stream, tls, Rc::clone(&host), state, mailbox) => {}
+            () = connection::serve(stream, tls, Rc::clone(&host), Rc::clone(&mailbox)) => {}
             () = displaced => {}
         }
         host.mailboxes.borrow_mut().remove(&id);
+        host.sampler.borrow_mut().on_closed(&mailbox, &host.shard.borrow(), host.monotonic());
+        drop(mailbox);
         host.handle(ShardInput::ConnectionClosed(id));
         drop(admitted);
     });
@@ -297,6 +299,7 @@ struct ShardHost {
     buffers: BufferPool,
     read_buffer: RefCell<Vec<u8>>,
     mailboxes: RefCell<HashMap<ConnectionId, Rc<Mailbox>>>,
+    sampler: RefCell<Sampler>,
     peers: RefCell<Peers>,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_node: std::sync::mpsc::Sender<NodeInput>,
@@ -402,6 +405,11 @@ impl ShardHost {
                     self.shard.borrow_mut().handle_timed(input, now, || self.monotonic() - now.mono);
                 }
                 ShardMessage::Read(read) => read(&mut self.shard.borrow_mut(), self.clock.now()),
+                ShardMessage::SampleConnections { is_first, reply } => {
+                    let (mailboxes, mut shard) = (self.mailboxes.borrow(), self.shard.borrow_mut());
+                    let mut sampler = self.sampler.borrow_mut();
+                    let _ = reply.send(sampler.next_page(is_first, &mailboxes, &mut shard, self.monotonic()));
+                }
                 ShardMessage::Listener(ListenerEvent::Closed(name)) => {
                     let mailboxes = self.mailboxes.borrow();
                     mailboxes

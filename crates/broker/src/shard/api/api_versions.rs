@@ -15,12 +15,13 @@ use ottla_protocol::wire::Writer;
 
 use super::{Apis, listener_kind};
 use crate::request::RequestContext;
+use crate::request::connection::ClientSoftware;
 use crate::request::response::{self, FrameWriter, ResponseSink};
 use crate::request::route::is_served;
 use crate::shard::context::ShardContext;
 
-/// APIs that are served but not advertised: clients would push metrics that no plugin collects.
-const NOT_ADVERTISED: &[ApiKey] = &[ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
+/// APIs that are always served, but advertised only while a subscription exists (docs/decisions/0047).
+const TELEMETRY_APIS: &[ApiKey] = &[ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
 
 /// Cache of encoded response bodies. A response stays the same until the metadata image changes.
 #[derive(Default)]
@@ -62,7 +63,11 @@ pub(crate) fn handle(
     };
     let index = apis.state.api_versions.0.iter().position(is_match).unwrap_or_else(|| {
         let mut body = Writer::new();
-        describe(&apis.cx.image, listener, version, kraft_version, has_extensions).encode(&mut body, version);
+        let mut response = describe(&apis.cx.image, listener, version, kraft_version, has_extensions);
+        if !apis.state.telemetry.is_advertised() {
+            response.api_keys.retain(|it| !TELEMETRY_APIS.iter().any(|api| it.api_key == *api as i16));
+        }
+        response.encode(&mut body, version);
         let cached =
             CachedResponse { listener, version, kraft_version, has_extensions, body: body.into_vec() };
         apis.state.api_versions.0.push(cached);
@@ -76,8 +81,8 @@ pub(crate) fn handle(
 /// Errors: the error code of the response, for invalid client software or for another cluster or node.
 pub(super) fn check(cx: &ShardContext, version: i16, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     if version >= 3
-        && !(is_valid_software(&request.client_software_name)
-            && is_valid_software(&request.client_software_version))
+        && !(ClientSoftware::is_valid(&request.client_software_name)
+            && ClientSoftware::is_valid(&request.client_software_version))
     {
         return Err(ErrorCode::INVALID_REQUEST);
     }
@@ -97,7 +102,7 @@ fn describe(
     kraft_version: i16,
     has_extensions: bool,
 ) -> ApiVersionsResponse {
-    let apis = ApiKey::ALL.iter().filter(|api| is_served(**api, listener) && !NOT_ADVERTISED.contains(api));
+    let apis = ApiKey::ALL.iter().filter(|api| is_served(**api, listener));
     let apis = apis.filter(|api| has_extensions || !api.is_extension());
     let supported = supported_features().into_iter().filter(|(_, range)| version >= 4 || range.min > 0);
     ApiVersionsResponse {
@@ -146,15 +151,6 @@ fn advertised(api: ApiKey) -> ApiVersion {
     }
 }
 
-/// Returns `true` if `text` is a valid client software name or version: letters and digits, with dots and
-/// dashes inside. Source: Kafka `ApiVersionsRequest.isValid`.
-fn is_valid_software(text: &str) -> bool {
-    let bytes = text.as_bytes();
-    let is_edge = |byte: &u8| byte.is_ascii_alphanumeric();
-    let is_inner = |byte: &u8| is_edge(byte) || matches!(byte, b'.' | b'-');
-    bytes.first().is_some_and(is_edge) && bytes.last().is_some_and(is_edge) && bytes.iter().all(is_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -162,10 +158,10 @@ mod tests {
     #[test]
     fn software_name_allows_dots_and_dashes_only_inside() {
         for good in ["a", "apache-kafka-java", "4.3.1", "v1-beta.2"] {
-            assert!(is_valid_software(good), "{good}");
+            assert!(ClientSoftware::is_valid(good), "{good}");
         }
         for bad in ["", "-a", "a.", "a b", "ä", "a_b"] {
-            assert!(!is_valid_software(bad), "{bad}");
+            assert!(!ClientSoftware::is_valid(bad), "{bad}");
         }
     }
 }

@@ -205,6 +205,7 @@ fn respond_api_versions(
         return Some(Dispatch::Done);
     }
     let request = decode(&frame[head.body_start..], head.api_version).ok()?;
+    connection.record_software(head.api_version, &frame[head.body_start..]);
     if api_versions::check(apis.cx, head.api_version, &request).is_ok() {
         connection.sasl.as_ref()?.lock().on_api_versions_accepted();
     }

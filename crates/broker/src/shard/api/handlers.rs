@@ -117,7 +117,7 @@ pub(super) fn run(
         }
         ShardApi::GetTelemetrySubscriptions => {
             let request = decode(bytes, version)?;
-            respond(sink, context, telemetry::subscriptions(apis.cx, &request))
+            respond(sink, context, apis.state.telemetry.get_subscriptions(apis.cx, &origin, &request, now))
         }
         ShardApi::OttlaQuery => {
             let OttlaQueryRequest { query } = decode(bytes, version)?;
@@ -138,8 +138,8 @@ pub(super) fn run(
             respond(sink, context, OttlaImpersonateResponse::from_error(ErrorCode::INVALID_REQUEST))
         }
         ShardApi::PushTelemetry => {
-            let request = decode(bytes, version)?;
-            respond(sink, context, telemetry::push(&request))
+            let request = telemetry::PushView::new(bytes)?;
+            respond(sink, context, apis.state.telemetry.push(apis.cx, &origin, &request, now))
         }
     })
 }

@@ -108,6 +108,13 @@ fn run_stages(
         return Ok(Dispatch::Done);
     }
 
+    match head.api_key {
+        ApiKey::ApiVersions => connection.record_software(head.api_version, body.bytes),
+        ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry => {
+            apis.state.telemetry.register(connection)
+        }
+        _ => {}
+    }
     let context = connection.request_context(&head);
     if tracing::enabled!(tracing::Level::TRACE) {
         apis.state.traced_requests.insert(request, context.clone());

@@ -249,6 +249,10 @@ fn close(apis: &mut Apis<'_>, connection: ConnectionId) {
 /// Estimates the peak memory for handling a request, in bytes. It does not include the frame, which the
 /// connection accounts for, or the part of a response that depends on the size of the cluster alone.
 pub(crate) fn estimate(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
+    if api == ApiKey::PushTelemetry {
+        // Its handler copies the payload at most once, and accepts a null one, which cannot be measured.
+        return Ok(body.len());
+    }
     let Footprint { elements, text_bytes, repeated_text_bytes } = footprint(api, version, body)?;
     let bytes_per_element = match api {
         // Their state for one element passes through several queues, or is a large struct.

@@ -44,6 +44,8 @@ struct MeteredRequest {
     fetched_records_size: Option<u64>,
     /// End of the longest throttle time so far.
     throttled_until: Monotonic,
+    /// The quota with that throttle time.
+    throttled_by: ClientQuotaType,
 }
 
 /// Returns `true` if any client quota is configured.
@@ -91,6 +93,7 @@ impl MeteredRequests {
                 fetch_account,
                 fetched_records_size,
                 throttled_until,
+                throttled_by: ClientQuotaType::Produce,
             };
             self.requests.insert(*request, metered);
         }
@@ -120,7 +123,7 @@ impl MeteredRequests {
         match meter(cx, now).try_record_fetch(account, size) {
             Ok(throttle) => {
                 metered.fetched_records_size = Some(size);
-                metered.throttle(throttle, now);
+                metered.throttle(ClientQuotaType::Fetch, throttle, now);
                 Ok(())
             }
             Err(throttle) => {
@@ -147,7 +150,7 @@ impl MeteredRequests {
         let account = metered.time_account;
         if account.is_some() {
             let throttle = metered.request_time_throttle(cx, elapsed(), now);
-            metered.throttle(throttle, now);
+            metered.throttle(ClientQuotaType::Request, throttle, now);
         }
         if dispatch == Dispatch::Deferred {
             metered.mute(sink, now);
@@ -168,7 +171,7 @@ impl MeteredRequests {
         let Some(mut metered) = self.requests.remove(&request) else { return };
         // Sub-requests and other connections have used the quota meanwhile.
         let throttle = metered.request_time_throttle(cx, Duration::ZERO, now);
-        metered.throttle(throttle, now);
+        metered.throttle(ClientQuotaType::Request, throttle, now);
         metered.complete(cx, response, 0, now);
     }
 
@@ -184,13 +187,16 @@ impl MeteredRequest {
         self.time_account.map_or(Duration::ZERO, |account| meter(cx, now).record_request_time(account, time))
     }
 
-    fn throttle(&mut self, time: Duration, now: Monotonic) {
-        self.throttled_until = self.throttled_until.max(now + time);
+    fn throttle(&mut self, quota_type: ClientQuotaType, time: Duration, now: Monotonic) {
+        if now + time > self.throttled_until {
+            (self.throttled_until, self.throttled_by) = (now + time, quota_type);
+        }
     }
 
     fn mute(&self, sink: &mut ResponseSink, now: Monotonic) {
         if self.throttled_until > now {
             sink.muted_until = sink.muted_until.max(Some(self.throttled_until));
+            sink.muted_by = Some(self.throttled_by);
         }
     }
 
@@ -205,7 +211,7 @@ impl MeteredRequest {
                 let throttle = meter(cx, now).record_fetch(account, rest);
                 // The headers around the records of a Fetch throttle only the next one.
                 if self.fetched_records_size.is_none() {
-                    self.throttle(throttle, now);
+                    self.throttle(ClientQuotaType::Fetch, throttle, now);
                 }
             }
             // The controller and a throttled Fetch have set a throttle time already. Finding the field in a
@@ -213,7 +219,12 @@ impl MeteredRequest {
             if self.api != ApiKey::Produce
                 && let Some(ms @ 1..) = throttle_time::read(frame, self.api, self.version)
             {
-                self.throttle(Duration::from_millis(ms.unsigned_abs().into()), now);
+                let quota_type = match route(self.api).quota {
+                    Quota::Mutation => ClientQuotaType::ControllerMutation,
+                    Quota::Fetch => ClientQuotaType::Fetch,
+                    _ => ClientQuotaType::Request,
+                };
+                self.throttle(quota_type, Duration::from_millis(ms.unsigned_abs().into()), now);
             }
             if self.throttled_until > now {
                 throttle_time::write(frame, self.api, self.version, millis(self.throttled_until - now));

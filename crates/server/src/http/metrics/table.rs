@@ -119,7 +119,26 @@ metrics! {
         ConnectionsSoftware: Gauge "kafka_server_socket_server_metrics_connections_software"
             ["listener", "networkProcessor", "clientSoftwareName", "clientSoftwareVersion"]
             "kafka.server:type=socket-server-metrics"
-            "Number of open connections of one client library.";
+            "Number of open connections of one client library. Beyond 32 on a shard, both labels are `other`.";
+    }
+
+    Node "Clients" {
+        Clients: Gauge "ottla_clients" []
+            ""
+            "Number of connected clients, each with its own client id, principal or host. Other nodes and \
+             consoles are not counted.";
+        ThrottledClients: Gauge "ottla_clients_throttled" []
+            ""
+            "Number of clients that a quota has muted in the last twelve monitor intervals.";
+        ClientThrottleTime: Counter "ottla_client_throttle_seconds_total" ["quota"]
+            ""
+            "Time for which a quota has muted connections, summed over the connections.";
+        TelemetryInstances: Gauge "ottla_telemetry_instances" []
+            ""
+            "Number of client instances whose pushed metrics the node keeps.";
+        TelemetryPushes: Counter "ottla_telemetry_pushes_total" ["result"]
+            ""
+            "Pushes of client metrics that were `decoded`, `invalid`, or `dropped` at a limit.";
     }
 
     Node "Replicas" {
