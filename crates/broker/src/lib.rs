@@ -26,5 +26,6 @@ pub mod telemetry;
 #[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
 
+pub use ottla_coordinator::{group, partitioner, share_state};
 pub use ottla_metadata::{authorizer, image};
 pub use request::route::is_served;

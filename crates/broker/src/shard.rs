@@ -18,6 +18,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_coordinator::share_state::{SharePartitionKey, StateSummary};
 use ottla_metadata::config::StaticConfigError;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
@@ -30,7 +31,7 @@ use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
 use ottla_protocol::random::{Random, SecretRandom};
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::PartitionId;
+use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::io::Disk;
 
 use crate::budget::BrokerBudgets;
@@ -64,7 +65,9 @@ mod rpc;
 mod share;
 
 pub use context::{Identity, owner_of};
+pub use coordinator::group_pages::{GroupPage, GroupPageCursor};
 pub use log_manager::dirs::LogDirs;
+pub use replica::lag::ReadableRange;
 pub use replica::snapshot::{
     LogDirSnapshot, LogManagerSnapshot, LogSnapshot, OpenTransaction, ReplicaSnapshot,
 };
@@ -341,6 +344,30 @@ impl Shard {
     /// Removes and returns the client telemetry that waits for the monitor.
     pub fn take_telemetry(&mut self) -> TelemetryQueue {
         std::mem::take(&mut self.api.telemetry.queue)
+    }
+
+    /// Returns one page of the groups that this shard coordinates. There are none while the broker's session
+    /// has expired, because another broker may coordinate them.
+    #[must_use]
+    pub fn group_page(&self, cursor: GroupPageCursor, now: Now) -> GroupPage {
+        if self.cx.is_session_expired(now) {
+            GroupPage::default()
+        } else {
+            self.coordinators.group_page(cursor)
+        }
+    }
+
+    /// Returns the summary of a share partition's state, or `None` unless this shard coordinates it.
+    #[must_use]
+    pub fn share_summary(&self, key: &SharePartitionKey, now: Now) -> Option<StateSummary> {
+        self.coordinators.share_summary(&self.cx, key).filter(|_| !self.cx.is_session_expired(now))
+    }
+
+    /// Returns the readable range of a partition, with a lookup of the first record at `offset`. Returns
+    /// `None` unless this shard leads the partition, its log is open and its high watermark is current.
+    #[must_use]
+    pub fn readable_range(&self, id: PartitionId, offset: Option<Offset>, now: Now) -> Option<ReadableRange> {
+        self.replicas.readable_range(id, offset).filter(|_| !self.cx.is_session_expired(now))
     }
 
     /// Returns `true` if another broker has replicated or sent heartbeats on this connection.

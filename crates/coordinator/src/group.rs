@@ -3,7 +3,7 @@
 //! `coordinator` is the state machine, and `admission` validates and dispatches requests. `groups` holds all
 //! groups in one map. `classic`, `consumer`, `streams` and `share` implement the four group protocols, and
 //! `modern` has the code that the last three share. `offsets` handles committed offsets. Decisions reach the
-//! log through the journal, encoded by `records`.
+//! log through the journal, encoded by `records`. `snapshot` and `rebalances` serve monitoring.
 
 mod admission;
 mod classic;
@@ -16,8 +16,10 @@ mod interface;
 mod member_ids;
 mod modern;
 mod offsets;
+mod rebalances;
 mod records;
 mod share;
+mod snapshot;
 mod streams;
 mod topics;
 
@@ -30,7 +32,11 @@ pub use interface::{
     BatchContents, Effect, GroupRequest, GroupResponse, Input, OffsetFetch, RequestContext, Requester,
     StreamsHeartbeat, TxnMarker, TxnResult,
 };
+pub use rebalances::{RebalanceCause, RebalanceEvent, RebalanceHistory};
 pub use records::LoadError;
 pub use share::{ShareJob, ShareJobToken, ShareOperation};
+pub use snapshot::{
+    GroupSnapshot, MemberLabel, MemberSnapshot, OffsetSnapshot, PartitionSet, SnapshotCursor, shorten,
+};
 
 pub use crate::host::{AppendToken, Record, RequestToken};

@@ -22,6 +22,8 @@ mod limits;
 mod load;
 #[path = "group/log_failures.rs"]
 mod log_failures;
+#[path = "group/monitoring.rs"]
+mod monitoring;
 #[path = "group/properties.rs"]
 mod properties;
 #[path = "group/rebalance.rs"]

@@ -66,7 +66,7 @@ use recent_batches::RecentBatches;
 pub use retain::{Retained, RetentionReason, Unlink};
 pub use swap::SwapError;
 use timestamps::MaxTimestampCache;
-pub use timestamps::{TimestampLookup, TimestampedOffset};
+pub use timestamps::{NextRecord, NextRecordLookup, TimestampLookup, TimestampedOffset};
 use truncation_marker::TruncationMarkers;
 use untrusted_snapshots::UntrustedSnapshots;
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::group::{
-    AppendToken, BatchContents, GroupCoordinator, RegexJob, RequestToken, ShareJob, TxnMarker,
+    AppendToken, BatchContents, GroupCoordinator, RebalanceEvent, RegexJob, RequestToken, ShareJob, TxnMarker,
 };
 use ottla_coordinator::share_state::ShareStateCoordinator;
 use ottla_coordinator::transaction::TransactionCoordinator;
@@ -42,14 +42,17 @@ use batch::CoordinatorBatch;
 use leadership_check::Confirmations;
 use loader::{Loader, ReplayError, Step};
 use producer_ids::ProducerIds;
+use rebalance_log::RebalanceLog;
 
 mod batch;
 mod consumer_groups;
+pub(crate) mod group_pages;
 mod groups;
 mod leadership_check;
 mod loader;
 mod memory;
 mod producer_ids;
+mod rebalance_log;
 mod share_states;
 mod transactions;
 
@@ -138,6 +141,10 @@ trait Coordinator: Sized {
     fn timer(&mut self, now: Now, producer_ids: &mut ProducerIds);
     /// Returns the next effect.
     fn poll_effect(&mut self) -> Option<Self::Effect>;
+    /// Returns the next rebalance to log, with the id of its group.
+    fn poll_rebalance(&mut self) -> Option<(Arc<str>, Arc<RebalanceEvent>)> {
+        None
+    }
     /// Returns the time of the next call to [`Self::timer`].
     fn poll_deadline(&self) -> Monotonic;
     /// Performs an effect of the coordinator on `partition`.
@@ -182,6 +189,7 @@ pub(crate) struct CoordinatorRuntime {
     next_memory_warning: Monotonic,
     /// The rate limit of the log of transactions that their producers abort.
     abort_log: LogThrottle,
+    rebalance_log: RebalanceLog,
     /// Seed of the group coordinators.
     seed: u64,
     events: VecDeque<CoordinatorEvent>,
@@ -200,6 +208,7 @@ impl CoordinatorRuntime {
             regex_jobs: None,
             abort_log: LogThrottle::default(),
             next_memory_warning: Monotonic(0),
+            rebalance_log: RebalanceLog::default(),
             seed,
             events: VecDeque::new(),
         }
@@ -858,6 +867,11 @@ impl CoordinatorRuntime {
                 let Some(effect) = slot.coordinator.poll_effect() else { break };
                 let partition = slot.partition;
                 C::perform(self, cx, replicas, partition, effect, now);
+            }
+            while let Some(slot) = C::table(self).0.slots.get_mut(&index)
+                && let Some((group, event)) = slot.coordinator.poll_rebalance()
+            {
+                self.rebalance_log.log(&group, &event, now.mono);
             }
             let table = C::table(self).0;
             if table.slots.get(&index).is_some_and(|slot| matches!(slot.state, CoordinatorState::Unloading)) {

@@ -33,6 +33,7 @@ mod fetcher;
 mod flush;
 mod follower;
 pub(crate) mod future_replicas;
+pub(crate) mod lag;
 mod leader;
 mod log_failure;
 mod metadata;

@@ -39,6 +39,7 @@ mod membership;
 mod memory;
 mod rebalance;
 mod record;
+mod snapshot;
 mod static_member;
 mod sync;
 

@@ -45,12 +45,14 @@ mod reconcile;
 mod record;
 mod regexes;
 mod replay;
+mod snapshot;
 mod static_member;
 mod subscription;
 mod target;
 mod timers;
 
 pub(super) use change::Change;
+pub(super) use convert::read_assignment;
 pub(super) use describe::GROUP_TYPE as CONSUMER_GROUP_TYPE;
 pub(super) use heartbeat::check_request;
 pub(super) use record::{decode, is_consumer_record};

@@ -16,6 +16,7 @@ use super::interface::{BatchContents, Effect, GroupResponse, Input, OffsetFetch,
 use super::member_ids::MemberIds;
 use super::modern::{GroupUpdate, MemberTimer};
 use super::offsets::{CommittedOffset, DeletedTopics, DeletionRetry, ExpiryScan, OffsetKey, Offsets};
+use super::rebalances::Rebalances;
 use super::records::{self, GroupRecord, LoadError};
 use super::share::{PendingShareOperations, ShareGroup};
 use super::streams::StreamsGroup;
@@ -77,6 +78,7 @@ pub(super) struct Shared {
     pub(super) timers: Timers<TimerKey>,
     pub(super) journal: Journal<Replay, Done>,
     pub(super) memory: MemoryBudget,
+    pub(super) rebalances: Rebalances,
     /// Pending effects other than appends: responses and jobs.
     effects: VecDeque<Effect>,
 }
@@ -194,6 +196,7 @@ impl GroupCoordinator {
                 timers: Timers::default(),
                 journal,
                 memory,
+                rebalances: Rebalances::default(),
                 effects: VecDeque::new(),
             },
         }
@@ -451,9 +454,21 @@ impl GroupCoordinator {
 
     pub(super) fn finish(&mut self, done: &mut Done, result: WriteResult) {
         match done {
-            Done::Consumer(done) => self.finish_consumer(done, result),
-            Done::Streams(done) => self.shared.finish_reply(&mut done.reply, result),
-            Done::Share(done) => self.finish_share(done, result),
+            Done::Consumer(done) => {
+                self.record_rebalances(done, result);
+                self.finish_consumer(done, result);
+            }
+            Done::Streams(done) => {
+                self.record_rebalances(done, result);
+                self.shared.finish_reply(&mut done.reply, result);
+            }
+            Done::Share(done) => {
+                self.record_rebalances(done, result);
+                self.finish_share(done, result);
+            }
+            Done::GroupDeleted(group) if result == WriteResult::Committed => {
+                self.shared.rebalances.remove_if_missing(group.id(), &self.groups);
+            }
             Done::Nothing | Done::GroupDeleted(_) | Done::TopicsDeleted(_) => {}
             Done::Respond(reply) => self.shared.finish_reply(reply, result),
             Done::StableFetch(fetch) => {
@@ -483,6 +498,7 @@ impl GroupCoordinator {
                 if let Some(mut group) = self.groups.remove::<ClassicGroup>(&group) {
                     group.fail_pending_requests(&mut self.shared, from_append(error));
                     group.cancel_timers(&mut self.shared);
+                    self.shared.rebalances.remove(&group.id);
                 }
             }
             Done::TopicsDeleted(topics) => self.retry_deletion_later(topics),

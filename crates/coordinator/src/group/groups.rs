@@ -11,6 +11,7 @@ use super::consumer::ConsumerGroup;
 use super::coordinator::Shared;
 use super::records;
 use super::share::ShareGroup;
+use super::snapshot::Observable;
 use super::streams::StreamsGroup;
 use crate::host::Record;
 use crate::messages::ListedGroup;
@@ -44,6 +45,11 @@ impl Group {
     /// Returns `true` if the group is in the `Empty` state.
     pub(super) fn is_empty(&self) -> bool {
         each_type!(self, group => group.is_empty())
+    }
+
+    /// Returns the view of the group for snapshots and rebalance events.
+    pub(super) fn observable(&self) -> &dyn Observable {
+        each_type!(self, group => group)
     }
 
     /// Returns the group's entry in a ListGroups response.

@@ -29,6 +29,7 @@ use super::consumer::ConsumerGroup;
 use super::coordinator::{Done, GroupCoordinator, Shared};
 use super::groups::{Group, GroupKind};
 use super::share::ShareGroup;
+use super::snapshot::Observable;
 use super::streams::StreamsGroup;
 use crate::host::Record;
 use crate::memory::{MemoryBudget, adjust};
@@ -52,7 +53,7 @@ pub(super) trait GroupChange {
 }
 
 /// A consumer, streams or share group.
-pub(super) trait ModernGroup: GroupKind {
+pub(super) trait ModernGroup: GroupKind + Observable {
     type Change: GroupChange;
 
     /// An action to take after the records of a decision are committed.

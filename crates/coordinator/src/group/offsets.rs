@@ -5,6 +5,7 @@
 //! Deletion and expiry take it into account; fetches do not see it.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use ottla_protocol::budget::Reservation;
@@ -186,6 +187,26 @@ impl Offsets {
     /// Returns the number of partitions for which `group` has a committed, pending or in-flight offset.
     fn count(&self, group: &str) -> usize {
         self.groups.get(group).map_or(0, |topics| topics.values().map(BTreeMap::len).sum())
+    }
+
+    /// Iterates over the topics and partitions of `group` that follow `after`, each with its committed offset
+    /// if it has one.
+    pub(super) fn iter_after<'a>(
+        &'a self,
+        group: &str,
+        after: Option<(Arc<str>, i32)>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, i32, Option<Offset>)> + use<'a> {
+        let first = after.as_ref().map_or(Bound::Unbounded, |(topic, _)| Bound::Included(&**topic));
+        let topics = self.groups.get(group).map(|topics| topics.range::<str, _>((first, Bound::Unbounded)));
+        topics.into_iter().flatten().flat_map(move |(topic, slots)| {
+            let first = match &after {
+                Some((last_topic, partition)) if last_topic == topic => Bound::Excluded(*partition),
+                _ => Bound::Unbounded,
+            };
+            slots.range((first, Bound::Unbounded)).map(move |(partition, slot)| {
+                (topic, *partition, slot.committed.as_ref().map(|logged| logged.offset.offset))
+            })
+        })
     }
 
     /// Builds a key that shares its strings with the map.

@@ -37,6 +37,7 @@ mod lifecycle;
 mod offsets;
 mod record;
 mod replay;
+mod snapshot;
 mod state_partitions;
 mod target;
 

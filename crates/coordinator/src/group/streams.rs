@@ -49,6 +49,7 @@ mod reconcile;
 mod record;
 mod replay;
 mod request;
+mod snapshot;
 mod target;
 mod task_offsets;
 mod tasks;

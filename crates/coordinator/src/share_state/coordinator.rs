@@ -215,6 +215,13 @@ impl ShareStateCoordinator {
         }
     }
 
+    /// Returns the summary of a share partition's state, including uncommitted records, for monitoring.
+    /// Returns `None` unless the coordinator is active.
+    #[must_use]
+    pub fn summary(&self, key: &SharePartitionKey) -> Option<StateSummary> {
+        (self.phase == Phase::Active).then(|| summary(self.states.get(key)))
+    }
+
     /// Returns the next effect that the host must perform, if any.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         if let Some(effect) = self.effects.pop_front() {

@@ -184,6 +184,11 @@ impl<'a> Words<'a> {
         self.get("group").unwrap_or("g").replace("''", "")
     }
 
+    /// Returns the client's reason for a join or leave, in which `_` stands for a space.
+    fn reason(&self) -> Option<String> {
+        self.get("reason").map(|reason| reason.replace('_', " "))
+    }
+
     fn version(&self, newest: i16) -> i16 {
         let version = self.plain.iter().find_map(|word| word.strip_prefix('v')?.parse().ok());
         version.unwrap_or(newest)
@@ -248,6 +253,15 @@ impl World {
             log_end: Offset::ZERO,
             out: Vec::new(),
         }
+    }
+
+    /// Returns the coordinator, once a command has started it.
+    pub fn coordinator(&mut self) -> Option<&mut GroupCoordinator> {
+        self.coordinator.as_mut()
+    }
+
+    pub fn image(&self) -> Arc<ottla_metadata::image::MetadataImage> {
+        self.topics.image()
     }
 
     /// Runs one command, and returns its output.
@@ -425,7 +439,7 @@ impl World {
             group_instance_id: words.get("instance").map(str::to_owned),
             protocol_type: words.get("type").unwrap_or("consumer").replace("''", ""),
             protocols,
-            ..JoinGroupRequest::default()
+            reason: words.reason(),
         }
     }
 
@@ -468,7 +482,7 @@ impl World {
             MemberIdentity {
                 member_id: self.names.id(name),
                 group_instance_id: instance.map(str::to_owned),
-                ..MemberIdentity::default()
+                reason: words.reason(),
             }
         });
         let members: Vec<_> = members.collect();

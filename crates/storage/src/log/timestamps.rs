@@ -21,6 +21,10 @@ use crate::io::{Disk, DiskFile, OpenMode, read_exact_at};
 use crate::layout::{FileKind, FileName};
 use crate::segment::{MaxTimestamp, Segment};
 
+mod next_record;
+
+pub use next_record::{NextRecord, NextRecordLookup};
+
 /// Maximum decompressed size of one batch in bytes. The records are scanned incrementally.
 const DECOMPRESSED_SIZE_MAX: usize = 1 << 30;
 /// Maximum decompressed size of a legacy message set in bytes. It is held in memory.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::group::{
     AppendToken, Effect, GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
-    RequestContext, RequestToken,
+    RebalanceEvent, RequestContext, RequestToken,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::Compression;
@@ -129,6 +129,10 @@ impl Coordinator for GroupCoordinator {
 
     fn poll_effect(&mut self) -> Option<Effect> {
         self.poll_effect()
+    }
+
+    fn poll_rebalance(&mut self) -> Option<(Arc<str>, Arc<RebalanceEvent>)> {
+        self.poll_rebalance()
     }
 
     fn poll_deadline(&self) -> Monotonic {

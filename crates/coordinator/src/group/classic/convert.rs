@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ottla_protocol::time::Timestamp;
 
 use super::super::coordinator::Shared;
+use super::super::rebalances::RebalanceCause;
 use super::rebalance::EmptyGroupRecord;
 use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicState, JoinPhase, Member};
 use crate::host::Record;
@@ -142,6 +143,7 @@ impl ClassicGroup {
         match self.state {
             ClassicState::PreparingRebalance => self.start_join_timer(shared, JoinPhase::Rejoin),
             ClassicState::CompletingRebalance if !self.members.is_empty() => {
+                self.record_rebalance(shared, RebalanceCause::WriteFailed, None, None);
                 // No member has a pending JoinGroup, so the join phase cannot complete here and no record
                 // results.
                 self.prepare_rebalance(shared);

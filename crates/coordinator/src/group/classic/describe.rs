@@ -9,7 +9,7 @@ use super::{ClassicGroup, ClassicState};
 use crate::messages::{DescribedGroup, DescribedGroupMember, ErrorCode, ListGroupsRequest, ListedGroup};
 
 /// The group type on the wire.
-const GROUP_TYPE: &str = "classic";
+pub(super) const GROUP_TYPE: &str = "classic";
 
 /// First version of DescribeGroups that returns an error for an unknown group.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 6;

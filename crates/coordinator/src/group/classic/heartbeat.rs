@@ -1,6 +1,7 @@
 //! Heartbeat, and the expiry of sessions and rebalance timeouts.
 
 use super::super::coordinator::{Done, GroupCoordinator, Shared, TimerKey};
+use super::super::rebalances::RebalanceCause;
 use super::rebalance::EmptyGroupRecord;
 use super::{ClassicGroup, ClassicState};
 use crate::messages::{ErrorCode, HeartbeatRequest};
@@ -85,6 +86,7 @@ impl ClassicGroup {
 
     /// Removes a member whose session timed out. Source: Kafka `removeMemberAndUpdateClassicGroup`.
     fn expire_member(&mut self, shared: &mut Shared, member_id: &str) -> EmptyGroupRecord {
+        self.record_rebalance(shared, RebalanceCause::SessionTimeout, Some(member_id), None);
         self.remove_member(shared, member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         match self.state {
             ClassicState::Stable | ClassicState::CompletingRebalance => self.prepare_rebalance(shared),

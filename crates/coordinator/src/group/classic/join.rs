@@ -1,5 +1,6 @@
 //! JoinGroup for classic groups.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,13 +9,14 @@ use super::super::consumer::ConsumerGroup;
 use super::super::coordinator::{Done, GroupCoordinator, Shared};
 use super::super::error::join_error;
 use super::super::interface::{GroupResponse, RequestContext};
+use super::super::rebalances::RebalanceCause;
 use super::super::share::ShareGroup;
 use super::super::streams::StreamsGroup;
 use super::memory::admit_join;
 use super::rebalance::EmptyGroupRecord;
 use super::{ClassicGroup, ClassicState, Member, WaitingJoin};
 use crate::host::RequestToken;
-use crate::messages::{ErrorCode, JoinGroupRequest};
+use crate::messages::{ErrorCode, JoinGroupRequest, JoinGroupRequestProtocol};
 use crate::timers::Timer;
 
 /// Maximum time that a new member may wait in JoinGroup, in milliseconds. It cannot send heartbeats, and a
@@ -240,6 +242,8 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(member_id) {
             Self::arm_session(&self.id, shared, member_id, member, NEW_MEMBER_JOIN_TIMEOUT_MS);
         }
+        let reason = join.request.reason.as_deref();
+        self.record_rebalance(shared, RebalanceCause::MemberJoined, Some(member_id), reason);
         self.rebalance(shared)
     }
 
@@ -247,9 +251,28 @@ impl ClassicGroup {
     /// `updateMemberThenRebalanceOrCompleteJoin`.
     fn rejoin(&mut self, shared: &mut Shared, join: Join<'_>, member_id: &Arc<str>) -> EmptyGroupRecord {
         let (waiting, rebalance_timeout_ms) = (join.waiting(), join.rebalance_timeout_ms());
-        let JoinGroupRequest { protocols, session_timeout_ms, .. } = join.request;
+        let JoinGroupRequest { protocols, session_timeout_ms, reason, .. } = join.request;
+        if self.state != ClassicState::PreparingRebalance {
+            let cause = self.rejoin_cause(member_id, &protocols);
+            self.record_rebalance(shared, cause, Some(member_id), reason.as_deref());
+        }
         self.update_member(member_id, protocols, rebalance_timeout_ms, session_timeout_ms);
         self.wait_in_join(shared, member_id, waiting);
         self.rebalance(shared)
+    }
+
+    /// Returns the cause of the rebalance that a member starts by rejoining with `protocols`. A consumer's
+    /// metadata also changes with the partitions that it owns, so only the topics are compared.
+    fn rejoin_cause(&self, member_id: &str, protocols: &[JoinGroupRequestProtocol]) -> RebalanceCause {
+        let topics = |protocols: &[JoinGroupRequestProtocol]| {
+            let selected = protocols.iter().find(|it| Some(&it.name) == self.protocol_name.as_ref())?;
+            super::record::subscribed_topics(&selected.metadata).map(BTreeSet::from_iter)
+        };
+        let before = self.members.get(member_id).filter(|_| self.is_consumer());
+        if before.is_some_and(|member| topics(&member.protocols) != topics(protocols)) {
+            RebalanceCause::SubscriptionChanged
+        } else {
+            RebalanceCause::MemberRejoined
+        }
     }
 }

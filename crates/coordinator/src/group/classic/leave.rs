@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::super::consumer::ConsumerGroup;
 use super::super::coordinator::{Done, GroupCoordinator, Shared};
 use super::super::interface::{GroupResponse, RequestContext};
+use super::super::rebalances::RebalanceCause;
 use super::{ClassicGroup, ClassicState};
 use crate::host::RequestToken;
 use crate::messages::{ErrorCode, LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse};
@@ -34,9 +35,9 @@ impl GroupCoordinator {
         let mut group = groups.get_mut::<ClassicGroup>(&request.group_id);
         let mut has_any_left = false;
         let members = identities.into_iter().map(|identity| {
-            let left = group.as_mut().map_or(Err(ErrorCode::UNKNOWN_MEMBER_ID), |group| {
-                group.leave(shared, &identity.member_id, identity.group_instance_id.as_deref())
-            });
+            let left = group
+                .as_mut()
+                .map_or(Err(ErrorCode::UNKNOWN_MEMBER_ID), |group| group.leave(shared, &identity));
             has_any_left |= left.is_ok();
             MemberResponse {
                 member_id: identity.member_id,
@@ -72,21 +73,22 @@ pub(in super::super) fn response(members: Vec<MemberResponse>, api_version: i16)
 
 impl ClassicGroup {
     /// Removes one member. An administrator may identify a static member by its instance id alone.
-    fn leave(
-        &mut self,
-        shared: &mut Shared,
-        member_id: &str,
-        group_instance_id: Option<&str>,
-    ) -> Result<(), ErrorCode> {
+    fn leave(&mut self, shared: &mut Shared, identity: &MemberIdentity) -> Result<(), ErrorCode> {
+        let (member_id, group_instance_id) = (&*identity.member_id, identity.group_instance_id.as_deref());
+        let reason = identity.reason.as_deref();
         let by_instance = || group_instance_id.and_then(|id| self.static_members.get(id));
         let member_id: Arc<str> = if member_id.is_empty() {
             by_instance().cloned().ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?
         } else if self.remove_pending(shared, member_id) {
+            if matches!(self.state, ClassicState::Stable | ClassicState::CompletingRebalance) {
+                self.record_rebalance(shared, RebalanceCause::MemberLeft, None, reason);
+            }
             return Ok(());
         } else {
             self.validate_member(member_id, group_instance_id)?;
             member_id.into()
         };
+        self.record_rebalance(shared, RebalanceCause::MemberLeft, Some(&member_id), reason);
         self.remove_member(shared, &member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::super::coordinator::{Shared, TimerKey};
 use super::super::error::join_protocol_name;
+use super::super::rebalances::RebalanceCause;
 use super::{ClassicGroup, ClassicState, JoinPhase};
 use crate::host::Record;
 use crate::messages::{ErrorCode, JoinGroupRequestProtocol, JoinGroupResponse, JoinGroupResponseMember};
@@ -118,6 +119,7 @@ impl ClassicGroup {
             |member: &super::Member| member.waiting_join.is_none() && member.group_instance_id.is_none();
         let absent = self.members.iter().filter(|(_, member)| is_absent(member));
         for member_id in absent.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
+            self.record_rebalance(shared, RebalanceCause::RebalanceTimeout, Some(&member_id), None);
             self.remove_member(shared, &member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         }
         if !self.elect_joined_leader() && !self.members.is_empty() {

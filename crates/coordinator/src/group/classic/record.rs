@@ -9,6 +9,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::wire::Reader;
 
 use super::super::coordinator::Shared;
+use super::super::rebalances::RebalanceCause;
 use super::super::records;
 use super::{ClassicGroup, ClassicState, Member};
 use crate::host::Record;
@@ -127,7 +128,11 @@ impl ClassicGroup {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.renew_session(shared, &member_id);
         }
-        if self.members.len() > shared.config.groups.size_max { self.prepare_rebalance(shared) } else { None }
+        if self.members.len() <= shared.config.groups.size_max {
+            return None;
+        }
+        self.record_rebalance(shared, RebalanceCause::ConfigChanged, None, None);
+        self.prepare_rebalance(shared)
     }
 }
 

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use super::super::coordinator::{Done, GroupCoordinator, Shared};
 use super::super::error::{from_append, join_error, join_protocol_name};
+use super::super::rebalances::{RebalanceCause, RebalanceEvent};
+use super::super::snapshot::MemberLabel;
 use super::join::Join;
 use super::rebalance::EmptyGroupRecord;
 use super::{ClassicGroup, ClassicState, Member, WaitingJoin};
@@ -61,8 +63,20 @@ impl ClassicGroup {
         self.update_member(new_member_id, join.request.protocols, rebalance_timeout_ms, session_timeout_ms);
         self.wait_in_join(shared, new_member_id, replacement.join);
 
+        let keeps_generation = self.state == ClassicState::Stable
+            && self.protocol_name.as_deref() == Some(&*self.select_protocol());
+        let mut event = if keeps_generation {
+            RebalanceEvent::static_replacement(self, new_member_id)
+        } else {
+            RebalanceEvent::new(self, RebalanceCause::StaticMemberReplaced, Some(new_member_id))
+        };
+        // The member keeps the client id and the host of its first process.
+        let (instance_id, context) = (join.request.group_instance_id.as_deref(), join.context);
+        event.member =
+            Some(MemberLabel::new(new_member_id, instance_id, &context.client_id, &context.client_host));
+        shared.rebalances.record(&self.id, event, shared.now.wall);
         match self.state {
-            ClassicState::Stable if self.protocol_name.as_deref() == Some(&*self.select_protocol()) => {
+            ClassicState::Stable if keeps_generation => {
                 let record = self.to_record(&self.assignments());
                 shared.write_group(record, Done::StaticReplaced(Some(Box::new(replacement))));
                 None

@@ -10,6 +10,7 @@ use super::super::consumer::ConsumerGroup;
 use super::super::coordinator::{Done, GroupCoordinator, Shared};
 use super::super::error::{from_append, sync_error};
 use super::super::interface::{GroupResponse, RequestContext};
+use super::super::rebalances::RebalanceCause;
 use super::rebalance::EmptyGroupRecord;
 use super::{ClassicGroup, ClassicState};
 use crate::host::RequestToken;
@@ -68,6 +69,7 @@ impl GroupCoordinator {
             }
             Some(error) => {
                 group.reset_assignment(shared, from_append(error));
+                group.record_rebalance(shared, RebalanceCause::WriteFailed, None, None);
                 group.rebalance(shared)
             }
         };
@@ -203,6 +205,7 @@ impl ClassicGroup {
             return None;
         }
         for member_id in std::mem::take(&mut self.pending_syncs) {
+            self.record_rebalance(shared, RebalanceCause::SyncTimeout, Some(&member_id), None);
             self.remove_member(shared, &member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         }
         self.prepare_rebalance(shared)

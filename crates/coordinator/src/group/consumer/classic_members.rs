@@ -21,6 +21,7 @@ use super::super::coordinator::{GroupCoordinator, Reply, Shared};
 use super::super::error::{join_error, sync_error, unknown_member};
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::{GroupMember, GroupUpdate, MemberTimer};
+use super::super::rebalances::{RebalanceCause, RebalanceEvent};
 use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
 use super::heartbeat::sorted;
@@ -160,11 +161,15 @@ impl GroupCoordinator {
         } else {
             vec![MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() }]
         };
-        let (mut leaving, mut seen) = (Vec::new(), BTreeSet::new());
+        let (mut leaving, mut rebalances, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
         let members = identities.into_iter().map(|identity| {
             let left = group.find_leaving(&identity);
             let error = left.as_ref().err().map_or(ErrorCode::NONE, |error| error.code);
-            leaving.extend(left.ok().filter(|id| seen.insert(Arc::clone(id))));
+            if let Some(id) = left.ok().filter(|id| seen.insert(Arc::clone(id))) {
+                let event = RebalanceEvent::new(group, RebalanceCause::MemberLeft, Some(&id));
+                rebalances.push(event.with_reason(identity.reason.as_deref()));
+                leaving.push(id);
+            }
             MemberResponse {
                 member_id: identity.member_id,
                 group_instance_id: identity.group_instance_id,
@@ -174,7 +179,7 @@ impl GroupCoordinator {
         let members: Vec<_> = members.collect();
         let response = super::super::classic::leave_response(members, api_version);
         let reply = Some(Reply { token, api_version, response: GroupResponse::LeaveGroup(response) });
-        self.fence_members(&group_id, &leaving, reply);
+        self.fence_members(&group_id, &leaving, rebalances, reply);
     }
 
     /// Completes an update of a consumer group. A classic member whose join is committed must now send

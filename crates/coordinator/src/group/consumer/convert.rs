@@ -15,6 +15,7 @@ use super::super::config::GroupConfigs;
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::error::not_found;
 use super::super::modern::GroupUpdate;
+use super::super::rebalances::RebalanceEvent;
 use super::super::topics::TopicsView;
 use super::change::{MemberMetadata, Partitions};
 use super::classic_members::{encode_assignment, read_subscription};
@@ -78,9 +79,10 @@ impl GroupCoordinator {
         &mut self,
         group_id: &Arc<str>,
         leaving: &[Arc<str>],
+        rebalances: Vec<RebalanceEvent>,
         reply: Option<Reply>,
     ) {
-        self.downgrade(GroupUpdate::new(group_id, reply), leaving, true);
+        self.downgrade(GroupUpdate { rebalances, ..GroupUpdate::new(group_id, reply) }, leaving, true);
     }
 
     /// Downgrades the group after `update`, in which a static classic member has replaced the last member
@@ -230,7 +232,8 @@ fn upgraded_member(
     })
 }
 
-fn read_assignment(bytes: &[u8]) -> Option<ConsumerProtocolAssignment> {
+/// Decodes a consumer's assignment. Returns `None` if it is malformed.
+pub(in super::super) fn read_assignment(bytes: &[u8]) -> Option<ConsumerProtocolAssignment> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16().ok()?.min(*ConsumerProtocolAssignment::VERSIONS.end());
     ConsumerProtocolAssignment::decode(&mut reader, version).ok()

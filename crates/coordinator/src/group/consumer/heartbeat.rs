@@ -9,6 +9,8 @@ use super::super::error::not_found;
 use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH};
+use super::super::rebalances::RebalanceCause;
+use super::super::snapshot::Observable;
 use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
 use super::describe::GROUP_TYPE;
@@ -322,12 +324,19 @@ impl Decision<'_> {
             }
             let change = Change::Member(Arc::clone(member_id), Some(Arc::new(metadata)));
             self.try_apply([change], &shared.memory, Growth::New)?;
+            // The event of a static member's replacement must name the new process.
+            self.rebalances.iter_mut().for_each(|event| event.member = self.group.label(member_id));
         }
         let after = self.group.members.get(member_id).and_then(Member::regex).map(str::to_owned);
         let regex =
             self.update_regex(shared, topics, context, refreshed, before.regex(), after.as_deref())?;
         // An unresolved expression does not bump the epoch yet: its resolution will.
         let is_changed = have_names_changed || regex == RegexUpdate::Resolved;
+        if before.metadata.is_none() && (is_changed || regex == RegexUpdate::Updated) {
+            self.add_cause(RebalanceCause::MemberJoined, Some(member_id));
+        } else if is_changed || regex == RegexUpdate::Updated {
+            self.add_cause(RebalanceCause::SubscriptionChanged, Some(member_id));
+        }
         if is_changed || self.group.may_topics_have_changed(topics) {
             self.update_group_epoch(is_changed, topics);
         }

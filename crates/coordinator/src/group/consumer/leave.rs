@@ -8,6 +8,7 @@ use ottla_metadata::api_error::ApiError;
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::{GroupUpdate, LEAVE_STATIC_EPOCH};
+use super::super::rebalances::{RebalanceCause, RebalanceEvent};
 use super::describe::GROUP_TYPE;
 use super::member::{CurrentAssignment, HeldPartitions, Member};
 use super::{Change, ConsumerGroup, Decision};
@@ -39,8 +40,9 @@ impl GroupCoordinator {
         let response = GroupResponse::ConsumerGroupHeartbeat(response);
         let reply = Some(Reply { token, api_version: context.api_version, response });
         if request.member_epoch != LEAVE_STATIC_EPOCH || request.instance_id.is_none() {
+            let event = RebalanceEvent::new(group, RebalanceCause::MemberLeft, Some(&member_id));
             let group = Arc::clone(&group.id);
-            self.fence_members(&group, &[member_id], reply);
+            self.fence_members(&group, &[member_id], vec![event], reply);
             return Ok(());
         }
         let current = static_leave_assignment(member);
@@ -51,20 +53,22 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Removes `members`. The group is downgraded if only classic members remain.
+    /// Removes `members`, for the causes in `rebalances`. The group is downgraded if only classic members remain.
     /// Source: Kafka `GroupMetadataManager.consumerGroupFenceMembers`.
     pub(in super::super) fn fence_members(
         &mut self,
         group_id: &Arc<str>,
         members: &[Arc<str>],
+        rebalances: Vec<RebalanceEvent>,
         reply: Option<Reply>,
     ) {
         let Self { groups, shared, topics, .. } = self;
         let Some(group) = groups.get_mut::<ConsumerGroup>(group_id) else { return };
         if !members.is_empty() && group.may_downgrade_without(members, &shared.config) {
-            return self.downgrade_without(group_id, members, reply);
+            return self.downgrade_without(group_id, members, rebalances, reply);
         }
         let mut decision = Decision::new(group);
+        decision.rebalances = rebalances;
         if !members.is_empty() {
             let mut regexes = BTreeMap::<String, usize>::new();
             for member_id in members {

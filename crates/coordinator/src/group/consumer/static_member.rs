@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ottla_metadata::api_error::ApiError;
 
 use super::super::modern::{GroupMember, JOIN_EPOCH, LEAVE_STATIC_EPOCH};
+use super::super::rebalances::RebalanceEvent;
 use super::member::{CurrentAssignment, Member};
 use super::{Change, ConsumerGroup, Decision};
 use crate::messages::ErrorCode;
@@ -68,6 +69,7 @@ impl Decision<'_> {
         self.apply(Change::Member(Arc::clone(&member_id), new.metadata.clone()));
         self.apply(Change::Target(Arc::clone(&member_id), Some(target)));
         self.apply(Change::Current(Arc::clone(&member_id), new.current.clone()));
+        self.rebalances.push(RebalanceEvent::static_replacement(&*self.group, &member_id));
         Ok((member_id, new))
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ottla_protocol::types::TopicId;
 
+use super::super::rebalances::RebalanceCause;
 use super::super::topics::TopicsView;
 use super::member::Member;
 use super::{Change, ConsumerGroup, Decision};
@@ -60,6 +61,7 @@ impl Decision<'_> {
     pub(super) fn update_group_epoch(&mut self, is_changed: bool, topics: &mut TopicsView) {
         let hash = self.group.topics_hash(topics);
         if is_changed || hash != self.group.metadata_hash {
+            self.add_default_cause(RebalanceCause::TopicsChanged);
             let epoch = self.group.group_epoch.saturating_add(1);
             self.apply(Change::Group(Some((epoch, hash))));
         }

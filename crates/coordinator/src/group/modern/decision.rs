@@ -7,6 +7,7 @@ use ottla_metadata::api_error::ApiError;
 use super::super::classic::ClassicGroup;
 use super::super::coordinator::{GroupCoordinator, Replay, Reply};
 use super::super::error::from_append;
+use super::super::rebalances::{RebalanceCause, RebalanceEvent};
 use super::{GroupChange, ModernGroup};
 use crate::host::Record;
 use crate::journal::{self, BatchKind, DECISION_SIZE_MAX, WriteResult, record_size};
@@ -21,11 +22,25 @@ pub(in super::super) struct Decision<'a, G: ModernGroup> {
     undo: Vec<G::Change>,
     /// Total size of `records`, in bytes.
     records_size: usize,
+    /// The events that cause a rebalance.
+    pub(in super::super) rebalances: Vec<RebalanceEvent>,
 }
 
 impl<'a, G: ModernGroup> Decision<'a, G> {
     pub(in super::super) fn new(group: &'a mut G) -> Self {
-        Self { group, records: Vec::new(), undo: Vec::new(), records_size: 0 }
+        Self { group, records: Vec::new(), undo: Vec::new(), records_size: 0, rebalances: Vec::new() }
+    }
+
+    /// Adds the cause of a rebalance. Call it before the group epoch is increased.
+    pub(in super::super) fn add_cause(&mut self, cause: RebalanceCause, member_id: Option<&str>) {
+        self.rebalances.push(RebalanceEvent::new(&*self.group, cause, member_id));
+    }
+
+    /// Adds a cause without a member, unless the decision already has a cause for the new epoch.
+    pub(in super::super) fn add_default_cause(&mut self, cause: RebalanceCause) {
+        if !self.rebalances.iter().any(|event| event.has_new_epoch) {
+            self.add_cause(cause, None);
+        }
     }
 
     /// Applies `change` to the group and adds its record.
@@ -60,7 +75,8 @@ impl<'a, G: ModernGroup> Decision<'a, G> {
 
     /// Finishes the decision. `reply` is sent when its records are committed.
     pub(in super::super) fn into_update(self, reply: Option<Reply>) -> GroupUpdate<G> {
-        GroupUpdate { records: self.records, undo: self.undo, ..GroupUpdate::new(self.group.id(), reply) }
+        let Self { group, records, undo, rebalances, .. } = self;
+        GroupUpdate { records, undo, rebalances, ..GroupUpdate::new(group.id(), reply) }
     }
 }
 
@@ -73,6 +89,8 @@ pub(in super::super) struct GroupUpdate<G: ModernGroup> {
     /// The pending response. `None` once it is sent, or if no request caused the decision.
     pub(in super::super) reply: Option<Reply>,
     pub(in super::super) follow_up: Option<G::FollowUp>,
+    /// The events to record when the records are committed.
+    pub(in super::super) rebalances: Vec<RebalanceEvent>,
     // The remaining fields describe the steps of the decision in order. A rollback reverts them last first.
     /// The classic group that the decision removed.
     pub(in super::super) removed_classic: Option<Box<ClassicGroup>>,
@@ -94,6 +112,7 @@ impl<G: ModernGroup> GroupUpdate<G> {
             records: Vec::new(),
             reply,
             follow_up: None,
+            rebalances: Vec::new(),
             removed_classic: None,
             is_created: false,
             undo: Vec::new(),
@@ -106,6 +125,7 @@ impl<G: ModernGroup> GroupUpdate<G> {
     pub(in super::super) fn append(&mut self, mut decision: Decision<'_, G>) {
         self.records.append(&mut decision.records);
         self.undo.append(&mut decision.undo);
+        self.rebalances.append(&mut decision.rebalances);
     }
 }
 
@@ -133,6 +153,19 @@ impl GroupCoordinator {
         let batch =
             self.shared.journal.push(journal::Decision { kind: BatchKind::Plain, records, done }, now);
         self.uncommitted_groups.insert(group, batch);
+    }
+
+    /// Records the rebalance events of `update` if its records are committed.
+    pub(in super::super) fn record_rebalances<G: ModernGroup>(
+        &mut self,
+        update: &mut GroupUpdate<G>,
+        result: WriteResult,
+    ) {
+        if result == WriteResult::Committed {
+            for event in update.rebalances.drain(..) {
+                self.shared.rebalances.record(&update.group, event, self.shared.now.wall);
+            }
+        }
     }
 
     /// Rolls `update` back. Requests that wait in a classic group that it created fail with `error`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::super::coordinator::{GroupCoordinator, Shared, TimerKey};
 use super::super::groups::Group;
+use super::super::rebalances::{RebalanceCause, RebalanceEvent};
 use super::GroupMember;
 use crate::timers::{Entry, Timer};
 
@@ -158,11 +159,21 @@ impl GroupCoordinator {
             Group::Share(group) => group.timers.has_expired(shared, &group.members, entry, timer, member_id),
             Group::Classic(_) => false,
         };
+        if !has_expired {
+            return;
+        }
+        let cause = match timer {
+            MemberTimer::Session => RebalanceCause::SessionTimeout,
+            MemberTimer::Rebalance | MemberTimer::Join => RebalanceCause::RebalanceTimeout,
+            MemberTimer::Sync => RebalanceCause::SyncTimeout,
+        };
         match group {
-            _ if !has_expired => {}
-            Group::Consumer(_) => self.fence_members(group_id, std::slice::from_ref(member_id), None),
-            Group::Streams(_) => self.fence_streams_member(group_id, member_id, None),
-            Group::Share(_) => self.fence_share_member(group_id, member_id, None),
+            Group::Consumer(group) => {
+                let event = RebalanceEvent::new(group, cause, Some(member_id));
+                self.fence_members(group_id, std::slice::from_ref(member_id), vec![event], None);
+            }
+            Group::Streams(_) => self.fence_streams_member(group_id, member_id, cause, None),
+            Group::Share(_) => self.fence_share_member(group_id, member_id, cause, None),
             Group::Classic(_) => {}
         }
     }

@@ -7,6 +7,7 @@ use ottla_metadata::api_error::ApiError;
 use super::super::coordinator::{GroupCoordinator, Reply, Shared};
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, MemberTimer};
+use super::super::rebalances::RebalanceCause;
 use super::super::topics::TopicsView;
 use super::change::{Change, CurrentAssignment, MemberMetadata};
 use super::jobs::JobCompletion;
@@ -140,7 +141,7 @@ impl GroupCoordinator {
         };
         let response = GroupResponse::ShareGroupHeartbeat(response);
         let reply = Reply { token, api_version: context.api_version, response };
-        self.fence_share_member(&group_id, &member_id, Some(reply));
+        self.fence_share_member(&group_id, &member_id, RebalanceCause::MemberLeft, Some(reply));
         Ok(())
     }
 
@@ -149,12 +150,14 @@ impl GroupCoordinator {
         &mut self,
         group_id: &Arc<str>,
         member_id: &Arc<str>,
+        cause: RebalanceCause,
         reply: Option<Reply>,
     ) {
         let Self { groups, shared, topics, .. } = self;
         let Some(group) = groups.get_mut::<ShareGroup>(group_id) else { return };
         group.timers.cancel_member(shared, member_id);
         let mut decision = Decision::new(group);
+        decision.add_cause(cause, Some(member_id));
         decision.apply(Change::Current(Arc::clone(member_id), None));
         decision.apply(Change::Target(Arc::clone(member_id), None));
         decision.apply(Change::Member(Arc::clone(member_id), None));
@@ -202,6 +205,13 @@ impl Heartbeat<'_> {
         if before.metadata.as_deref() != Some(&metadata) {
             let change = Change::Member(Arc::clone(&member_id), Some(Arc::new(metadata)));
             decision.try_apply([change], &self.shared.memory, Growth::New)?;
+        }
+        if has_changed && before.metadata.is_none() {
+            decision.add_cause(RebalanceCause::MemberJoined, Some(&member_id));
+        } else if has_changed {
+            decision.add_cause(RebalanceCause::SubscriptionChanged, Some(&member_id));
+        } else if is_pending {
+            decision.add_cause(RebalanceCause::PartitionsInitialized, None);
         }
         let has_new_epoch = decision.update_epoch(has_changed || is_pending, self.topics);
         decision.update_target(self.shared.now.wall, self.topics, &self.shared.memory);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::TopicId;
 
+use super::super::rebalances::RebalanceCause;
 use super::super::topics::TopicsView;
 use super::assignor::{AssignedMember, assign};
 use super::change::{Change, CurrentAssignment};
@@ -50,6 +51,7 @@ impl Decision<'_> {
         let hash = topics.hash(subscribed());
         let is_changed = is_changed || hash != self.group.metadata_hash;
         if is_changed {
+            self.add_default_cause(RebalanceCause::TopicsChanged);
             let epoch = self.group.group_epoch.saturating_add(1);
             self.apply(Change::Group(Some((epoch, hash))));
         }

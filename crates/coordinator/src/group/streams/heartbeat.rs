@@ -10,6 +10,7 @@ use super::super::error::not_found;
 use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext, StreamsHeartbeat};
 use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, MemberTimer};
+use super::super::rebalances::RebalanceCause;
 use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
 use super::describe::GROUP_TYPE;
@@ -120,6 +121,9 @@ impl Heartbeat<'_> {
         if has_changed {
             let change = Change::Member(Arc::clone(&member_id), Some(Arc::new(metadata)));
             decision.try_apply([change], &self.shared.memory, Growth::New)?;
+            let is_new = before.metadata.is_none();
+            let cause = if is_new { RebalanceCause::MemberJoined } else { RebalanceCause::MemberChanged };
+            decision.add_cause(cause, Some(&member_id));
         }
         // Compare with the topology from before this heartbeat, because the group's first topology cannot be
         // stale.
@@ -250,6 +254,12 @@ impl Heartbeat<'_> {
             ..(*group.metadata).clone()
         };
         if has_member_changed || metadata != *group.metadata {
+            let cause = if metadata.last_assignment_configs == group.metadata.last_assignment_configs {
+                RebalanceCause::TopicsChanged
+            } else {
+                RebalanceCause::ConfigChanged
+            };
+            decision.add_default_cause(cause);
             let epoch = metadata.epoch.saturating_add(1);
             decision.apply(Change::Group(Some(Arc::new(StreamsGroupMetadataValue { epoch, ..metadata }))));
         }

@@ -6,6 +6,7 @@ use ottla_metadata::api_error::ApiError;
 
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::{GroupResponse, RequestContext, StreamsHeartbeat};
+use super::super::rebalances::RebalanceCause;
 use super::describe::GROUP_TYPE;
 use super::{Change, Decision, StreamsGroup};
 use crate::host::RequestToken;
@@ -38,7 +39,7 @@ impl GroupCoordinator {
         let response = GroupResponse::StreamsGroupHeartbeat(Box::new(response));
         let group_id = Arc::clone(&group.id);
         let reply = Some(Reply { token, api_version: context.api_version, response });
-        self.fence_streams_member(&group_id, &member_id, reply);
+        self.fence_streams_member(&group_id, &member_id, RebalanceCause::MemberLeft, reply);
         Ok(())
     }
 
@@ -47,12 +48,14 @@ impl GroupCoordinator {
         &mut self,
         group_id: &Arc<str>,
         member_id: &Arc<str>,
+        cause: RebalanceCause,
         reply: Option<Reply>,
     ) {
         let Self { groups, shared, .. } = self;
         let Some(group) = groups.get_mut::<StreamsGroup>(group_id) else { return };
         group.timers.cancel_member(shared, member_id);
         let mut decision = Decision::new(group);
+        decision.add_cause(cause, Some(member_id));
         decision.apply(Change::Current(Arc::clone(member_id), None));
         decision.apply(Change::Target(Arc::clone(member_id), None));
         decision.apply(Change::Member(Arc::clone(member_id), None));
