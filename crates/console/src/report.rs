@@ -62,6 +62,7 @@ queries! {
     Replicas(ReplicasQuery) -> Vec<ReplicaReport>;
     Groups(GroupsQuery) -> Listing<GroupSummary>;
     Group(GroupQuery) -> Option<GroupReport>;
+    LogRanges(LogRangesQuery) -> Vec<Option<LogRange>>;
     Clients(ClientsQuery) -> Listing<ClientReport>;
     Client(ClientQuery) -> Listing<ClientDetails>;
     Findings(FindingsQuery) -> Vec<Finding>;

@@ -106,8 +106,9 @@ impl Monitor {
             AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),
             AnyQuery::Replicas(query) => json(query, &partitions.replicas(self, viewer, query)?),
 
-            AnyQuery::Groups(query) => json(query, &groups.list(viewer, query)?),
-            AnyQuery::Group(query) => json(query, &groups.describe(viewer, query)?),
+            AnyQuery::Groups(query) => json(query, &groups.list(viewer, query)),
+            AnyQuery::Group(query) => json(query, &groups.describe(viewer, query)),
+            AnyQuery::LogRanges(query) => json(query, &groups.log_ranges(&self.sources, viewer, query)?),
 
             AnyQuery::Clients(query) => json(query, &clients.list(viewer, query)?),
             AnyQuery::Client(query) => json(query, &clients.describe(viewer, query)?),

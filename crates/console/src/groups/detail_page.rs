@@ -87,7 +87,7 @@ fn summary(group: &Group) -> Markup {
         @if summary.topics.len() > 1 { " and more" }
     };
     let records = history.iter().map(|sample| (sample.at, sample.lag as f64));
-    let seconds = history.iter().map(|sample| (sample.at, sample.lag_seconds));
+    let seconds = history.iter().filter_map(|sample| Some((sample.at, sample.lag_seconds?)));
     html! {
         (view::unavailable(&group.unavailable))
         @for finding in &group.findings { (diagnosis::page::finding(finding, false)) }

@@ -34,6 +34,12 @@ pub struct GroupSummary {
     pub lag_seconds: Option<f64>,
     /// Change of the lag in the recent samples. It is negative while the group catches up.
     pub lag_rate: Option<f64>,
+    /// Records that the group has committed in the recent samples.
+    #[serde(default)]
+    pub consume_rate: Option<f64>,
+    /// Records that were appended to its partitions in the recent samples.
+    #[serde(default)]
+    pub produce_rate: Option<f64>,
 }
 
 /// A query for one group. The result is `None` on all nodes but its coordinator.
@@ -48,12 +54,19 @@ pub struct GroupQuery {
 pub struct GroupReport {
     /// The totals.
     pub summary: GroupSummary,
-    /// The partitions with an offset or an assignment, by topic and index.
+    /// The partitions with an offset or an assignment, by topic and index. Of more than 10,000, those with
+    /// the largest lag.
     pub partitions: Vec<PartitionLag>,
-    /// The total lag over time, oldest first.
+    /// Number of partitions, including those that `partitions` omits.
+    #[serde(default)]
+    pub partition_count: usize,
+    /// The total lag in the last hour, oldest first. It is empty if a topic of the group is hidden.
     pub history: Vec<LagSample>,
     /// The recent rebalances, newest first.
     pub rebalances: Vec<Rebalance>,
+    /// Number of rebalances since this node became the group's coordinator.
+    #[serde(default)]
+    pub rebalance_count: u64,
 }
 
 /// The progress of a group in one partition.
@@ -82,11 +95,11 @@ pub struct LagSample {
     pub at: i64,
     /// Number of unread records.
     pub lag: u64,
-    /// Age of the oldest unread record.
-    pub lag_seconds: f64,
+    /// Age of the oldest unread record, or `None` if it was unknown.
+    pub lag_seconds: Option<f64>,
 }
 
-/// One rebalance.
+/// One event that started or prolonged a rebalance. The events of one rebalance have the same epoch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rebalance {
     /// The start time.
@@ -101,4 +114,60 @@ pub struct Rebalance {
     pub client_id: Option<String>,
     /// That member's address.
     pub host: Option<String>,
+    /// The client's own reason (KIP-800). It may name topics, so it needs the right to see all of them.
+    #[serde(default)]
+    pub reason: Option<String>,
+}
+
+/// A query of a group coordinator to the leader of some partitions. It needs `CLUSTER_ACTION` on the cluster.
+///
+/// The result has one item for each partition, which is `None` unless the node leads the partition.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LogRangesQuery {
+    /// The topics, with at most 5,000 partitions in total.
+    pub topics: Vec<LogRangesTopic>,
+}
+
+/// The partitions of one topic in a [`LogRangesQuery`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LogRangesTopic {
+    /// The topic id.
+    pub id: String,
+    /// The indexes, each with the offset for [`LogRange::next_record`] if that is needed.
+    pub partitions: Vec<(i32, Option<i64>)>,
+}
+
+/// The offsets of a partition that consumers can read.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LogRange {
+    /// The log start offset.
+    pub start: i64,
+    /// The high watermark.
+    pub end: i64,
+    /// The last stable offset, or `None` if the leader runs Apache Kafka.
+    pub stable_end: Option<i64>,
+    /// `retention.ms`, if records are deleted by age.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_ms: Option<i64>,
+    /// The size of the log and `retention.bytes`, if records are deleted by size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_and_retention_bytes: Option<(u64, u64)>,
+    /// The first record at or after the requested offset, or `None` if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_record: Option<NextRecord>,
+}
+
+/// The first record that a consumer at some offset will receive.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NextRecord {
+    /// A record below the high watermark.
+    At {
+        /// Its offset.
+        offset: i64,
+        /// Its timestamp, which is negative if it has none.
+        timestamp: i64,
+    },
+    /// Only transaction markers and aborted records follow.
+    None,
 }

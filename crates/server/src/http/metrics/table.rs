@@ -445,4 +445,22 @@ metrics! {
             ""
             "Number of members.";
     }
+
+    Cluster "Lag in time, and rebalances" {
+        GroupLagSeconds: Gauge "ottla_group_lag_seconds" ["group", "topic"]
+            ""
+            "Age of the oldest record of the topic that the group has not read, or 0 without lag.";
+        GroupRebalances: Counter "ottla_group_rebalances_total" ["group"]
+            ""
+            "Rebalances since this node became the group's coordinator.";
+        ConsumerGroupLagSeconds: Gauge "kafka_consumergroup_group_lag_seconds" ["group", "topic", "partition"]
+            ""
+            "Age of the first unread record, under the name of kafka-lag-exporter.";
+        ConsumerGroupMaxLagSeconds: Gauge "kafka_consumergroup_group_max_lag_seconds" ["group"]
+            ""
+            "Age of the group's oldest unread record, under the name of kafka-lag-exporter.";
+        ConsumerLagMillis: Gauge "kafka_consumer_lag_millis" ["consumergroup", "topic", "partition"]
+            ""
+            "Age of the first unread record in milliseconds, under the name that Grafana's dashboards read.";
+    }
 }

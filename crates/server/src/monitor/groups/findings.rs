@@ -1,0 +1,132 @@
+//! The diagnosis of groups. Each rule is a pure function of one group in the latest sample.
+
+mod progress;
+mod rebalance_loop;
+mod retention;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use ottla_broker::group::MemberLabel;
+use ottla_console::report::{Finding, Severity, Subject};
+use ottla_console::view::format;
+
+use super::Groups;
+use super::group::{Group, TotalLag};
+use super::partition::Partition;
+use super::queries::visible_partitions;
+use crate::monitor::Monitor;
+use crate::monitor::viewer::Viewer;
+
+/// Maximum number of findings of one kind. The most severe ones are reported, and then those with most lag.
+const FINDINGS_MAX: usize = 50;
+/// Maximum number of items that a finding lists.
+const LISTED_MAX: usize = 5;
+
+/// A group as one viewer sees it.
+struct GroupView<'a> {
+    group: &'a Group,
+    /// The partitions that the viewer may describe.
+    partitions: Vec<&'a Partition>,
+    /// `true` if the viewer may see the reasons that clients send, which can name any topic.
+    shows_reasons: bool,
+    interval: Duration,
+}
+
+impl Groups {
+    pub fn findings(&self, _: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
+        let Some(sample) = self.latest() else { return Vec::new() };
+        let mut found = Vec::new();
+        for group in
+            sample.coordinated(&viewer.image).filter(|it| !it.is_outdated && viewer.sees_group(&it.id))
+        {
+            let partitions = visible_partitions(group, viewer);
+            let view =
+                GroupView { group, partitions, shows_reasons: viewer.sees_all(), interval: sample.interval };
+            found.extend(
+                view.findings()
+                    .map(|it| (it, TotalLag::of(view.partitions.iter().copied(), group.at).records)),
+            );
+        }
+        found.sort_by(|(a, a_lag), (b, b_lag)| {
+            (&a.kind, b.severity, b_lag).cmp(&(&b.kind, a.severity, a_lag))
+        });
+        let mut findings = Vec::new();
+        for of_kind in found.chunk_by(|a, b| a.0.kind == b.0.kind) {
+            findings.extend(of_kind.iter().take(FINDINGS_MAX).map(|(finding, _)| finding.clone()));
+            if let Some(last) = findings.last_mut().filter(|_| of_kind.len() > FINDINGS_MAX) {
+                let others = format::plural(of_kind.len() - FINDINGS_MAX, "more group");
+                last.evidence.push(format!("The same applies to {others} of this coordinator."));
+            }
+        }
+        findings
+    }
+}
+
+impl<'a> GroupView<'a> {
+    fn findings(&self) -> impl Iterator<Item = Finding> + use<> {
+        let findings = [
+            progress::stalled(self),
+            progress::inactive(self),
+            progress::slow(self),
+            rebalance_loop::find(self),
+            retention::at_risk(self),
+            retention::lost(self),
+        ];
+        findings.into_iter().flatten()
+    }
+
+    /// Returns the partitions that match, largest lag first, or `None` if there are none.
+    fn select(&self, is_wanted: impl Fn(&Partition) -> bool) -> Option<Vec<&'a Partition>> {
+        let mut selected: Vec<_> = self.partitions.iter().copied().filter(|it| is_wanted(it)).collect();
+        selected.sort_by_key(|partition| Reverse(partition.lag()));
+        (!selected.is_empty()).then_some(selected)
+    }
+
+    /// Creates a finding. `problem` completes a sentence that starts with the group.
+    fn finding(
+        &self,
+        kind: &str,
+        severity: Severity,
+        problem: &str,
+        evidence: Vec<String>,
+        remedy: String,
+    ) -> Finding {
+        let id = &self.group.id;
+        let summary = format!("Group {} {problem}.", quote(id));
+        Finding {
+            kind: kind.to_owned(),
+            severity,
+            subject: Subject::Group(id.to_string()),
+            summary,
+            evidence,
+            remedy,
+        }
+    }
+}
+
+/// Returns one sentence for each of the first partitions, and one for the rest.
+fn list(partitions: &[&Partition], describe: impl Fn(&Partition) -> String) -> Vec<String> {
+    let first = partitions.iter().take(LISTED_MAX);
+    let first = first.map(|it| format!("Partition {}-{} {}.", it.topic.name, it.index, describe(it)));
+    let rest = partitions.len().checked_sub(LISTED_MAX).filter(|count| *count > 0);
+    first
+        .chain(rest.map(|count| format!("The same applies to {}.", format::plural(count, "more partition"))))
+        .collect()
+}
+
+/// Returns a client's text in quotes, shortened, and without control characters or markup.
+fn quote(text: &str) -> String {
+    let safe = ottla_broker::group::shorten(text, 255).replace(|it: char| it.is_control() || it == '`', "?");
+    format!("\"{safe}\"")
+}
+
+fn client_of(member: &MemberLabel) -> String {
+    format!("client {} on {}", quote(&member.client_id), member.host)
+}
+
+fn duration_ms(milliseconds: i64) -> String {
+    format::duration(milliseconds as f64 / 1e3)
+}
