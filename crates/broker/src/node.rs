@@ -648,6 +648,7 @@ impl Node {
         self.size_limit.add_committed(committed.bytes);
         let image = Arc::new(committed.image);
         if !committed.changes.is_empty() {
+            self.count_isr_changes(&image, &committed.changes);
             warnings::warn_of_ignored(&self.published, &image, &committed.changes, self.identity.node_id);
             warnings::warn_of_ignored_acls(&self.authorizer, &image, &committed.changes);
             self.log_changes(&image, &committed.changes);

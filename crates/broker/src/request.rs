@@ -14,6 +14,7 @@ use crate::security::Principal;
 
 pub mod connection;
 pub(crate) mod describe_cluster;
+pub(crate) mod error_codes;
 pub(crate) mod error_response;
 pub mod ordering;
 pub(crate) mod rejection_log;

@@ -15,6 +15,7 @@
 //!
 //! A component calls only those below it. It reports upward with events, which [`Shard`] delivers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,12 +32,13 @@ use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
 use ottla_protocol::random::{Random, SecretRandom};
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{Offset, PartitionId};
+use ottla_protocol::types::{Offset, PartitionId, TopicId};
 use ottla_storage::io::Disk;
 
 use crate::budget::BrokerBudgets;
 use crate::config::source::ConfigResolver;
 use crate::message::{NodeMessage, NodeResponse, ProducerIdBlock};
+use crate::metrics::{ShardMetrics, TopicCounters};
 use crate::peer::{PeerResponse, PeerResponseBody};
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
@@ -47,7 +49,7 @@ use crate::telemetry::TelemetryQueue;
 use api::{ApiState, Apis, delayed};
 use context::ShardContext;
 use coordinator::{CoordinatorEvent, CoordinatorRuntime};
-use job::JobDone;
+use job::{Job, JobDone};
 use replica::{ReplicaEvent, ReplicaManager};
 use rpc::fan_out::{FanOutPurpose, SubRequest};
 use rpc::outbound::{OutboundRequestKind, decode_response};
@@ -155,6 +157,8 @@ pub struct Shard {
     has_stopped: bool,
     /// The time at which the last round ended, and from which the throttle times of its responses count.
     round_ended_at: Monotonic,
+    /// The start of each flush job in progress.
+    flushes: BTreeMap<PartitionId, Monotonic>,
 }
 
 impl Shard {
@@ -179,6 +183,8 @@ impl Shard {
             image: setup.image,
             budgets: setup.budgets,
             rpc: Rpc::new(setup.id),
+            metrics: ShardMetrics::default(),
+            topic_metrics: Default::default(),
             topic_creation: Default::default(),
             rejections: Default::default(),
             random: Random::new(setup.seed),
@@ -193,6 +199,7 @@ impl Shard {
             replicas: ReplicaManager::new(&cx, setup.log_dirs, now),
             has_stopped: false,
             round_ended_at: now.mono,
+            flushes: BTreeMap::new(),
             cx,
         };
         shard.replicas.start(&mut shard.cx, now);
@@ -223,8 +230,7 @@ impl Shard {
         self.request_timed(connection, request, frame, sink, now, Duration::default)
     }
 
-    /// Like [`Self::request`], for a host that measures request time. `elapsed` returns the time since `now`,
-    /// and is called only if a `request_percentage` quota applies.
+    /// Like [`Self::request`], for a host that measures request time. `elapsed` returns the time since `now`.
     pub fn request_timed(
         &mut self,
         connection: &mut ConnectionState,
@@ -239,12 +245,19 @@ impl Shard {
         self.cx.rejections.tick(now.mono);
         let dispatch = api::pipeline::process(&mut self.apis(), connection, request, frame, sink, now);
         self.dispatch_events(now);
-        let Self { cx, api, .. } = self;
+        let (Self { cx, api, .. }, elapsed) = (self, elapsed());
         if let Some(account) =
             api.metered.on_dispatched(cx, (request, dispatch), (sink, start), elapsed, now.mono)
         {
             cx.rpc.charge_messages(first_effect, account);
         }
+        api.measured.on_dispatched(
+            &mut cx.metrics.requests,
+            (request, dispatch),
+            (sink, start),
+            elapsed,
+            now.mono,
+        );
         dispatch
     }
 
@@ -328,7 +341,15 @@ impl Shard {
         if let ShardEffect::Respond { request, ref mut response } = effect {
             self.api.amendments.apply(&self.cx, request, response);
             self.api.metered.on_response(&self.cx, request, response, self.round_ended_at);
+            self.api.measured.on_response(
+                &mut self.cx.metrics.requests,
+                request,
+                response,
+                self.round_ended_at,
+            );
             api::pipeline::complete(&mut self.api, request, Dispatch::Deferred);
+        } else if let ShardEffect::Run(Job::Flush { partition, .. }) = effect {
+            self.flushes.insert(partition, self.round_ended_at);
         }
         Some(effect)
     }
@@ -368,6 +389,27 @@ impl Shard {
     #[must_use]
     pub fn readable_range(&self, id: PartitionId, offset: Option<Offset>, now: Now) -> Option<ReadableRange> {
         self.replicas.readable_range(id, offset).filter(|_| !self.cx.is_session_expired(now))
+    }
+
+    /// Returns a copy of the shard's metrics.
+    #[must_use]
+    pub fn metrics(&self) -> ShardMetrics {
+        let failed_isr_updates = self.replicas.failed_isr_updates();
+        let purgatory = api::measurement::purgatory_sizes(&self.api);
+        ShardMetrics { failed_isr_updates, purgatory, ..self.cx.metrics.clone() }
+    }
+
+    /// Returns the metrics, in which the host counts its connections.
+    pub fn metrics_mut(&mut self) -> &mut ShardMetrics {
+        &mut self.cx.metrics
+    }
+
+    /// Returns this shard's part of the traffic of each topic with an id above `after`, ordered by id.
+    pub fn topic_metrics(
+        &self,
+        after: Option<TopicId>,
+    ) -> impl Iterator<Item = (TopicId, TopicCounters)> + '_ {
+        self.cx.topic_metrics.after(after)
     }
 
     /// Returns `true` if another broker has replicated or sent heartbeats on this connection.
@@ -560,7 +602,12 @@ impl Shard {
     fn on_job_done(&mut self, done: JobDone, now: Now) {
         let Self { cx, replicas, coordinators, share, .. } = self;
         match done {
-            JobDone::Flushed { partition, result } => replicas.on_flushed(cx, partition, result, now),
+            JobDone::Flushed { partition, result } => {
+                if let Some(started_at) = self.flushes.remove(&partition) {
+                    cx.metrics.flush_time.record(now.mono.since(started_at));
+                }
+                replicas.on_flushed(cx, partition, result, now)
+            }
             JobDone::Closed(result) => replicas.on_logs_closed(result),
             JobDone::Cleaned { partition, bytes, result } => {
                 replicas.on_cleaned(cx, partition, bytes, result, now)
@@ -603,6 +650,7 @@ impl Shard {
             self.cx.authorizer.update(&image);
         }
         self.cx.image = image;
+        changes.deleted_topics.keys().for_each(|id| self.cx.topic_metrics.remove(*id));
         self.api.on_metadata(&self.cx, changes);
         self.replicas.apply_metadata(&mut self.cx, changes, now);
         self.dispatch_events(now);

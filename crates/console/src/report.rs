@@ -53,6 +53,7 @@ macro_rules! queries {
 queries! {
     Node(NodeQuery) -> NodeReport;
     History(HistoryQuery) -> Vec<Sample>;
+    Metrics(MetricsQuery) -> std::collections::BTreeMap<String, String>;
     Events(EventsQuery) -> Vec<Event>;
     Cluster(ClusterQuery) -> ClusterReport;
     Disks(DisksQuery) -> Vec<DiskReport>;

@@ -5,9 +5,11 @@
 
 pub(crate) mod clients;
 pub(crate) mod control_plane;
+pub(crate) mod counters;
 pub(crate) mod events;
 pub(crate) mod groups;
 pub(crate) mod partitions;
+pub(crate) mod process;
 pub(crate) mod route;
 pub(crate) mod sources;
 pub(crate) mod traffic;
@@ -25,7 +27,7 @@ use tokio::sync::mpsc;
 
 use self::sources::Sources;
 use self::viewer::Viewer;
-use crate::http::metrics::Writer;
+use crate::http::metrics::{self, Writer};
 
 /// The samples of a node. Each part replaces its own state when it has taken a sample.
 pub(crate) struct Monitor {
@@ -39,8 +41,8 @@ pub(crate) struct Monitor {
 impl Monitor {
     pub fn new(sources: Sources) -> Arc<Self> {
         Arc::new(Self {
+            traffic: traffic::Traffic::new(&sources),
             sources,
-            traffic: Default::default(),
             partitions: Default::default(),
             groups: Default::default(),
             clients: Default::default(),
@@ -53,11 +55,11 @@ impl Monitor {
         // Groups wait for other nodes, which must not delay the samples of this one.
         tokio::join!(
             repeat(interval, async || {
-                self.traffic.sample(&self).await;
                 self.clients.sample(&self).await;
             }),
             repeat(interval, async || self.partitions.sample(&self).await),
             repeat(interval, async || self.groups.sample(&self).await),
+            self.traffic.run(&self.sources),
             self.serve(queries),
         );
     }
@@ -96,6 +98,7 @@ impl Monitor {
         match query {
             AnyQuery::Node(query) => json(query, &traffic.node(self, viewer)?),
             AnyQuery::History(query) => json(query, &traffic.history(viewer, query)?),
+            AnyQuery::Metrics(query) => json(query, &metrics::cluster::own_lines(self, viewer)?),
 
             AnyQuery::Events(query) => json(query, &events::recent(viewer, query)?),
 

@@ -1,8 +1,10 @@
 //! A read-only summary of the control plane, for metrics and health probes.
 
+use ottla_metadata::delta::MetadataChanges;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
 use ottla_protocol::time::{Monotonic, Timestamp};
-use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use ottla_replication::quorum::{METADATA_PARTITION, METADATA_TOPIC, Quorum, Role};
 
 use super::{Node, Phase};
@@ -100,6 +102,10 @@ pub struct VoterStatus {
 pub struct ControllerCounters {
     /// Elections of a leader from outside the ISR and the ELR, by this node as the active controller.
     pub unclean_elections: u64,
+    /// Changes that removed replicas from the ISR of a partition that this broker leads.
+    pub isr_shrinks: u64,
+    /// Changes that added replicas to the ISR of a partition that this broker leads.
+    pub isr_expands: u64,
     /// Records that this node has appended as the leader.
     pub appended_records: u64,
     /// Records that this node has fetched from the leader.
@@ -124,6 +130,26 @@ impl Node {
         if let Some(control) = &self.control {
             status.quorum = self.quorum_status(control.metadata_log.quorum());
             status.counters = control.counters;
+        }
+    }
+
+    /// Counts the ISR changes between the published image and `image`. A starting node replays the changes of
+    /// its previous incarnations, which do not count.
+    pub(super) fn count_isr_changes(&mut self, image: &MetadataImage, changes: &MetadataChanges) {
+        let is_serving = matches!(self.phase, Phase::Running | Phase::ControlledShutdown(_));
+        let Some(control) = self.control.as_mut().filter(|_| is_serving) else { return };
+        for (topic_id, topic) in &changes.topics {
+            for partition in &topic.partitions {
+                let id = PartitionId { topic_id: *topic_id, partition: *partition };
+                if let Some(after) =
+                    image.topics.partition(id).filter(|it| it.leader == self.identity.node_id)
+                    && let Some(before) = self.published.topics.partition(id)
+                {
+                    let exceeds = |a: &[BrokerId], b: &[BrokerId]| a.iter().any(|id| !b.contains(id));
+                    control.counters.isr_shrinks += u64::from(exceeds(&before.isr, &after.isr));
+                    control.counters.isr_expands += u64::from(exceeds(&after.isr, &before.isr));
+                }
+            }
         }
     }
 

@@ -26,6 +26,7 @@ use authorization::resources::Amendments;
 use coordinators::CoordinatorFanOut;
 use delayed::DelayedOperation;
 use fetch_session::FetchSessions;
+use measurement::MeasuredRequests;
 use produce::ValidationQueue;
 use request_memory::RequestMemory;
 use share::sessions::ShareSessions;
@@ -56,6 +57,7 @@ mod impersonation;
 pub(crate) mod init_producer_id;
 mod list_config_resources;
 pub(crate) mod list_offsets;
+pub(crate) mod measurement;
 pub(crate) mod metadata;
 mod offset_for_leader_epoch;
 pub(crate) mod pipeline;
@@ -76,6 +78,7 @@ pub(crate) struct ApiState {
     coordinator_fan_outs: BTreeMap<u64, CoordinatorFanOut>,
     request_memory: RequestMemory,
     pub metered: MeteredRequests,
+    pub measured: MeasuredRequests,
     pub amendments: Amendments,
     validation_queue: ValidationQueue,
     /// Transactional writes that wait for verification.
@@ -112,6 +115,7 @@ impl ApiState {
             coordinator_fan_outs: BTreeMap::new(),
             request_memory: RequestMemory::default(),
             metered: MeteredRequests::default(),
+            measured: MeasuredRequests::default(),
             amendments: Amendments::default(),
             validation_queue: ValidationQueue::default(),
             pending_verifications: PendingVerifications::default(),
@@ -178,6 +182,7 @@ pub(crate) fn on_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now
     apis.state.request_memory.disconnected(connection);
     apis.state.metered.disconnected(connection);
     apis.state.telemetry.disconnected(apis.cx, connection);
+    apis.state.measured.disconnected(connection);
     apis.state.traced_requests.extract_if(connection.requests(), |_, _| true).for_each(drop);
     on_broker_disconnected(apis, connection, now);
     for member in apis.state.share_sessions.disconnected(connection) {

@@ -21,6 +21,7 @@ use crate::budget::{BrokerBudgets, Reservation};
 use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
+use crate::metrics::{ShardMetrics, TopicMetrics};
 use crate::peer::{PeerAddress, PeerBody, PeerChannel};
 use crate::request::rejection_log::RejectionLog;
 use crate::request::response::{self, ResponseSink};
@@ -33,6 +34,7 @@ use crate::shard::rpc::outbound::OutboundRequestKind;
 use topic_creation::TopicCreation;
 
 mod topic_creation;
+mod traffic;
 
 /// Responses of coordinators up to this size, in bytes, are never rejected for lack of memory.
 const SMALL_RESPONSE_SIZE: usize = 16 << 10;
@@ -62,6 +64,8 @@ pub(crate) struct ShardContext {
     pub authorizer: Authorizer,
     pub budgets: BrokerBudgets,
     pub rpc: Rpc,
+    pub metrics: ShardMetrics,
+    pub topic_metrics: TopicMetrics,
     pub topic_creation: TopicCreation,
     pub rejections: RejectionLog,
     pub random: Random,

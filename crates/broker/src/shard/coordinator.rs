@@ -956,6 +956,8 @@ impl CoordinatorRuntime {
             // Flush the completed segment, as Kafka does: only then may it be compacted.
             partition.request_flush(appended.base_offset);
         }
+        let records = (appended.last_offset.next().0 - appended.base_offset.0).unsigned_abs();
+        cx.count_append(id.topic_id, batch.bytes.len(), Ok(records));
         Ok(appended.base_offset)
     }
 }

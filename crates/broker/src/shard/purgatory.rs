@@ -117,6 +117,11 @@ impl<T> Purgatory<T> {
         self.by_connection.range(all).map(|(_, id)| *id).collect()
     }
 
+    /// Returns the operations that belong to a connection.
+    pub fn of_connections(&self) -> impl Iterator<Item = &T> {
+        self.parked.iter().filter(|(_, it)| it.connection.is_some()).map(|(_, it)| &it.operation)
+    }
+
     /// Returns the operation with the earliest deadline, if that is not after `now`. It is not removed.
     #[must_use]
     pub fn first_due(&self, now: Monotonic) -> Option<DelayedOperationId> {

@@ -12,7 +12,7 @@ use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::message::{Request, Response};
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{BrokerId, DirectoryId, Offset, ProducerId, Uuid};
+use ottla_protocol::types::{BrokerId, DirectoryId, Offset, ProducerId, TopicId, Uuid};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
@@ -27,6 +27,7 @@ use crate::kraft_level::KRaftLevel;
 use crate::message::{
     BootedLogDir, NodeMessage, NodeRequest, PartitionCheckpoint, ProducerIdBlock, ReplicaDir,
 };
+use crate::metrics::{ShardMetrics, TopicCounters};
 use crate::node::recover_interrupted_moves;
 use crate::peer::PeerRequest;
 use crate::request::connection::ConnectionState;
@@ -373,6 +374,16 @@ impl BrokerHost {
     /// Returns `true` if the broker was killed or has never booted.
     pub fn is_down(&self) -> bool {
         self.shards.is_empty()
+    }
+
+    /// Returns the metrics of all shards together, and the counters of each topic.
+    pub fn metrics(&self) -> (ShardMetrics, BTreeMap<TopicId, TopicCounters>) {
+        let (mut total, mut topics) = (ShardMetrics::default(), BTreeMap::<_, TopicCounters>::new());
+        for shard in &self.shards {
+            total.add(&shard.metrics());
+            shard.topic_metrics(None).for_each(|(id, counters)| topics.entry(id).or_default().add(&counters));
+        }
+        (total, topics)
     }
 }
 

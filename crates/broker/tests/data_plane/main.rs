@@ -14,6 +14,7 @@ pub(crate) mod groups;
 mod large_requests;
 mod lenient_input;
 mod listeners;
+mod metrics;
 mod moves;
 mod offsets;
 mod ordering;

@@ -24,11 +24,17 @@ pub struct NodeReport {
 }
 
 /// A query for the node's traffic in the last hour, oldest first. It needs `DESCRIBE` on the cluster.
+/// The samples are at least five seconds apart, so there are at most 720.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HistoryQuery {
     /// Time after which samples are returned; 0 selects all.
     pub after: i64,
 }
+
+/// A query for the node's part of `/metrics/cluster`: the lines of each metric in Prometheus' text format, by
+/// the metric's name. It needs `CLUSTER_ACTION` on the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MetricsQuery {}
 
 /// The traffic of one interval.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

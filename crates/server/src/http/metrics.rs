@@ -1,31 +1,120 @@
-//! The Prometheus endpoint.
+//! The Prometheus endpoints.
+//!
+//! A scrape reads the current counters of the shards. The gauges of replicas, groups and clients come from
+//! the monitor's latest samples. The text may have a million lines, so it is rendered on a blocking thread.
 
+pub(crate) mod cluster;
 mod definition;
+mod node;
 pub(crate) mod reference;
+mod shards;
 mod table;
 mod writer;
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
-use axum::Router;
+use axum::body::Body;
 use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::timeout;
 
 pub(crate) use self::table::Metric;
 pub(crate) use self::writer::Writer;
 use crate::monitor::Monitor;
 
+/// Maximum number of scrapes whose text is in memory. Two let a pair of Prometheus servers scrape at once.
+const SCRAPES_MAX: usize = 2;
+/// Maximum wait for another scrape to end.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time for a client to read a response, so that a stalled one does not block other scrapes for long.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+/// Size in bytes up to which a response no longer counts as a scrape once it is rendered.
+const SMALL_RESPONSE_SIZE: usize = 1 << 20;
+
+const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// The permits for [`SCRAPES_MAX`] scrapes.
+#[derive(Clone)]
+struct Scrapes(Arc<Semaphore>);
+
 pub(super) fn routes() -> Router<Arc<Monitor>> {
-    Router::new().route("/metrics", get(node_metrics))
+    Router::new()
+        .route("/metrics", get(node_metrics))
+        .route("/metrics/cluster", get(cluster_metrics))
+        .layer(Extension(Scrapes(Arc::new(Semaphore::new(SCRAPES_MAX)))))
 }
 
-async fn node_metrics(State(monitor): State<Arc<Monitor>>) -> String {
-    let has_partition_metrics = monitor.sources.config.monitor.has_partition_metrics;
-    let mut out = Writer::new(|row| has_partition_metrics || !row.is_per_partition());
-    out.has_controller_series = monitor.sources.node_status().is_active_controller;
+async fn node_metrics(
+    State(monitor): State<Arc<Monitor>>,
+    Extension(scrapes): Extension<Scrapes>,
+) -> Response {
+    let Some(permit) = scrapes.acquire().await else { return unavailable() };
+    let (counters, sources) = (&monitor.traffic.counters, &monitor.sources);
+    let window_start = monitor.traffic.window_start();
+    let (now, ()) = tokio::join!(counters.read(sources), counters.read_topics(sources));
     let render = move || {
+        let has_partition_metrics = monitor.sources.config.monitor.has_partition_metrics;
+        let mut out = Writer::new(|row| has_partition_metrics || !row.is_per_partition());
+        out.has_controller_series = now.control_plane.status.is_active_controller;
+        shards::write(&mut out, &monitor, &now, &window_start);
+        node::write(&mut out, &monitor, &now, &window_start);
         monitor.write_sampled_metrics(&mut out);
-        out.finish().concat()
+        out
     };
-    tokio::task::spawn_blocking(render).await.unwrap_or_default()
+    respond(permit, render).await
+}
+
+async fn cluster_metrics(
+    State(monitor): State<Arc<Monitor>>,
+    Extension(scrapes): Extension<Scrapes>,
+) -> Response {
+    let Some(permit) = scrapes.acquire().await else { return unavailable() };
+    let others = cluster::query_others(&monitor).await;
+    respond(permit, move || cluster::merge(&monitor, others)).await
+}
+
+impl Scrapes {
+    async fn acquire(self) -> Option<OwnedSemaphorePermit> {
+        timeout(QUEUE_TIMEOUT, self.0.acquire_owned()).await.ok()?.ok()
+    }
+}
+
+/// Renders the series on a blocking thread, and sends them.
+async fn respond(permit: OwnedSemaphorePermit, render: impl FnOnce() -> Writer + Send + 'static) -> Response {
+    // The thread holds the permit, because it keeps running if the client disconnects.
+    let rendered = tokio::task::spawn_blocking(move || (render().finish(), permit)).await;
+    let Ok((chunks, permit)) = rendered else { return StatusCode::INTERNAL_SERVER_ERROR.into_response() };
+    let size: usize = chunks.iter().map(String::len).sum();
+    let body = if size <= SMALL_RESPONSE_SIZE { chunks.concat().into() } else { stream(chunks, permit) };
+    // The length lets the client detect a response that has timed out.
+    let headers =
+        [(header::CONTENT_TYPE, CONTENT_TYPE.to_owned()), (header::CONTENT_LENGTH, size.to_string())];
+    (headers, body).into_response()
+}
+
+/// Returns a body that releases `chunks` and `permit` when it is sent, or after [`SEND_TIMEOUT`].
+fn stream(chunks: Vec<String>, permit: OwnedSemaphorePermit) -> Body {
+    let (sender, mut receiver) = mpsc::channel(1);
+    tokio::spawn(timeout(SEND_TIMEOUT, async move {
+        let _permit = permit;
+        for chunk in chunks {
+            // Small copies keep a stalled connection from holding a whole metric after the timeout.
+            for piece in chunk.as_bytes().chunks(SMALL_RESPONSE_SIZE / 16) {
+                if sender.send(Ok::<_, Infallible>(piece.to_vec())).await.is_err() {
+                    return;
+                }
+            }
+        }
+    }));
+    Body::from_stream(futures_util::stream::poll_fn(move |cx| receiver.poll_recv(cx)))
+}
+
+fn unavailable() -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, "too many scrapes are in progress; scrape less often\n").into_response()
 }

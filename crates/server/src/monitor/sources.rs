@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::control_plane::ControlPlane;
 use super::route::{LocalShortcut, Route};
+use crate::network::admission::Admission;
 use crate::runtime::clock::Clock;
 use crate::runtime::shard_thread::ShardMessage;
 use crate::security::NodeSecurity;
@@ -31,6 +32,7 @@ pub(crate) struct Sources {
     pub security: Arc<NodeSecurity>,
     /// The bound address of the inter-broker listener, or `None` if the node is only a controller.
     pub inter_broker_address: Option<SocketAddr>,
+    pub admission: Arc<Admission>,
     /// The latest image that the control plane has published.
     pub images: watch::Receiver<Arc<MetadataImage>>,
     /// The state of the control plane, as of the last input that its thread has handled.

@@ -23,6 +23,8 @@ pub(crate) struct Admission {
     descriptors: DescriptorPool,
     names: Mutex<HostNames>,
     lookup: Box<Lookup>,
+    /// Number of failed TLS handshakes, by listener.
+    failed_handshakes: Mutex<BTreeMap<Arc<str>, u64>>,
 }
 
 type Lookup = dyn Fn(&str) -> Option<IpAddr> + Send + Sync;
@@ -73,6 +75,7 @@ impl Admission {
             names: Mutex::new(names),
             lookup,
             descriptors,
+            failed_handshakes: Mutex::default(),
         })
     }
 
@@ -114,6 +117,11 @@ impl Admission {
     /// Returns a descriptor for holding a rejected connection, if one is free.
     pub(crate) fn spare_descriptor(&self) -> Option<Descriptor> {
         self.descriptors.try_acquire_common()
+    }
+
+    /// Returns the number of failed TLS handshakes of each listener that has had any.
+    pub(crate) fn failed_handshakes(&self) -> BTreeMap<Arc<str>, u64> {
+        self.failed_handshakes.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn rates(&self) -> MutexGuard<'_, ConnectionRates> {
@@ -173,6 +181,12 @@ impl Admission {
 }
 
 impl Admitted {
+    /// Counts the failure of this connection's TLS handshake.
+    pub(crate) fn count_failed_handshake(&self) {
+        let mut failed = self.admission.failed_handshakes.lock().unwrap_or_else(PoisonError::into_inner);
+        *failed.entry(Arc::clone(&self.listener)).or_default() += 1;
+    }
+
     /// Returns `true` if the broker has more connections than `max.connections`.
     pub(crate) fn is_broker_over_limit(&self) -> bool {
         self.admission.quota().is_exceeded("")

@@ -130,6 +130,7 @@ impl Handshake {
             // Health checks connect and disconnect without a handshake.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => {
+                admitted.count_failed_handshake();
                 failures.log(&admitted.listener, remote_addr, &error);
                 let _ = stream.shutdown().await;
                 let (mut rest, mut sink) = (stream.take(HANDSHAKE_BYTES_MAX), tokio::io::sink());

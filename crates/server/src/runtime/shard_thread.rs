@@ -257,6 +257,7 @@ fn open(
         host.shard.borrow_mut().require_login(&mut state, Arc::clone(sasl), host.clock.now());
     }
     host.close_excess(&admitted);
+    host.shard.borrow_mut().metrics_mut().listener_mut(&admitted.listener).opened += 1;
     let mailbox = Rc::new(Mailbox::new(state, Allocation::new(&host.budget), host.monotonic()));
     host.mailboxes.borrow_mut().insert(id, Rc::clone(&mailbox));
     let host = Rc::clone(host);
@@ -275,6 +276,7 @@ fn open(
         host.mailboxes.borrow_mut().remove(&id);
         host.sampler.borrow_mut().on_closed(&mailbox, &host.shard.borrow(), host.monotonic());
         drop(mailbox);
+        host.shard.borrow_mut().metrics_mut().listener_mut(&admitted.listener).closed += 1;
         host.handle(ShardInput::ConnectionClosed(id));
         drop(admitted);
     });

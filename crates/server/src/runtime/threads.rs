@@ -129,6 +129,7 @@ impl Threads {
             clock,
             security: Arc::clone(&security),
             inter_broker_address,
+            admission: Arc::clone(&admission),
             images: images.subscribe(),
             control_plane: control_plane.subscribe(),
             has_started: Arc::new(AtomicBool::new(false)),

@@ -153,6 +153,7 @@ fn defer(apis: &mut Apis<'_>, request: LoginRequest, action: Action, now: Now) {
             maybe_start_verification(apis);
         }
         Action::Fail { response, reason } => {
+            apis.cx.metrics.listener_mut(&request.listener).failed_logins += 1;
             if let Some(suppressed) = apis.state.logins.failure_log.allow(now.mono) {
                 let (address, listener) = (request.remote_addr, &*request.listener);
                 tracing::warn!(%address, listener, reason, suppressed, "authentication failed");

@@ -101,7 +101,7 @@ pub(crate) fn handle(
     let (context, mut targets) = match apis.state.sessions.begin(session, now.mono) {
         Ok(started) => started,
         Err(error) => {
-            fetch_response::encode_error(&origin, error, sink);
+            fetch_response::encode_error(apis.cx, &origin, error, sink);
             return Dispatch::Done;
         }
     };
@@ -130,7 +130,8 @@ pub(crate) fn handle(
         && let Requester::Client(origin, context) = &delayed.requester
     {
         record_throttled_bytes(apis.cx, &read, now);
-        fetch_response::encode(apis, origin, context, &delayed.targets, read.fetched, sink, now);
+        let request = (&delayed.params, &delayed.targets[..]);
+        fetch_response::encode(apis, origin, context, request, read.fetched, sink, now);
         return Dispatch::Done;
     }
     park(apis, delayed, read.cold, now);
@@ -318,7 +319,8 @@ fn respond(apis: &mut Apis<'_>, delayed: DelayedFetch, read: ReadAll, now: Now) 
         Requester::Client(origin, context) => {
             record_throttled_bytes(apis.cx, &read, now);
             let mut sink = ResponseSink::default();
-            fetch_response::encode(apis, &origin, &context, &delayed.targets, read.fetched, &mut sink, now);
+            let request = (&delayed.params, &delayed.targets[..]);
+            fetch_response::encode(apis, &origin, &context, request, read.fetched, &mut sink, now);
             apis.cx.respond(origin.request, sink);
         }
         Requester::Shard(other, waiter) => {
@@ -370,7 +372,7 @@ fn read_all(
             let id = resolve(cx, replicas, target);
             unknown += usize::from(id.is_err());
             let read = id.and_then(|id| read_one(cx, replicas, id, target, &reader));
-            let fetched = match read {
+            let mut fetched = match read {
                 Ok(Read::Done(fetched)) => fetched,
                 Ok(Read::Cold(cold)) => {
                     all.cold = all.cold.or(Some(cold));
@@ -378,6 +380,7 @@ fn read_all(
                 }
                 Err(error) => failed(cx, replicas, delayed.params.version, target, error),
             };
+            fetched.topic_id = id.ok().map(|id| id.topic_id);
             copied += fetched.region.as_ref().map_or(0, |region| region.file.memory_size() as u64);
             // Waiting for `min_bytes` would bring no more.
             all.is_urgent |= copied > COPIED_BYTES_MAX / 2;

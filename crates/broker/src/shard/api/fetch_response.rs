@@ -3,25 +3,40 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_response::{FetchResponseEncoder, FetchResponseHead};
 use ottla_protocol::messages::fetch_response::NodeEndpoint;
 use ottla_protocol::time::Now;
+use ottla_protocol::types::{BrokerId, PartitionId};
 
 use super::Apis;
 use super::fetch_session::FetchContext;
 use super::metadata::{self, LeaderEndpoint};
+use crate::metrics::TopicCounters;
 use crate::request::RequestOrigin;
 use crate::request::response::{FrameWriter, ResponseSink};
-use crate::shard::rpc::fetch::{FetchTarget, Fetched};
+use crate::shard::context::ShardContext;
+use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, ReaderKind};
 
 /// Encodes a response with a top-level error and no partitions.
-pub(super) fn encode_error(origin: &RequestOrigin, error: ErrorCode, sink: &mut ResponseSink) {
+pub(super) fn encode_error(
+    cx: &mut ShardContext,
+    origin: &RequestOrigin,
+    error: ErrorCode,
+    sink: &mut ResponseSink,
+) {
     let head = FetchResponseHead { error_code: error.into(), ..FetchResponseHead::default() };
-    encode_empty(origin, head, sink);
+    encode_empty(cx, origin, head, sink);
 }
 
-fn encode_empty(origin: &RequestOrigin, head: FetchResponseHead, sink: &mut ResponseSink) {
+fn encode_empty(
+    cx: &mut ShardContext,
+    origin: &RequestOrigin,
+    head: FetchResponseHead,
+    sink: &mut ResponseSink,
+) {
+    cx.metrics.requests.count_errors(ApiKey::Fetch, [head.error_code]);
     let mut frame = FrameWriter::begin(sink, &origin.context);
     let mut splices = Vec::new();
     let version = origin.context.api_version;
@@ -35,18 +50,18 @@ pub(super) fn encode(
     apis: &mut Apis<'_>,
     origin: &RequestOrigin,
     session: &FetchContext,
-    targets: &[FetchTarget],
+    (params, targets): (&FetchParams, &[FetchTarget]),
     fetched: Vec<Fetched>,
     sink: &mut ResponseSink,
     now: Now,
 ) {
     let size = || fetched.iter().flat_map(|it| &it.region).map(|region| u64::from(region.size)).sum();
-    if let Err(throttle_time_ms) =
-        apis.state.metered.try_charge_fetch(apis.cx, origin.request, size, now.mono)
-    {
+    let charged = apis.state.metered.try_charge_fetch(apis.cx, origin.request, size, now.mono);
+    count_reads(apis.cx, params, &fetched, charged.is_ok());
+    if let Err(throttle_time_ms) = charged {
         let session_id = apis.state.sessions.on_throttled(session);
         let head = FetchResponseHead { throttle_time_ms, session_id, ..FetchResponseHead::default() };
-        return encode_empty(origin, head, sink);
+        return encode_empty(apis.cx, origin, head, sink);
     }
     let context = &origin.context;
     let sessions = &mut apis.state.sessions;
@@ -54,6 +69,8 @@ pub(super) fn encode(
         sessions.report(session, &target.topic, target.partition, fetched.reported())
     });
     let listed: Vec<(&FetchTarget, Fetched)> = listed.collect();
+    let codes = listed.iter().map(|(_, fetched)| fetched.partition.error_code);
+    apis.cx.metrics.requests.count_errors(ApiKey::Fetch, [ErrorCode::NONE.0].into_iter().chain(codes));
     let leaders = listed.iter().map(|(_, fetched)| fetched.partition.current_leader.leader_id);
     let leaders: BTreeSet<i32> = leaders.filter(|id| *id >= 0).collect();
     let endpoints = metadata::leader_endpoints(&apis.cx.image, &context.listener, &leaders);
@@ -81,4 +98,25 @@ pub(super) fn encode(
         }
     }
     frame.end();
+}
+
+/// Counts the reads of a fetch, and their records if they are sent. A partition may have been read several
+/// times and on any shard, so only this step counts each of them exactly once.
+fn count_reads(cx: &mut ShardContext, params: &FetchParams, fetched: &[Fetched], is_sent: bool) {
+    for of_topic in fetched.chunk_by(|a, b| a.topic_id == b.topic_id) {
+        let Some(topic_id) = of_topic[0].topic_id else { continue };
+        let mut counts = TopicCounters::default();
+        for Fetched { partition, region, .. } in of_topic {
+            counts.count_read(ErrorCode(partition.error_code));
+            let Some(region) = region.as_ref().filter(|_| is_sent) else { continue };
+            match params.reader() {
+                ReaderKind::Consumer => counts.bytes_out += u64::from(region.size),
+                ReaderKind::Follower => {
+                    let id = PartitionId { topic_id, partition: partition.partition_index };
+                    cx.count_replicated_out(id, BrokerId(params.replica_id), region.size.into());
+                }
+            }
+        }
+        cx.count_traffic(topic_id, &counts);
+    }
 }

@@ -69,6 +69,7 @@ pub(super) fn run(
                 true => metadata::malformed(request),
                 false => metadata::handle(apis.cx, context, request),
             };
+            metadata::count_errors(apis.cx, &response);
             respond(sink, context, response)
         }
         ShardApi::SaslHandshake => respond(sink, context, sasl::reject_handshake(&decode(bytes, version)?)),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_metadata::image::{BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage};
 use ottla_metadata::topic_name;
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_protocol::messages::metadata_response::{
@@ -54,6 +55,13 @@ pub(crate) fn handle(
         }
     };
     response
+}
+
+/// Counts the error codes of a response, which may be too large to decode for that purpose.
+pub(super) fn count_errors(cx: &mut ShardContext, response: &MetadataResponse) {
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let codes = response.topics.iter().map(|it| it.error_code).chain(partitions.map(|it| it.error_code));
+    cx.metrics.requests.count_errors(ApiKey::Metadata, codes);
 }
 
 /// Returns `true` if the request identifies a topic by id in a version that does not allow it.

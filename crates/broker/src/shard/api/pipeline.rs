@@ -14,11 +14,13 @@ use ottla_protocol::wire::DecodeError;
 
 use super::authorization::resources::{self, Guarded};
 use super::authorization::{Authorization, authorize, is_inter_broker};
+use super::measurement::MeasuredRequest;
 use super::request_memory::{self, Admission};
 use super::{ApiState, Apis, api_versions, authentication, handlers, listener_kind, split, throttling};
+use crate::metrics::RequestKind;
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
-use crate::request::route::{FanOut, Handler, Quota, route};
+use crate::request::route::{FanOut, Handler, Quota, ShardApi, route};
 use crate::request::{RequestBody, RequestId, RequestOrigin, error_response};
 
 #[cfg(test)]
@@ -105,6 +107,7 @@ fn run_stages(
     if !head.is_version_known() {
         // Only ApiVersions gets here: the header stage fails for an unknown version of any other API.
         api_versions::reject_version(sink, head.correlation_id);
+        apis.state.measured.current = Some(MeasuredRequest::of_unknown_version());
         return Ok(Dispatch::Done);
     }
 
@@ -124,6 +127,15 @@ fn run_stages(
     let authorization = authorize(apis, route, listener, &context, &mut body)?;
     let origin = RequestOrigin { request, context };
 
+    // Measure.
+    let is_from_follower = head.api_key == ApiKey::Fetch
+        && (listener == Listener::Controller || body.as_fetch(head.api_version)?.replica_id >= 0);
+    apis.state.measured.current = Some(MeasuredRequest {
+        kind: RequestKind { api: head.api_key, is_from_follower },
+        version: head.api_version,
+        is_counted_by_handler: !matches!(authorization, Authorization::Denied(_))
+            && matches!(handler, Handler::Shard(ShardApi::Produce | ShardApi::Fetch | ShardApi::Metadata)),
+    });
     // The only request that changes the state of its connection, to which handlers have no access.
     if head.api_key == ApiKey::OttlaImpersonate && authorization == Authorization::Allowed {
         let response = super::impersonation::handle(apis.cx, connection, &origin.context, body.bytes)?;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::produce_response::{NodeEndpoint, PartitionProduceResponse};
 use ottla_protocol::produce_response::ProduceResponseEncoder;
@@ -198,7 +199,7 @@ pub(crate) fn handle(
 
 /// Fails every partition of a request with `error`.
 fn reject_all(
-    cx: &ShardContext,
+    cx: &mut ShardContext,
     origin: &RequestOrigin,
     request: &ProduceView<'_>,
     topics: &[ResolvedTopic],
@@ -219,7 +220,7 @@ fn reject_all(
 
 /// Builds the response to a request without pending outcomes.
 fn build_response(
-    cx: &ShardContext,
+    cx: &mut ShardContext,
     origin: &RequestOrigin,
     acks: i16,
     outcomes: &[Outcome],
@@ -228,10 +229,14 @@ fn build_response(
     if let Some(failed) = outcomes.iter().find(|outcome| outcome.response.error_code != 0) {
         cx.rejections.record(&origin.context, failed.response.error_code.into(), || failed.cause(cx));
     }
+    let codes = outcomes.iter().map(|outcome| outcome.response.error_code);
+    if acks == 0 && codes.clone().all(|code| code == 0) {
+        return Dispatch::NoResponse;
+    }
+    cx.metrics.requests.count_errors(ApiKey::Produce, codes);
     if acks == 0 {
         // Without a response, closing the connection is the only way to report an error.
-        let is_failed = outcomes.iter().any(|outcome| outcome.response.error_code != 0);
-        return if is_failed { Dispatch::Close } else { Dispatch::NoResponse };
+        return Dispatch::Close;
     }
     encode(cx, origin, outcomes, sink);
     Dispatch::Done

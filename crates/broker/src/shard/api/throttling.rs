@@ -134,8 +134,8 @@ impl MeteredRequests {
         }
     }
 
-    /// Charges the time for which the pipeline has run, which `elapsed` measures, and completes the request
-    /// unless it is deferred. Its response starts at index `start` of the sink's bytes.
+    /// Charges `elapsed`, the time for which the pipeline has run, and completes the request unless it is
+    /// deferred. Its response starts at index `start` of the sink's bytes.
     ///
     /// Returns the account for the time of the request's sub-requests.
     pub fn on_dispatched(
@@ -143,13 +143,13 @@ impl MeteredRequests {
         cx: &ShardContext,
         (request, dispatch): (RequestId, Dispatch),
         (sink, start): (&mut ResponseSink, usize),
-        elapsed: impl FnOnce() -> Duration,
+        elapsed: Duration,
         now: Monotonic,
     ) -> Option<QuotaAccount> {
         let metered = self.requests.get_mut(&request)?;
         let account = metered.time_account;
         if account.is_some() {
-            let throttle = metered.request_time_throttle(cx, elapsed(), now);
+            let throttle = metered.request_time_throttle(cx, elapsed, now);
             metered.throttle(ClientQuotaType::Request, throttle, now);
         }
         if dispatch == Dispatch::Deferred {

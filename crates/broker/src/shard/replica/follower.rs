@@ -302,7 +302,7 @@ impl ReplicaManager {
                 partition.request_flush(complete);
             }
             match appended {
-                Ok(_) => {}
+                Ok(_) => cx.count_replicated_in(id, records.len() as u64),
                 Err(AppendError::Storage(error)) => {
                     self.append_failed(cx, id, &error);
                     next = Next::Wait;

@@ -40,6 +40,8 @@ pub(super) struct IsrChanges {
     next_lag_check: Monotonic,
     /// Connections on which followers fetch.
     followers: BTreeSet<ConnectionId>,
+    /// Number of changes that have failed.
+    failed_count: u64,
 }
 
 impl IsrChanges {
@@ -51,6 +53,7 @@ impl IsrChanges {
             not_before: Monotonic(0),
             next_lag_check: Monotonic::NEVER,
             followers: BTreeSet::new(),
+            failed_count: 0,
         }
     }
 
@@ -99,6 +102,11 @@ impl ReplicaManager {
         self.isr_changes.next_lag_check =
             if led.is_empty() { Monotonic::NEVER } else { now.mono + Self::lag_check_interval(cx) };
         led.into_iter().for_each(|id| self.mark_changed(id));
+    }
+
+    /// Returns the number of ISR changes that the controller has rejected, or that have timed out.
+    pub(crate) fn failed_isr_updates(&self) -> u64 {
+        self.isr_changes.failed_count
     }
 
     /// Records that a follower fetches on this connection. If it closes, the follower may have failed.
@@ -200,6 +208,7 @@ impl ReplicaManager {
                     let name = format_args!("{}-{}", partition.topic, id.partition);
                     tracing::debug!(partition = %name, %error, "AlterPartition rejected; ISR unchanged");
                     is_rejected = true;
+                    self.isr_changes.failed_count += 1;
                     leader.on_alter_partition_error(error, now.mono);
                 }
             }

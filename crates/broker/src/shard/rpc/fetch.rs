@@ -116,6 +116,8 @@ pub(crate) struct ShardRead {
 #[derive(Debug, Default)]
 pub(crate) struct Fetched {
     pub partition: PartitionData,
+    /// The topic, unless the partition is unknown or denied.
+    pub topic_id: Option<TopicId>,
     pub region: Option<Region>,
     /// Bytes within the request's limits that are left out because they are only part of a batch. They count
     /// towards `min_bytes`, as in Kafka's `DelayedFetch`: waiting would not make the batch fit.

@@ -55,10 +55,11 @@ metrics! {
     Node "Requests" {
         Requests: Counter "kafka_network_requestmetrics_requests_total" ["request", "version"]
             "kafka.network:type=RequestMetrics,name=RequestsPerSec"
-            "Completed requests. Fetch is also counted as FetchConsumer or FetchFollower.";
+            "Received requests. Fetch is also counted as FetchConsumer or FetchFollower.";
         Errors: Counter "kafka_network_requestmetrics_errors_total" ["request", "error"]
             "kafka.network:type=RequestMetrics,name=ErrorsPerSec"
-            "Error codes in responses, including NONE.";
+            "Error codes in responses, including NONE. Responses above 128 KiB count only for Produce, Fetch, \
+             ShareFetch and Metadata.";
         TotalTimeMs: Quantiles "kafka_network_requestmetrics_totaltimems" ["request"]
             "kafka.network:type=RequestMetrics,name=TotalTimeMs"
             "Time from the start of a request to its response.";
@@ -82,7 +83,8 @@ metrics! {
             "Time for which a quota muted the connection after a request.";
         RequestDuration: Histogram "ottla_request_duration_seconds" ["request"]
             ""
-            "Time from the start of a request to its response.";
+            "Time from the start of a request to its response. A fetch counts only as FetchConsumer or \
+             FetchFollower.";
         RequestQueueSize: Gauge "kafka_network_requestchannel_requestqueuesize" []
             "kafka.network:type=RequestChannel,name=RequestQueueSize"
             "Always 0, because the thread that reads a request also handles it.";
@@ -173,13 +175,13 @@ metrics! {
             "Number of producer ids in the state of all replicas.";
         IsrShrinks: Counter "kafka_server_replicamanager_isrshrinks_total" []
             "kafka.server:type=ReplicaManager,name=IsrShrinksPerSec"
-            "Committed removals of followers from the ISR of a led partition.";
+            "Removals from the ISR of a led partition, including those of fenced brokers by the controller.";
         IsrExpands: Counter "kafka_server_replicamanager_isrexpands_total" []
             "kafka.server:type=ReplicaManager,name=IsrExpandsPerSec"
-            "Committed additions of a follower to the ISR of a led partition.";
+            "Additions to the ISR of a led partition.";
         FailedIsrUpdates: Counter "kafka_server_replicamanager_failedisrupdates_total" []
             "kafka.server:type=ReplicaManager,name=FailedIsrUpdatesPerSec"
-            "ISR changes that the controller rejected.";
+            "ISR changes that the controller rejected, or that timed out.";
         MaxLag: Gauge "kafka_server_replicafetchermanager_maxlag" ["clientId"]
             "kafka.server:type=ReplicaFetcherManager,name=MaxLag"
             "Largest lag of a follower on this broker, in records.";
@@ -271,13 +273,13 @@ metrics! {
             "Always 0, because a record that cannot be applied ends the process.";
         LastAppliedRecordLagMs: Gauge "kafka_controller_kafkacontroller_lastappliedrecordlagms" []
             "kafka.controller:type=KafkaController,name=LastAppliedRecordLagMs"
-            "Age of the last metadata record that this controller has applied.";
+            "Age of the last metadata record that this controller has applied, or 0 if it is active.";
         UncleanLeaderElections: Counter "kafka_controller_controllerstats_uncleanleaderelections_total" []
             "kafka.controller:type=ControllerStats,name=UncleanLeaderElectionsPerSec"
             "Unclean leader elections by this controller.";
         EventQueueTimeMs: Quantiles "kafka_controller_controllereventmanager_eventqueuetimems" []
             "kafka.controller:type=ControllerEventManager,name=EventQueueTimeMs"
-            "Time that an input waited for the control plane's thread.";
+            "Upper bound of an input's wait for the control plane: the time since its queue was empty.";
         EventQueueProcessingTimeMs: Quantiles
             "kafka_controller_controllereventmanager_eventqueueprocessingtimems" []
             "kafka.controller:type=ControllerEventManager,name=EventQueueProcessingTimeMs"
@@ -462,5 +464,11 @@ metrics! {
         ConsumerLagMillis: Gauge "kafka_consumer_lag_millis" ["consumergroup", "topic", "partition"]
             ""
             "Age of the first unread record in milliseconds, under the name that Grafana's dashboards read.";
+    }
+
+    Cluster "Only in /metrics/cluster" {
+        ClusterScrapeMissingBrokers: Gauge "ottla_cluster_scrape_missing_brokers" []
+            ""
+            "Number of unfenced brokers whose series are missing from this response.";
     }
 }

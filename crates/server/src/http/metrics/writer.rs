@@ -1,14 +1,23 @@
 //! The writer of Prometheus' text format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt::{self, Display, Write as _};
+use std::time::Duration;
 
-use super::definition::{Definition, Kind, Scope};
+use ottla_broker::metrics::Histogram;
+
+use super::definition::{Definition, Kind};
 use super::table::{DEFINITIONS, Metric};
 
 /// The quantiles that Kafka reports, with their labels.
 const QUANTILES: [(f64, &str); 6] =
     [(0.5, "0.50"), (0.75, "0.75"), (0.95, "0.95"), (0.98, "0.98"), (0.99, "0.99"), (0.999, "0.999")];
+
+/// The upper bounds of a histogram's buckets, in microseconds.
+const BUCKET_MICROS: [u64; 17] = [
+    50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
+    2_500_000, 10_000_000, 50_000_000,
+];
 
 /// The values of a metric's labels, in the order of the table.
 pub(crate) type Labels<'a> = &'a [&'a dyn Display];
@@ -23,7 +32,7 @@ pub(crate) type Labels<'a> = &'a [&'a dyn Display];
 pub(crate) struct Writer {
     /// The lines of each row of the table, or `None` if the scrape omits the metric.
     families: Vec<Option<Family>>,
-    /// `true` if this node must add the series of [`Scope::Cluster`] that have no leader or coordinator. For
+    /// `true` if this node must add the series of the cluster that have no leader or coordinator. For
     /// `/metrics` that is the active controller. For `/metrics/cluster` it is the scraped node, because the
     /// active controller may not be a broker, and then takes no queries.
     pub has_controller_series: bool,
@@ -62,38 +71,34 @@ impl Writer {
         }
     }
 
-    /// Adds the series of a [`Kind::Quantiles`]. `quantile_ms` maps a rank from 0 to 1 to milliseconds.
+    /// Adds the series of a [`Kind::Quantiles`]. The quantiles cover the measurements after `window_start`.
     pub fn add_quantiles(
         &mut self,
         metric: Metric,
         labels: Labels<'_>,
-        count: u64,
-        quantile_ms: impl Fn(f64) -> f64,
+        now: &Histogram,
+        window_start: &Histogram,
     ) {
-        let (row, Some(family)) = self.family(metric, labels) else { return };
+        let (row, Some(Family { lines, counts })) = self.family(metric, labels) else { return };
         debug_assert_eq!(row.kind, Kind::Quantiles);
+        let recent = now.since(window_start);
         for (rank, label) in QUANTILES {
-            write_line(&mut family.lines, row, "", labels, Some(("quantile", &label)), &quantile_ms(rank));
+            write_line(lines, row, "", labels, Some(("quantile", &label)), &recent.quantile_ms(rank));
         }
-        write_line(&mut family.counts, row, "_count_total", labels, None, &count);
+        write_line(counts, row, "_count_total", labels, None, &now.count());
     }
 
-    /// Adds the series of a [`Kind::Histogram`]. `buckets` has bounds in seconds and cumulative counts.
-    pub fn add_histogram(
-        &mut self,
-        metric: Metric,
-        labels: Labels<'_>,
-        buckets: impl Iterator<Item = (f64, u64)>,
-        (count, sum_seconds): (u64, f64),
-    ) {
+    /// Adds the series of a [`Kind::Histogram`].
+    pub fn add_histogram(&mut self, metric: Metric, labels: Labels<'_>, histogram: &Histogram) {
         let (row, Some(Family { lines, .. })) = self.family(metric, labels) else { return };
         debug_assert_eq!(row.kind, Kind::Histogram);
-        for (bound, count) in buckets {
+        for micros in BUCKET_MICROS {
+            let (bound, count) = (micros as f64 / 1e6, histogram.count_up_to(Duration::from_micros(micros)));
             write_line(lines, row, "_bucket", labels, Some(("le", &bound)), &count);
         }
-        write_line(lines, row, "_bucket", labels, Some(("le", &"+Inf")), &count);
-        write_line(lines, row, "_sum", labels, None, &sum_seconds);
-        write_line(lines, row, "_count", labels, None, &count);
+        write_line(lines, row, "_bucket", labels, Some(("le", &"+Inf")), &histogram.count());
+        write_line(lines, row, "_sum", labels, None, &histogram.sum_seconds());
+        write_line(lines, row, "_count", labels, None, &histogram.count());
     }
 
     /// Returns the lines of each metric by name, for [`Self::merge`] on another node.
@@ -102,11 +107,17 @@ impl Writer {
         families.filter_map(|(row, family)| Some((row.name.to_owned(), family?.lines))).collect()
     }
 
-    /// Adds the series of [`Scope::Cluster`] from another node's [`Self::into_lines`].
-    pub fn merge(&mut self, mut lines: BTreeMap<String, String>) {
+    /// Adds the series from other nodes' [`Self::into_lines`]. While a leadership moves, two nodes may have
+    /// the same series, and only the first is kept.
+    pub fn merge(&mut self, others: &[BTreeMap<String, String>]) {
         for (row, family) in DEFINITIONS.iter().zip(&mut self.families) {
-            if let (Scope::Cluster, Some(family), Some(lines)) = (row.scope, family, lines.remove(row.name)) {
-                family.lines.push_str(&lines);
+            let Some(family) = family else { continue };
+            let (own, mut seen) = (std::mem::take(&mut family.lines), HashSet::new());
+            let texts = [&own].into_iter().chain(others.iter().filter_map(|lines| lines.get(row.name)));
+            for line in texts.flat_map(|text| text.split_inclusive('\n')) {
+                if line.rsplit_once(' ').is_some_and(|(series, _)| seen.insert(series)) {
+                    family.lines.push_str(line);
+                }
             }
         }
     }
@@ -199,6 +210,22 @@ mod tests {
             "kafka_brokers 3",
             r#"kafka_consumergroup_members{consumergroup="a\"} 1\n\\"} 2"#,
             r#"kafka_consumergroup_members{consumergroup="é"} 0"#,
+        ];
+        assert_eq!(series(out), expected);
+    }
+
+    #[test]
+    fn merge_keeps_one_line_of_each_series() {
+        let node = |members: &[(&str, u8)]| {
+            let mut out = Writer::new(|_| true);
+            members.iter().for_each(|(group, count)| out.add(Metric::ConsumerGroupMembers, &[group], count));
+            out
+        };
+        let mut out = node(&[("a b", 1)]);
+        out.merge(&[node(&[("a b", 2), ("a c", 3)]).into_lines(), node(&[("a c", 4)]).into_lines()]);
+        let expected = [
+            r#"kafka_consumergroup_members{consumergroup="a b"} 1"#,
+            r#"kafka_consumergroup_members{consumergroup="a c"} 3"#,
         ];
         assert_eq!(series(out), expected);
     }

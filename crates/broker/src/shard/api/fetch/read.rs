@@ -216,6 +216,7 @@ pub(super) fn read_one(
     };
     Ok(Read::Done(Fetched {
         partition,
+        topic_id: Some(id.topic_id),
         region,
         omitted_bytes,
         end,

@@ -6,6 +6,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, PartitionProduceResponse,
 };
+use ottla_protocol::record::validate::ValidationError;
 use ottla_protocol::record::{BatchHeader, Compression, TimestampType};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
@@ -39,6 +40,7 @@ pub(super) fn append(
             written
         }
         Err(rejection) => {
+            rejection.count(apis.cx, id, records.len());
             let mut response = rejection.response(apis.cx, apis.replicas, id);
             response.record_errors.truncate(params.record_errors_max);
             response.record_errors.shrink_to_fit();
@@ -141,6 +143,7 @@ fn append_to(
     let is_flushed = acks == 0 || !partition.is_flush_due(end);
     let is_durable = is_flushed && (acks != -1 || partition.acknowledgeable() >= end);
     let pending = if is_durable { Pending::Nothing } else { Pending::Durability(end) };
+    apis.cx.count_append(id.topic_id, records.len(), Ok((end.0 - appended.base_offset.0).unsigned_abs()));
     let response = PartitionProduceResponse {
         index: id.partition,
         error_code: ErrorCode::NONE.into(),
@@ -191,6 +194,19 @@ pub(super) fn rejected(index: i32, error: ErrorCode) -> PartitionProduceResponse
 }
 
 impl Rejection {
+    /// Counts the failed append of a batch of `size` bytes.
+    fn count(&self, cx: &mut ShardContext, id: PartitionId, size: usize) {
+        match self {
+            // Kafka rejects these batches before it tries to append them.
+            Self::Unverified(..) | Self::Code(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE) => return,
+            Self::Batch(BatchRejection::Batch(ValidationError::Crc(_))) => {
+                cx.metrics.invalid_crc_batches += 1
+            }
+            Self::Code(_) | Self::Batch(_) | Self::Append(_) => {}
+        }
+        cx.count_append(id.topic_id, size, Err(self.error()));
+    }
+
     fn error(&self) -> ErrorCode {
         match self {
             Self::Code(error) => *error,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch as AcknowledgeLeader, NodeEndpoint as AcknowledgeEndpoint,
@@ -16,6 +17,7 @@ use ottla_protocol::share_fetch_response;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::log::Region;
 
+use crate::metrics::TopicCounters;
 use crate::request::RequestOrigin;
 use crate::request::response::{FrameWriter, ResponseSink};
 use crate::shard::api::metadata::{self, LeaderEndpoint};
@@ -78,6 +80,12 @@ pub(super) fn send_fetched(
             data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
             leaders.insert(leader_id);
         }
+        if let Some(region) = &region {
+            cx.count_traffic(
+                id.topic_id,
+                &TopicCounters { bytes_out: region.size.into(), ..Default::default() },
+            );
+        }
         regions.push(region);
         match responses.last_mut() {
             Some(topic) if topic.topic_id == id.topic_id.0 => topic.partitions.push(data),
@@ -105,6 +113,12 @@ pub(super) fn send_fetched(
         }
     }
     frame.end();
+    // A response with records cannot be decoded for its error codes, because the records are in files.
+    if sink.splices.iter().any(|splice| splice.size > 0) {
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let codes = [response.error_code].into_iter().chain(partitions.map(|it| it.error_code));
+        cx.metrics.requests.count_errors(ApiKey::ShareFetch, codes);
+    }
     cx.respond(origin.request, sink);
 }
 
