@@ -4,3 +4,4 @@ mod groups;
 mod http;
 mod login;
 mod logs;
+mod metrics;
