@@ -1,6 +1,7 @@
 //! The diagnosis of a whole cluster: the findings of all nodes, merged.
 
 pub(crate) mod page;
+mod skew;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -49,7 +50,11 @@ impl Health {
 ///
 /// Errors: [`QueryError::Unsupported`] if all brokers run Apache Kafka; the brokers are unknown.
 pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
-    let (all, node) = tokio::join!(cluster.query_all(&FindingsQuery {}), cluster.query_any(&NodeQuery {}));
+    let (all, node, skewed) = tokio::join!(
+        cluster.query_all(&FindingsQuery {}),
+        cluster.query_any(&NodeQuery {}),
+        skew::findings(cluster),
+    );
     let all = all?;
     if all.results.is_empty() && all.unavailable.iter().all(is_apache_kafka) {
         return Err(QueryError::Unsupported);
@@ -57,6 +62,7 @@ pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
     let is_restricted =
         node.is_err_and(|error| error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     let mut findings = deduplicate(all.results);
+    findings.extend(skewed);
     findings.extend(all.unavailable.iter().map(missing_node));
     findings.sort_by_cached_key(|it| (Reverse(it.severity), it.subject.clone(), it.kind.clone()));
     Ok(Diagnosis { health: health(&findings, all.unavailable.len(), is_restricted), findings })

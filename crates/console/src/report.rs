@@ -8,6 +8,7 @@ mod clients;
 mod events;
 mod findings;
 mod groups;
+mod health;
 mod node;
 mod topics;
 
@@ -18,6 +19,7 @@ pub use clients::*;
 pub use events::*;
 pub use findings::*;
 pub use groups::*;
+pub use health::*;
 pub use node::*;
 pub use topics::*;
 
@@ -60,6 +62,7 @@ queries! {
     Topics(TopicsQuery) -> Listing<TopicSummary>;
     TopicUsage(TopicUsageQuery) -> Vec<TopicUsage>;
     TopicLoad(TopicLoadQuery) -> Vec<TopicLoad>;
+    SafeToStop(SafeToStopQuery) -> Health;
     Replicas(ReplicasQuery) -> Vec<ReplicaReport>;
     Groups(GroupsQuery) -> Listing<GroupSummary>;
     Group(GroupQuery) -> Option<GroupReport>;

@@ -5,6 +5,7 @@ mod cluster;
 mod connection;
 mod diagnose;
 mod group;
+mod health;
 mod quota;
 mod txn;
 mod user;
@@ -20,6 +21,7 @@ pub use self::cluster::{ClusterArgs, ClusterCommand, MoveOptions};
 pub use self::connection::ClusterOptions;
 pub use self::diagnose::DiagnoseOptions;
 pub use self::group::{GroupArgs, GroupCommand, ResetOptions, ResetTarget, TopicPartitions};
+pub use self::health::HealthOptions;
 pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
 pub use self::txn::{TxnArgs, TxnCommand};
 pub use self::user::{PasswordOptions, UserArgs, UserCommand};
@@ -68,6 +70,8 @@ pub enum Command {
     Cluster(ClusterArgs),
     /// Find problems in a running cluster, such as stalled consumers or missing replicas, and their remedies.
     Diagnose(DiagnoseOptions),
+    /// Check whether a node is live, ready or safe to stop, and set the exit code.
+    Health(HealthOptions),
     /// Create, list and delete users, and change their passwords.
     User(UserArgs),
     /// Add, list and remove ACLs, and explain what they allow.

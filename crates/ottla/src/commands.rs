@@ -8,6 +8,7 @@ pub mod consume;
 pub mod diagnose;
 pub mod doctor;
 pub mod group;
+pub mod health;
 pub mod json_record;
 pub mod log;
 pub mod output;
@@ -43,6 +44,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Txn(args) => block_on(txn::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),
         Command::Diagnose(options) => block_on(diagnose::run(options)),
+        Command::Health(options) => health::run(&options),
         Command::User(args) => block_on(user::run(args)),
         Command::Acl(args) => block_on(acl::run(args)),
         Command::Quota(args) => block_on(quota::run(args)),

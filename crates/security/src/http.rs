@@ -1,4 +1,4 @@
-//! Blocking HTTP requests to identity providers, with TLS configured like Kafka's.
+//! Blocking HTTP requests to identity providers and health probes, with TLS configured like Kafka's.
 //!
 //! The HTTP client's own TLS support is off, because it cannot use Java's trust stores.
 
@@ -54,9 +54,16 @@ impl Endpoint {
     pub fn new(url: &str, tls_options: &dyn Configs) -> Result<Self, HttpError> {
         let tls = match url.split_once("://").map(|(scheme, _)| scheme.to_lowercase()).as_deref() {
             Some("http") => None,
-            Some("https") => Some(ClientTls::from_configs(tls_options).map_err(HttpError::Tls)?.config()),
+            Some("https") => Some(ClientTls::from_configs(tls_options).map_err(HttpError::Tls)?),
             _ => return Err(HttpError::Scheme),
         };
+        Ok(Self::with_tls(url, tls.as_ref()))
+    }
+
+    /// Creates a client that uses TLS if it has `tls`, which the URL's scheme must match.
+    #[must_use]
+    pub fn with_tls(url: &str, tls: Option<&ClientTls>) -> Self {
+        let tls = tls.map(ClientTls::config);
         let config = Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
             // A redirect must not lead from `https` to `http`.
@@ -65,12 +72,20 @@ impl Endpoint {
             .max_idle_connections(0);
         let connector = ().chain(TcpConnector::default()).chain(TlsConnector(tls));
         let agent = Agent::with_parts(config.build(), connector, DefaultResolver::default());
-        Ok(Self { url: url.to_owned(), agent })
+        Self { url: url.to_owned(), agent }
     }
 
     /// Returns the response body. Errors: the request failed, or its status is an error.
     pub fn get(&self) -> Result<Vec<u8>, HttpError> {
         read_body(self.agent.get(&self.url).call())
+    }
+
+    /// Returns the status and the body of the response. Errors: there is none within `timeout`.
+    pub fn get_any_status(&self, timeout: Duration) -> Result<(u16, Vec<u8>), HttpError> {
+        let request = self.agent.get(&self.url).config().http_status_as_error(false);
+        let response = request.timeout_global(Some(timeout)).build().call();
+        let status = response.as_ref().map_or(0, |response| response.status().as_u16());
+        Ok((status, read_body(response)?))
     }
 
     /// Posts a form with this `Authorization` header, and returns the response body. Errors: as for `get`.

@@ -8,6 +8,7 @@ pub(crate) mod control_plane;
 pub(crate) mod counters;
 pub(crate) mod events;
 pub(crate) mod groups;
+pub(crate) mod health;
 pub(crate) mod partitions;
 pub(crate) mod process;
 pub(crate) mod route;
@@ -107,6 +108,7 @@ impl Monitor {
             AnyQuery::Topics(query) => json(query, &partitions.topics(self, viewer, query)?),
             AnyQuery::TopicUsage(query) => json(query, &partitions.usage(self, viewer, query)?),
             AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),
+            AnyQuery::SafeToStop(query) => json(query, &health::query_safe_to_stop(self, viewer, query)?),
             AnyQuery::Replicas(query) => json(query, &partitions.replicas(self, viewer, query)?),
 
             AnyQuery::Groups(query) => json(query, &groups.list(viewer, query)),

@@ -8,4 +8,4 @@ mod node_thread;
 pub(crate) mod shard_thread;
 pub(crate) mod supervisor;
 mod threads;
-mod watchdog;
+pub(crate) mod watchdog;

@@ -1,5 +1,6 @@
 //! The TLS settings of a client.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use rustls::client::Resumption;
 
 use super::stores::Stores;
 use super::trust::Role;
-use super::verifiers::{KeySelector, ServerVerifier};
+use super::verifiers::{AnyServer, KeySelector, ServerVerifier};
 use super::{TlsConfigError, policy};
 use crate::Configs;
 
@@ -48,6 +49,18 @@ impl ClientTls {
             .with_client_cert_resolver(Arc::new(KeySelector(stores.keys.clone())));
         // Sessions are cached by host name, but brokers on one host differ only in their port.
         config.resumption = Resumption::disabled();
+        Ok(Self { config: Arc::new(config) })
+    }
+
+    /// Returns settings that accept any server, so a connection must not carry credentials or secrets.
+    ///
+    /// Errors: the default protocols have no cipher suite.
+    pub fn unverified() -> Result<Self, TlsConfigError> {
+        let config =
+            policy::config_builder(&BTreeMap::new(), Role::Client, ClientConfig::builder_with_provider)?
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(AnyServer))
+                .with_no_client_auth();
         Ok(Self { config: Arc::new(config) })
     }
 

@@ -26,6 +26,10 @@ pub(super) struct ServerVerifier {
     pub checks_host_name: bool,
 }
 
+/// A client's check that accepts any certificate.
+#[derive(Debug)]
+pub(super) struct AnyServer;
+
 /// A server's check of the client's certificate.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
@@ -80,6 +84,21 @@ impl ServerCertVerifier for ServerVerifier {
         if self.checks_host_name && !host_name::matches(&parse_certificate(leaf)?, server) {
             return Err(CertificateError::NotValidForName.into());
         }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    handshake_signature_methods!();
+}
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _leaf: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _server: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
         Ok(ServerCertVerified::assertion())
     }
 

@@ -1,11 +1,96 @@
-//! The health probes.
+//! The health probes. They need no login, so each is cheap or shares its work with concurrent requests.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
-use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use ottla_broker::image::SecurityProtocol;
+use ottla_console::report::{Health, Reason};
+use serde_json::json;
+use tokio::sync::watch;
 
-use crate::monitor::Monitor;
+use crate::monitor::{Monitor, health};
+
+/// Time for which a result of `/safe-to-stop` is reused. It bounds the requests that a flood of probes sends
+/// to the controller.
+const RESULT_TTL: Duration = Duration::from_millis(250);
+
+/// The latest check for `/safe-to-stop`. Its channel holds `None` until the check has ended.
+type LatestCheck = Mutex<Option<watch::Receiver<Option<(Instant, Health)>>>>;
 
 pub(super) fn routes() -> Router<Arc<Monitor>> {
+    let latest = Arc::new(LatestCheck::default());
     Router::new()
+        .route("/livez", get(livez))
+        .route("/readyz", get(readyz))
+        .route("/safe-to-stop", get(move |State(monitor)| safe_to_stop(monitor, latest)))
+        .route("/v1/ready", get(strimzi_ready))
+        .route("/v1/broker-state", get(strimzi_broker_state))
+}
+
+async fn livez(State(monitor): State<Arc<Monitor>>) -> Response {
+    respond(health::liveness(&monitor.sources))
+}
+
+async fn readyz(State(monitor): State<Arc<Monitor>>) -> Response {
+    respond(health::readiness(&monitor.sources))
+}
+
+async fn strimzi_ready(State(monitor): State<Arc<Monitor>>) -> Response {
+    match health::readiness(&monitor.sources) {
+        Health { is_ok: true, .. } => StatusCode::NO_CONTENT.into_response(),
+        health => respond(health),
+    }
+}
+
+async fn strimzi_broker_state(State(monitor): State<Arc<Monitor>>) -> Response {
+    Json(json!({ "brokerState": health::broker_state(monitor.sources.node_status().state) })).into_response()
+}
+
+async fn safe_to_stop(monitor: Arc<Monitor>, latest: Arc<LatestCheck>) -> Response {
+    let mut check = {
+        let mut latest = latest.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.take_if(|check| check.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() > RESULT_TTL));
+        latest.get_or_insert_with(|| start_check(monitor)).clone()
+    };
+    let result = check.wait_for(Option::is_some).await.ok().and_then(|result| result.clone());
+    respond(result.map_or_else(stopping, |(_, health)| health))
+}
+
+/// Starts a check as a task of its own, so that clients that disconnect cannot make it start over.
+fn start_check(monitor: Arc<Monitor>) -> watch::Receiver<Option<(Instant, Health)>> {
+    let (sender, check) = watch::channel(None);
+    tokio::spawn(async move {
+        let quorum = health::describe_quorum(&monitor.sources).await;
+        let decide = move || {
+            let config = &monitor.sources.config;
+            let (quorum, may_name) = (quorum.as_ref().map_err(String::as_str), !is_secured(&monitor));
+            health::safety_of_stop(&monitor, config.node.id, quorum, &|_| may_name)
+        };
+        let health = tokio::task::spawn_blocking(decide).await.unwrap_or_else(|_| stopping());
+        sender.send_replace(Some((Instant::now(), health)));
+    });
+    check
+}
+
+/// Returns `true` if clients need a login or an ACL to see the names of topics.
+fn is_secured(monitor: &Monitor) -> bool {
+    let config = &monitor.sources.config;
+    let mut listeners = config.node.advertised_listeners.iter();
+    config.authorizer.is_enabled
+        || listeners
+            .any(|it| monitor.sources.security.protocol(&it.name) != Some(SecurityProtocol::PLAINTEXT))
+}
+
+fn stopping() -> Health {
+    Health::from_iter([Reason::new("stopping", "the node is shutting down")])
+}
+
+fn respond(health: Health) -> Response {
+    let status = if health.is_ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, Json(health)).into_response()
 }

@@ -3,8 +3,11 @@
 //! Offsets and sizes come from the latest sample. Leaders and ISRs come from the current metadata image, which
 //! is scanned only when a query or a scrape needs it.
 
+pub(crate) mod affected;
 mod disks;
+mod findings;
 mod forecast;
+mod metrics;
 mod queries;
 pub(crate) mod replicas;
 pub(crate) mod replication;
@@ -14,14 +17,12 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 use ottla_broker::image::MetadataImage;
-use ottla_console::report::Finding;
 use ottla_protocol::types::PartitionId;
 
 use self::disks::Disks;
 use self::replicas::{Replicas, ShardSample, assigned_partitions};
 use super::Monitor;
 use super::sources::Sources;
-use super::viewer::Viewer;
 
 /// The latest sample of the replicas and disks.
 #[derive(Default)]
@@ -61,12 +62,6 @@ impl Partitions {
     /// Returns the latest sample. It is empty until the node has started.
     pub fn latest(&self) -> Arc<Replicas> {
         Arc::clone(&lock(&self.latest))
-    }
-
-    pub fn write_metrics(&self, _: &Monitor, _: &mut crate::http::metrics::Writer) {}
-
-    pub fn findings(&self, _: &Monitor, _: &Viewer<'_>) -> Vec<Finding> {
-        Vec::new()
     }
 
     async fn current_assignment(&self, sources: &Sources) -> Option<Assignment> {

@@ -19,6 +19,7 @@ use super::route::{LocalShortcut, Route};
 use crate::network::admission::Admission;
 use crate::runtime::clock::Clock;
 use crate::runtime::shard_thread::ShardMessage;
+use crate::runtime::watchdog::Liveness;
 use crate::security::NodeSecurity;
 
 /// The state that the monitor reads, and its channels to the shards.
@@ -37,6 +38,8 @@ pub(crate) struct Sources {
     pub images: watch::Receiver<Arc<MetadataImage>>,
     /// The state of the control plane, as of the last input that its thread has handled.
     pub control_plane: watch::Receiver<ControlPlane>,
+    /// The threads that the watchdog has found blocked.
+    pub liveness: Arc<Liveness>,
     /// Set once the node accepts clients. Until then the data shards may be recovering, and do not respond.
     pub has_started: Arc<AtomicBool>,
     /// All shards: first the data shards, then the controller shard if there is one.

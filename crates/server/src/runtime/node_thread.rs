@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use super::clock::Clock;
 use super::job_pools::JobPools;
 use super::shard_thread::ShardMessage;
+use super::watchdog::Liveness;
 use crate::logging;
 use crate::monitor::control_plane::ControlPlane;
 use crate::network::admission::Admission;
@@ -65,6 +66,7 @@ pub(crate) struct NodeSetup {
     /// The latest published image, for the monitor.
     pub images: watch::Sender<Arc<MetadataImage>>,
     pub control_plane: watch::Sender<ControlPlane>,
+    pub liveness: Arc<Liveness>,
 }
 
 /// Runs the control plane until it has stopped or failed.
@@ -89,11 +91,13 @@ pub(crate) fn run(setup: NodeSetup) {
     host.run_effects();
     let mut empty_at = setup.clock.monotonic();
     while !host.is_done {
+        setup.liveness.set_control_plane_busy(false);
         let received = setup.inbox.try_recv().or_else(|_| {
             let received = setup.inbox.recv_timeout(host.node.poll_deadline().since(setup.clock.monotonic()));
             empty_at = setup.clock.monotonic();
             received
         });
+        setup.liveness.set_control_plane_busy(true);
         match received {
             Ok(input) => {
                 host.handle(input, empty_at);

@@ -132,6 +132,7 @@ impl Threads {
             admission: Arc::clone(&admission),
             images: images.subscribe(),
             control_plane: control_plane.subscribe(),
+            liveness: Arc::default(),
             has_started: Arc::new(AtomicBool::new(false)),
             shards: to_shards.clone(),
             shard_count: shard_count.into(),
@@ -146,6 +147,7 @@ impl Threads {
         let node = node_thread::NodeSetup {
             images,
             control_plane,
+            liveness: Arc::clone(&monitor.sources.liveness),
             node: booted.node,
             clock,
             tls_reloader: TlsReloader::start(Arc::clone(&security), &config_resolver.layers(&booted.image))?,
@@ -164,7 +166,12 @@ impl Threads {
         let budgets = BrokerBudgets::new(process_memory());
         let mut threads = Self {
             connection_memory: connection_memory(&budgets, &config),
-            watchdog: Watchdog::new(&config, Arc::clone(&pools), to_node.clone()),
+            watchdog: Watchdog::new(
+                &config,
+                Arc::clone(&pools),
+                to_node.clone(),
+                Arc::clone(&monitor.sources.liveness),
+            ),
             pools,
             to_node,
             admission,

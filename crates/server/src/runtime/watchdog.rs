@@ -2,8 +2,8 @@
 //!
 //! Time is counted in checks, so a pause of the whole process is not mistaken for a stalled disk.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ottla_broker::config::BrokerConfig;
@@ -29,6 +29,28 @@ impl Progress {
     }
 }
 
+/// The threads that the last check found blocked, for `/livez`. There are none before the node is ready.
+#[derive(Default)]
+pub(crate) struct Liveness {
+    blocked: Mutex<Vec<&'static str>>,
+    control_plane: Progress,
+    /// `false` while the control plane waits for an input, which may take any time.
+    is_control_plane_busy: AtomicBool,
+}
+
+impl Liveness {
+    /// Returns the names of the blocked threads.
+    pub(crate) fn blocked_threads(&self) -> Vec<&'static str> {
+        self.blocked.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Records that the control plane has begun to handle inputs, or to wait for them.
+    pub(crate) fn set_control_plane_busy(&self, is_busy: bool) {
+        self.control_plane.report();
+        self.is_control_plane_busy.store(is_busy, Ordering::Relaxed);
+    }
+}
+
 /// The stall detector of one node.
 pub(crate) struct Watchdog {
     pools: Arc<JobPools>,
@@ -38,6 +60,7 @@ pub(crate) struct Watchdog {
     to_node: std::sync::mpsc::Sender<NodeInput>,
     stalled_dirs: Vec<bool>,
     is_node_stalled: bool,
+    liveness: Arc<Liveness>,
 }
 
 impl Watchdog {
@@ -47,10 +70,19 @@ impl Watchdog {
         config: &BrokerConfig,
         pools: Arc<JobPools>,
         to_node: std::sync::mpsc::Sender<NodeInput>,
+        liveness: Arc<Liveness>,
     ) -> Self {
         let timeout_ms = config.node.log_dir_failure_timeout_ms.unsigned_abs() / 2;
         let timeout = (timeout_ms / CHECK_INTERVAL.as_millis() as u64).max(TIMEOUT_MIN);
-        Self { pools, timeout, shards: Vec::new(), to_node, stalled_dirs: Vec::new(), is_node_stalled: false }
+        Self {
+            pools,
+            timeout,
+            shards: Vec::new(),
+            to_node,
+            stalled_dirs: Vec::new(),
+            is_node_stalled: false,
+            liveness,
+        }
     }
 
     /// Adds a shard, which must report its progress every second.
@@ -79,7 +111,22 @@ impl Watchdog {
         if std::mem::replace(&mut self.is_node_stalled, is_stalled) != is_stalled {
             let _ = self.to_node.send(NodeInput::Stalled { is_stalled });
         }
+        self.update_liveness();
         ages.log_dirs.into_iter().fold(ages.metadata, u64::max) / 2 > self.timeout
+    }
+
+    fn update_liveness(&self) {
+        let Liveness { blocked, control_plane, is_control_plane_busy } = &*self.liveness;
+        // A shard that has stopped during a shutdown is not blocked.
+        let mut running = self.shards.iter().filter(|(shard, _)| !shard.is_closed());
+        let is_shard_blocked = running.any(|(_, it)| it.0.load(Ordering::Relaxed) > self.timeout);
+        let mut names = Vec::from_iter(is_shard_blocked.then_some("a shard"));
+        if !is_control_plane_busy.load(Ordering::Relaxed) {
+            control_plane.report();
+        } else if control_plane.0.fetch_add(1, Ordering::Relaxed) > self.timeout {
+            names.push("the control plane");
+        }
+        *blocked.lock().unwrap_or_else(PoisonError::into_inner) = names;
     }
 }
 
@@ -95,7 +142,18 @@ mod tests {
         let (to_node, node) = std::sync::mpsc::channel();
         let pools = Arc::new(JobPools::new(&["/a".to_owned(), "/b".to_owned()]).unwrap());
         let (shards, stalled_dirs) = (Vec::new(), Vec::new());
-        (Watchdog { pools, timeout: 2, shards, to_node, stalled_dirs, is_node_stalled: false }, node)
+        (
+            Watchdog {
+                pools,
+                timeout: 2,
+                shards,
+                to_node,
+                stalled_dirs,
+                is_node_stalled: false,
+                liveness: Arc::default(),
+            },
+            node,
+        )
     }
 
     #[test]
@@ -137,5 +195,21 @@ mod tests {
             node.try_iter().collect::<Vec<_>>()[..],
             [NodeInput::Stalled { is_stalled: true }, NodeInput::Stalled { is_stalled: false }]
         ));
+    }
+
+    #[test]
+    fn control_plane_is_blocked_only_while_one_batch_of_inputs_outlasts_the_timeout() {
+        let (mut watchdog, _node) = watchdog();
+        let mut blocked_after = |is_busy, checks| {
+            watchdog.liveness.set_control_plane_busy(is_busy);
+            for _ in 0..checks {
+                watchdog.check();
+            }
+            watchdog.liveness.blocked_threads()
+        };
+        assert!(blocked_after(false, 10).is_empty());
+        assert!(blocked_after(true, 2).is_empty());
+        assert_eq!(blocked_after(true, 10), ["the control plane"]);
+        assert!(blocked_after(false, 1).is_empty());
     }
 }

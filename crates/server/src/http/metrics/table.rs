@@ -170,6 +170,9 @@ metrics! {
             "kafka.server:type=ReplicaManager,name=PartitionsWithLateTransactionsCount"
             "Number of partitions with a transaction that is open for longer than \
              `transaction.max.timeout.ms` plus five minutes.";
+        OldestTransactionAge: Gauge "ottla_oldest_open_transaction_age_seconds" []
+            ""
+            "Time for which the samples have shown the oldest open transaction of any replica, or 0.";
         ProducerIdCount: Gauge "kafka_server_replicamanager_produceridcount" []
             "kafka.server:type=ReplicaManager,name=ProducerIdCount"
             "Number of producer ids in the state of all replicas.";
@@ -227,6 +230,15 @@ metrics! {
         LogDirectoryOffline: Gauge "kafka_log_logmanager_logdirectoryoffline" ["logDirectory"]
             "kafka.log:type=LogManager,name=LogDirectoryOffline"
             "1 if the log directory is offline.";
+        DiskSize: Gauge "ottla_disk_size_bytes" ["log_directory"]
+            ""
+            "Size of the log directory's file system.";
+        DiskFree: Gauge "ottla_disk_free_bytes" ["log_directory"]
+            ""
+            "Usable space on the log directory's file system.";
+        DiskTimeUntilFull: Gauge "ottla_disk_time_until_full_seconds" ["log_directory"]
+            ""
+            "Time until produced records are rejected, or +Inf unless the free space keeps shrinking.";
         UncleanablePartitionsCount: Gauge "kafka_log_logcleanermanager_uncleanable_partitions_count"
             ["logDirectory"]
             "kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count"

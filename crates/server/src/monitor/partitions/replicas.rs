@@ -102,6 +102,11 @@ impl Replicas {
         self.shards.iter().flat_map(|shard| shard.replicas.iter().flatten())
     }
 
+    /// Returns the number of logs that have not been opened yet after an unclean shutdown.
+    pub fn unrecovered_count(&self) -> usize {
+        self.shards.iter().map(|shard| shard.log_manager.unrecovered_count).sum()
+    }
+
     pub(super) fn transactions(&self) -> impl Iterator<Item = &TrackedTransaction> {
         self.shards.iter().flat_map(|shard| &shard.transactions)
     }

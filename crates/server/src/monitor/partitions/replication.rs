@@ -40,6 +40,21 @@ impl<'a> Replication<'a> {
             min_isr: configured.min(registration.replicas.len()),
         })
     }
+
+    /// Returns the partitions for which `applies` returns `true`, in the topics for which `is_visible` does.
+    pub fn select(
+        self,
+        applies: impl Fn(PartitionState<'_>) -> bool + Copy,
+        is_visible: &dyn Fn(&str) -> bool,
+    ) -> impl Iterator<Item = (&'a TopicImage, PartitionState<'a>)> {
+        // A healthy topic needs no look at the ACLs.
+        let topics = self.image.topics.iter().map(|topic| &**topic);
+        let affected =
+            topics.filter(move |topic| self.partitions(topic).any(applies) && is_visible(&topic.name));
+        affected.flat_map(move |topic| {
+            self.partitions(topic).filter(move |it| applies(*it)).map(move |it| (topic, it))
+        })
+    }
 }
 
 impl PartitionState<'_> {

@@ -1,0 +1,81 @@
+//! `ottla health`: calls one of a node's HTTP probes, and sets the exit code.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use ottla_console::report::{Health, Reason};
+use ottla_security::http::Endpoint;
+use ottla_security::tls::ClientTls;
+
+use super::output;
+use crate::cli::HealthOptions;
+
+/// Timeout of one request. `/safe-to-stop` itself may wait for the controller for three seconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause between two attempts of `--wait`.
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+
+/// Runs the check, and prints its last result.
+///
+/// Errors: the URL or the CA file is invalid.
+pub fn run(options: &HealthOptions) -> anyhow::Result<ExitCode> {
+    let (path, state) = match options {
+        HealthOptions { live: true, .. } => ("livez", "live"),
+        HealthOptions { safe_to_stop: true, .. } => ("safe-to-stop", "safe to stop"),
+        _ => ("readyz", "ready"),
+    };
+    let (url, endpoint) = endpoint(options, path)?;
+    let (started, wait) = (Instant::now(), options.wait.map_or(Duration::ZERO, |seconds| seconds.0));
+    let mut health = probe(&url, &endpoint);
+    while !health.is_ok && started.elapsed() < wait {
+        std::thread::sleep(RETRY_BACKOFF);
+        health = probe(&url, &endpoint);
+    }
+    let printed = if options.output.json {
+        output::print_json(&serde_json::to_value(&health)?)
+    } else {
+        let reasons: String = health.reasons.iter().map(|it| format!("\n  {}", it.message)).collect();
+        output::print(&format_args!("{}{state}{reasons}\n", if health.is_ok { "" } else { "not " }))
+    };
+    // The exit code is the result, also if the output is closed.
+    drop(printed);
+    Ok(if health.is_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn endpoint(options: &HealthOptions, path: &str) -> anyhow::Result<(String, Endpoint)> {
+    let has_tls_option = options.insecure || options.tls_ca.is_some();
+    let default_scheme = if has_tls_option { "https" } else { "http" };
+    let (scheme, address) = options.url.split_once("://").unwrap_or((default_scheme, &options.url));
+    let tls = match scheme {
+        "http" if has_tls_option => bail!("--tls-ca and --insecure need a URL that starts with https://"),
+        "http" => None,
+        "https" if options.insecure => Some(ClientTls::unverified()?),
+        "https" => {
+            let mut configs = BTreeMap::new();
+            if let Some(file) = &options.tls_ca {
+                configs.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
+                configs.insert("ssl.truststore.location".to_owned(), file.display().to_string());
+            }
+            Some(ClientTls::from_configs(&configs).context("invalid --tls-ca")?)
+        }
+        _ => bail!("invalid --url `{}`: it must start with http:// or https://", options.url),
+    };
+    let url = format!("{scheme}://{}/{path}", address.trim_end_matches('/'));
+    let endpoint = Endpoint::with_tls(&url, tls.as_ref());
+    Ok((url, endpoint))
+}
+
+fn probe(url: &str, endpoint: &Endpoint) -> Health {
+    let message = match endpoint.get_any_status(REQUEST_TIMEOUT) {
+        Ok((status, body)) => match serde_json::from_slice(&body) {
+            Ok(health) => return health,
+            Err(_) => {
+                format!("{url} returned status {status} without a result; check the port and the scheme")
+            }
+        },
+        Err(error) => format!("no response from {url}: {error}; a secured node needs --tls-ca or --insecure"),
+    };
+    Health::from_iter([Reason::new("unreachable", message)])
+}

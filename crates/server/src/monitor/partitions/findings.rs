@@ -1,0 +1,53 @@
+//! The diagnosis rules for replicas, disks and transactions. Each is a pure function of a sample or an image,
+//! and returns a bounded number of findings.
+
+mod disks;
+mod redundancy;
+mod replication;
+mod transactions;
+
+use std::time::Duration;
+
+use ottla_broker::authorizer::{AclOperation, ResourceType};
+use ottla_console::report::Finding;
+
+use super::Partitions;
+use super::replication::Replication;
+use crate::monitor::Monitor;
+use crate::monitor::viewer::Viewer;
+
+/// Maximum number of findings of one kind that are each about one topic or broker.
+const SUBJECTS_MAX: usize = 10;
+
+impl Partitions {
+    pub fn findings(&self, monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
+        let (sources, replicas) = (&monitor.sources, self.latest());
+        let (config, replication) = (&sources.config, Replication::new(sources, &viewer.image));
+        let is_visible = |topic: &str| viewer.sees_topic(topic);
+        let mut findings = replication::of_partitions(replication, &is_visible);
+
+        // DescribeProducers needs the same right to reveal producer ids.
+        let is_readable = |topic: &str| viewer.is_allowed(AclOperation::Read, ResourceType::Topic, topic);
+        let millis = |ms: i32| Duration::from_millis(ms.unsigned_abs().into());
+        let aborted_after = millis(config.transactions.timeout_ms_max)
+            + millis(config.transactions.abort_timed_out_interval_ms);
+        let now = sources.clock.monotonic();
+        findings.extend(transactions::hung(&viewer.image, &replicas, aborted_after, now, &is_readable));
+
+        let voter_count = sources.node_status().quorum.voters.len();
+        let is_single_node = viewer.image.cluster.brokers.len() <= 1 && voter_count <= 1;
+        if !is_single_node {
+            findings.extend(redundancy::of_partitions(replication, &is_visible));
+        }
+        if viewer.check_cluster(AclOperation::Describe).is_ok() {
+            findings.extend(match is_single_node {
+                true => Some(redundancy::single_node()),
+                false => redundancy::of_quorum(voter_count),
+            });
+            findings.extend(replication::fenced_brokers(&viewer.image));
+            let disks = self.disks.states(&replicas, sources);
+            findings.extend(disks::of_broker(config.node.id, &disks, config.monitor.interval));
+        }
+        findings
+    }
+}
