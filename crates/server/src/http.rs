@@ -32,7 +32,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::http::header::CONNECTION;
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
-use axum::routing::get;
+use axum::response::Response;
 use ottla_console::{HttpError, view};
 
 pub(crate) use self::browser::configured_hosts;
@@ -59,10 +59,9 @@ impl HttpServer {
     /// Reports that the node is alive and not ready, until the future is dropped. It needs no monitor.
     pub async fn serve_probes(&mut self) -> Infallible {
         // A connection keeps its router, so it must not be reused.
-        let close = || [(CONNECTION, "close")];
-        let router = Router::new()
-            .route("/livez", get(async move || (close(), "ok\n")))
-            .fallback(async move || (close(), starting()))
+        let router = health::startup_routes()
+            .fallback(async || starting())
+            .layer(map_response(async |response: Response| ([(CONNECTION, "close")], response)))
             .layer(map_response(browser::add_headers));
         self.connections.serve(&router, STARTING_CONNECTIONS_MAX).await
     }

@@ -1,7 +1,12 @@
 //! Logs, metrics, health probes and the console.
 
 mod groups;
+mod health;
+mod http;
 mod http;
 mod login;
+mod login;
+mod logs;
 mod logs;
 mod metrics;
+mod partitions;

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use ottla_broker::image::SecurityProtocol;
+use ottla_broker::node::status::NodeState;
 use ottla_console::report::{Health, Reason};
 use serde_json::json;
 use tokio::sync::watch;
@@ -30,6 +31,18 @@ pub(super) fn routes() -> Router<Arc<Monitor>> {
         .route("/safe-to-stop", get(move |State(monitor)| safe_to_stop(monitor, latest)))
         .route("/v1/ready", get(strimzi_ready))
         .route("/v1/broker-state", get(strimzi_broker_state))
+}
+
+/// Returns the probes of a node that has no monitor yet, because it is joining a cluster or loading the
+/// metadata log.
+pub(super) fn startup_routes() -> Router {
+    let starting = async || respond(Health::from_iter([Reason::new("starting", "the node is starting")]));
+    let state = async || Json(json!({ "brokerState": health::broker_state(NodeState::Starting) }));
+    Router::new()
+        .route("/livez", get(async || respond(Health::from_iter([]))))
+        .route("/readyz", get(starting))
+        .route("/safe-to-stop", get(starting))
+        .route("/v1/broker-state", get(state))
 }
 
 async fn livez(State(monitor): State<Arc<Monitor>>) -> Response {

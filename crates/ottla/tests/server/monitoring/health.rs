@@ -1,0 +1,147 @@
+//! The health probes and `ottla health`.
+
+use std::process::Command;
+
+use ottla_client::{NewTopic, TopicPartition};
+use ottla_console::Cluster;
+use ottla_console::report::{ClusterQuery, Health, SafeToStopQuery};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::BrokerId;
+use rustix::process::Signal;
+use serde_json::json;
+
+use super::partitions::{create_on, form_cluster, node};
+use crate::command::Shell;
+use crate::harness::{Server, eventually, free_ports};
+use crate::http_client::Http;
+
+/// Waits until a probe fails for exactly these reasons, or passes if there are none.
+async fn wait_for(http: &Http, path: &str, kinds: &[&str]) -> Health {
+    let mut printed = String::new();
+    eventually(&format!("{path} reports {kinds:?}"), async || {
+        let response = http.try_send("GET", path, "").await.ok()?;
+        if response.body != printed {
+            eprintln!("{}{path}: {}", http.address, response.body);
+            printed.clone_from(&response.body);
+        }
+        let health: Health = serde_json::from_value(response.json()).unwrap();
+        assert_eq!(response.status, if health.reasons.is_empty() { 200 } else { 503 });
+        health.reasons.iter().map(|it| &it.kind).eq(kinds).then_some(health)
+    })
+    .await
+}
+
+/// Gives a node a fixed HTTP address, which is known before the node starts.
+fn with_http(node: Server) -> (Server, Http) {
+    let address = format!("127.0.0.1:{}", free_ports());
+    (node.set("ottla.http.listener", &address), Http::new(&address))
+}
+
+#[tokio::test]
+async fn command_reports_each_probe_of_a_single_node_in_its_exit_code() {
+    let (mut node, http) = with_http(node());
+    let shell = Shell::default().with("OTTLA_HTTP_URL", &http.address);
+    shell.fails("health --wait 0.3", "no response from http://127.0.0.1:");
+    node.spawn();
+    assert_eq!(shell.run("health --wait 60", ""), Ok("ready\n".into()));
+    assert_eq!(shell.run("health --live --json", ""), Ok("{\"is_ok\":true,\"reasons\":[]}\n".into()));
+    assert_eq!(http.get("/v1/ready").await.status, 204);
+    assert_eq!(http.json("/v1/broker-state").await, json!({"brokerState": 3}));
+
+    node.client().await.admin().create_topic(&NewTopic::new("orders").partitions(7)).await.unwrap();
+    let expected = "not safe to stop\n  the quorum needs 1 of 1 voter, and 0 would remain\n  \
+                    7 partitions would go offline: orders-0, orders-1, orders-2, orders-3, orders-4 and 2 more\n";
+    assert_eq!(shell.run("health --safe-to-stop", ""), Err(expected.into()));
+    shell.fails("health --live --ready", "cannot be used with");
+    shell.fails("health --url ftp://localhost", "must start with http:// or https://");
+    shell.fails(&format!("health --url {}", node.address()), "no response from");
+}
+
+#[tokio::test]
+async fn secured_node_is_probed_over_tls_without_login_and_names_no_topic() {
+    let (mut node, http) = with_http(node());
+    node.arguments.extend([
+        "--controller-listen".into(),
+        format!("127.0.0.1:{}", free_ports()),
+        "--secure".into(),
+    ]);
+    node.start().await;
+    let admin = Shell::default().with("OTTLA_COMMAND_CONFIG", node.path("data/client.properties").display());
+    admin.run("topic create salaries", "").unwrap();
+    let shell = Shell::default().with("OTTLA_HTTP_URL", &http.address);
+    shell.run(&format!("health --tls-ca {}", node.path("data/ottla-ca.pem").display()), "").unwrap();
+    shell.fails("health", "not ready");
+    shell.fails(&format!("health --url https://{}", http.address), "certificate");
+    shell.fails("health --tls-ca /no/such/file", "invalid --tls-ca");
+    shell.fails("health --insecure --safe-to-stop", "1 partition would go offline\n");
+}
+
+#[tokio::test]
+async fn blocked_shard_fails_liveness_and_readiness_until_it_runs_again() {
+    let (mut node, http) = with_http(node().set("log.dir.failure.timeout.ms", "1000"));
+    node.start().await;
+    // Opening a named pipe blocks, like a read from a disk that hangs.
+    let pipe = node.path("data/orders-0/partition.metadata");
+    std::fs::create_dir(pipe.parent().unwrap()).unwrap();
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    let admin = node.client().await.admin();
+    tokio::spawn(async move { admin.create_topic(&NewTopic::new("orders")).await });
+    assert_eq!(wait_for(&http, "/livez", &["blocked"]).await.reasons[0].message, "a shard is blocked");
+    wait_for(&http, "/readyz", &["blocked"]).await;
+
+    std::fs::rename(&pipe, node.path("pipe")).unwrap();
+    drop(std::fs::File::options().write(true).open(node.path("pipe")).unwrap());
+    wait_for(&http, "/livez", &[]).await;
+    wait_for(&http, "/readyz", &[]).await;
+}
+
+#[tokio::test]
+async fn probes_follow_a_frozen_peer_a_controlled_shutdown_and_a_start_without_quorum() {
+    let [(first, http), (second, second_http), (third, third_http)] = [(); 3].map(|()| with_http(node()));
+    let mut nodes = [first, second, third];
+    let client = form_cluster(&mut nodes).await;
+    create_on(&client, "orders", &[1, 2, 3], 2).await;
+    for http in [&http, &second_http, &third_http] {
+        wait_for(http, "/safe-to-stop", &[]).await;
+    }
+
+    nodes[2].signal(Signal::STOP);
+    let health = wait_for(&second_http, "/safe-to-stop", &["quorum_majority", "under_min_isr"]).await;
+    assert_eq!(health.reasons[1].message, "1 partition would fall below min.insync.replicas: orders-0");
+    wait_for(&second_http, "/readyz", &[]).await;
+    let cluster = Cluster::new(client.clone());
+    let query = async |node| cluster.query(BrokerId(1), &SafeToStopQuery { node }).await;
+    eventually("the query agrees", async || (query(2).await.ok()? == health).then_some(())).await;
+    eventually("the frozen node is safe to stop", async || query(3).await.ok()?.is_ok.then_some(())).await;
+    assert_eq!(query(9).await.unwrap_err().code(), Some(ErrorCode::BROKER_ID_NOT_REGISTERED));
+
+    let is_fenced =
+        async || cluster.query(BrokerId(1), &ClusterQuery {}).await.ok()?.brokers[2].is_fenced.then_some(());
+    eventually("the frozen node is fenced", is_fenced).await;
+    let client = nodes[0].client().await;
+    // The new replica cannot catch up while its broker is frozen.
+    create_on(&client, "moving", &[1], 1).await;
+    let target = (TopicPartition::new("moving", 0), Some([1, 2, 3].map(BrokerId).to_vec()));
+    client.admin().reassign_partitions(&[target]).await.unwrap();
+    wait_for(&second_http, "/safe-to-stop", &["quorum_majority", "under_min_isr", "reassignment"]).await;
+    nodes[2].signal(Signal::CONT);
+    wait_for(&second_http, "/safe-to-stop", &[]).await;
+    wait_for(&third_http, "/readyz", &[]).await;
+
+    // Without a controller, the controlled shutdown lasts long enough to be observed.
+    nodes[1..].iter().for_each(|node| node.signal(Signal::STOP));
+    nodes[0].signal(Signal::TERM);
+    wait_for(&http, "/readyz", &["stopping"]).await;
+    wait_for(&http, "/livez", &[]).await;
+    nodes[0].stop(Signal::KILL).await;
+
+    nodes[0].spawn();
+    wait_for(&http, "/livez", &[]).await;
+    wait_for(&http, "/readyz", &["starting"]).await;
+    assert_eq!(http.get("/v1/ready").await.status, 503);
+    assert_eq!(http.json("/v1/broker-state").await, json!({"brokerState": 1}));
+    assert_eq!(http.get("/safe-to-stop").await.status, 503);
+    nodes[1..].iter().for_each(|node| node.signal(Signal::CONT));
+    wait_for(&http, "/readyz", &[]).await;
+    wait_for(&http, "/safe-to-stop", &[]).await;
+}
