@@ -1,7 +1,55 @@
 //! The connected clients, and their telemetry.
 
+mod detail;
+mod list;
+mod subscriptions;
+
 use axum::Router;
+use axum::routing::get;
+use maud::{Markup, html};
+
+use crate::report::{ClientReport, Throttling};
+use crate::view::{Tone, badge, encode, format};
 
 pub(crate) fn routes() -> Router {
     Router::new()
+        .route("/clients", get(list::page))
+        .route("/clients/view", get(detail::page))
+        .route("/api/v1/clients", get(list::json))
+        .route("/api/v1/clients/view", get(detail::json))
+        .route(
+            "/api/v1/clients/subscriptions",
+            get(subscriptions::json).post(subscriptions::create).delete(subscriptions::delete),
+        )
+}
+
+/// Adds the report of one node to `total`, the same client's report from other nodes. Quotas apply to each
+/// broker separately, so the strongest throttling is kept.
+fn merge(total: &mut ClientReport, other: &ClientReport) {
+    total.software = total.software.take().or_else(|| other.software.clone());
+    total.is_internal |= other.is_internal;
+    total.connection_count += other.connection_count;
+    total.request_rate += other.request_rate;
+    total.bytes_in_rate += other.bytes_in_rate;
+    total.bytes_out_rate += other.bytes_out_rate;
+    total.has_telemetry |= other.has_telemetry;
+    let ratio = |client: &ClientReport| client.throttling.as_ref().map_or(0.0, |it| it.ratio);
+    if ratio(other) > ratio(total) {
+        total.throttling.clone_from(&other.throttling);
+    }
+}
+
+fn url_of(ClientReport { client_id, principal, host, .. }: &ClientReport) -> String {
+    format!("/clients/view?id={}&principal={}&host={}", encode(client_id), encode(principal), encode(host))
+}
+
+fn badges(client: &ClientReport) -> Markup {
+    html! {
+        @if let Some(Throttling { ratio, .. }) = client.throttling {
+            (badge(Tone::Warning, format!("Throttled {}", format::percent(ratio)))) " "
+        }
+        @if client.connection_count == 0 { (badge(Tone::Neutral, "Disconnected")) " " }
+        @if client.is_internal { (badge(Tone::Neutral, "Internal")) " " }
+        @if client.has_telemetry { (badge(Tone::Info, "Metrics")) }
+    }
 }

@@ -141,7 +141,8 @@ impl Cluster {
         }
     }
 
-    async fn brokers(&self) -> Result<Vec<BrokerId>, QueryError> {
+    /// Returns the ids of the unfenced brokers.
+    pub(crate) async fn brokers(&self) -> Result<Vec<BrokerId>, QueryError> {
         let refresh = self.client.refresh(&[], ottla_client::AutoCreate::Forbidden);
         let cluster = match tokio::time::timeout(QUERY_TIMEOUT, refresh).await {
             Ok(refreshed) => refreshed?,

@@ -54,7 +54,7 @@ impl NodeSecurity {
     /// another node.
     pub(crate) fn connection_options(&self, listener: &str) -> ConnectionOptions {
         let (tls, sasl) = (self.tls.client(listener), self.logins.get(listener).cloned());
-        ConnectionOptions { tls, sasl, ..ConnectionOptions::default() }
+        ConnectionOptions { tls, sasl, client_id: "ottla-node".to_owned(), ..ConnectionOptions::default() }
     }
 
     /// Returns `true` if this node has what it needs to send requests to `listener` of another node.

@@ -1,5 +1,6 @@
 //! Logs, metrics, health probes and the console.
 
+mod clients;
 mod groups;
 mod health;
 mod http;

@@ -42,7 +42,7 @@ pub(crate) struct Telemetry {
 struct Sender {
     software: ClientSoftware,
     address: SocketAddr,
-    /// The id in its latest request. A connection holds one instance, so that it cannot evict those of others.
+    /// The id in its latest request. A connection holds one instance, so that it cannot evict others.
     instance_id: Option<Uuid>,
 }
 

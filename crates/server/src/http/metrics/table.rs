@@ -121,7 +121,7 @@ metrics! {
         ConnectionsSoftware: Gauge "kafka_server_socket_server_metrics_connections_software"
             ["listener", "networkProcessor", "clientSoftwareName", "clientSoftwareVersion"]
             "kafka.server:type=socket-server-metrics"
-            "Number of open connections of one client library. Beyond 32 on a shard, both labels are `other`.";
+            "Number of open connections of one client library. Beyond 32 on a shard, the name is `other`.";
     }
 
     Node "Clients" {

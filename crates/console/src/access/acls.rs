@@ -1,0 +1,199 @@
+//! The ACLs of the cluster.
+
+use axum::Json;
+use axum::extract::Query;
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use ottla_client::{Acl, AclFilter, PatternType};
+use ottla_protocol::error::ErrorCode;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::grant::{self, Grant, label, parse};
+use crate::view::{
+    Action, Column, Confirmation, Icon, ListParams, Page, Paged, Section, Tone, badge, card, command,
+    empty_state, encode, filter_box_with, format, link, live, name, open_button, pager, table,
+};
+use crate::{HttpError, Session};
+
+#[derive(Deserialize)]
+pub(super) struct Options {
+    /// The exact principal. Unlike `filter`, it is applied by the broker.
+    #[serde(default)]
+    principal: String,
+}
+
+#[derive(Serialize)]
+pub(super) struct Acls {
+    #[serde(flatten)]
+    list: Paged<Entry>,
+    has_authorizer: bool,
+}
+
+/// One ACL, with Kafka's names for its codes.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Entry {
+    principal: String,
+    host: String,
+    permission: String,
+    operation: String,
+    resource_type: String,
+    pattern_type: String,
+    resource_name: String,
+}
+
+pub(super) async fn json(
+    session: Session,
+    params: ListParams,
+    Query(options): Query<Options>,
+) -> Result<Json<Acls>, HttpError> {
+    load(&session, &params, &options).await.map(Json)
+}
+
+pub(super) async fn page(
+    session: Session,
+    params: ListParams,
+    Query(options): Query<Options>,
+) -> Result<Markup, HttpError> {
+    let Acls { list, has_authorizer } = load(&session, &params, &options).await?;
+    let page = Page::new(&session, Section::Acls, "ACLs");
+    if !has_authorizer {
+        let help = html! {
+            "Every client may do everything. To restrict clients, authenticate them, list the nodes and an "
+            "administrator in " code { "super.users" } ", and restart each node with:"
+            (command("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"))
+        };
+        return Ok(page.render(card("", empty_state(Icon::Shield, "This cluster has no authorizer", help))));
+    }
+    let principal = html! {
+        @if !options.principal.is_empty() {
+            input type="hidden" name="principal" value=(options.principal);
+            (badge(Tone::Info, name(&options.principal)))
+            a.small href="/acls" { "Show all principals" }
+        }
+    };
+    let page = page
+        .subtitle(html! { (format::plural(list.total, "ACL")) ". A denial overrides every permission." })
+        .actions(open_button("add", "Add ACLs"));
+    Ok(page.render(html! {
+        (filter_box_with(&params, "Filter by principal, resource or host", principal))
+        (live("acls", card("", html! {
+            @if list.total > 0 {
+                (rows(&list.items))
+                (pager(&params, list.total))
+            } @else if params.filter.is_empty() && options.principal.is_empty() {
+                (empty_state(Icon::Shield, "No ACLs yet", html! {
+                    "Only super users have access, unless "
+                    code { "allow.everyone.if.no.acl.found" } " is set."
+                }))
+            } @else {
+                (empty_state(Icon::Search, "No ACL matches the filter", ""))
+            }
+        })))
+        (grant::dialog(&options.principal))
+    }))
+}
+
+pub(super) async fn create(session: Session, Json(grant): Json<Grant>) -> Result<Json<Value>, HttpError> {
+    let acls = grant.to_acls()?;
+    session.cluster.admin().create_acls(&acls).await?;
+    Ok(Json(json!({ "items": acls.into_iter().map(Entry::from).collect::<Vec<_>>() })))
+}
+
+pub(super) async fn delete(
+    session: Session,
+    confirmation: Confirmation,
+    Json(entry): Json<Entry>,
+) -> Result<Json<Entry>, HttpError> {
+    confirmation.require(&entry.resource_name)?;
+    let acl = Acl {
+        resource_type: parse(&entry.resource_type)?,
+        resource_name: entry.resource_name,
+        pattern_type: parse(&entry.pattern_type)?,
+        principal: entry.principal,
+        host: entry.host,
+        operation: parse(&entry.operation)?,
+        permission: parse(&entry.permission)?,
+    };
+    if acl.pattern_type == PatternType::MATCH {
+        return Err(HttpError::bad_request("`pattern_type` must be LITERAL or PREFIXED"));
+    }
+    let deleted = session.cluster.admin().delete_acls(&[acl.into()]).await?.pop();
+    Ok(Json(deleted.ok_or_else(|| HttpError::not_found("this ACL does not exist"))?.into()))
+}
+
+async fn load(session: &Session, params: &ListParams, options: &Options) -> Result<Acls, HttpError> {
+    let principal = Some(options.principal.clone()).filter(|it| !it.is_empty());
+    let filter = AclFilter { principal, ..AclFilter::default() };
+    let mut acls = match session.cluster.admin().describe_acls(&filter).await {
+        Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
+            return Ok(Acls { list: params.select([], 0), has_authorizer: false });
+        }
+        result => result?,
+    };
+    let params = params.clone();
+    let selecting = tokio::task::spawn_blocking(move || {
+        acls.retain(|acl| {
+            [&acl.principal, &acl.resource_name, &acl.host].iter().any(|it| params.matches(it))
+        });
+        let total = acls.len();
+        let Paged { items, total, page, limit } = params.select(acls, total);
+        Paged { items: items.into_iter().map(Entry::from).collect(), total, page, limit }
+    });
+    Ok(Acls {
+        list: selecting
+            .await
+            .map_err(|_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping"))?,
+        has_authorizer: true,
+    })
+}
+
+impl From<Acl> for Entry {
+    fn from(acl: Acl) -> Self {
+        Self {
+            principal: acl.principal,
+            host: acl.host,
+            permission: acl.permission.to_string(),
+            operation: acl.operation.to_string(),
+            resource_type: acl.resource_type.to_string(),
+            pattern_type: acl.pattern_type.to_string(),
+            resource_name: acl.resource_name,
+        }
+    }
+}
+
+fn rows(acls: &[Entry]) -> Markup {
+    use Column::{Actions, Text};
+    let columns =
+        [Text("Principal"), Text("Permission"), Text("Operation"), Text("Resource"), Text("Host"), Actions];
+    let rows = html! {
+        @for acl in acls {
+            @let Entry { principal, permission, operation, resource_type, resource_name, host, .. } = acl;
+            @let consequence = format!(
+                "This removes the ACL \"{permission} {operation} on {resource_type} {resource_name}\" of \
+                 {principal}. It takes effect at once, also for open connections."
+            );
+            @let tone = if permission == "ALLOW" { Tone::Good } else { Tone::Critical };
+            tr {
+                td { (link(&format!("/acls?principal={}", encode(principal)), principal)) }
+                td { (badge(tone, label(permission))) }
+                td { (label(operation)) }
+                td {
+                    span.muted { (label(resource_type)) } " "
+                    @if resource_type != "CLUSTER" { (name(resource_name)) }
+                    @if acl.pattern_type == "PREFIXED" { " " (badge(Tone::Neutral, "Prefix")) }
+                }
+                td { @if host == "*" { span.muted { "Any" } } @else { (name(host)) } }
+                td.end.write {
+                    (Action::new("Remove", "DELETE", "/api/v1/acls")
+                        .class("small danger")
+                        .body(&json!(acl))
+                        .confirm(&consequence, resource_name)
+                        .done("Removed the ACL."))
+                }
+            }
+        }
+    };
+    table(&columns, rows)
+}

@@ -1,0 +1,226 @@
+//! The request and the form that add ACLs: the rights of a producer or a consumer, or one operation.
+//!
+//! Source for the presets: Kafka `AclCommand`.
+
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use maud::{Markup, html};
+use ottla_client::{Acl, AclOperation as Op, AclPermission, PatternType, ResourceType};
+use serde::Deserialize;
+
+use crate::HttpError;
+use crate::view::{FormDialog, field};
+
+/// The operations that brokers check on each type of resource. An ACL with another one has no effect.
+const OPERATIONS: [(ResourceType, &[Op]); 6] = [
+    (
+        ResourceType::TOPIC,
+        &[
+            Op::READ,
+            Op::WRITE,
+            Op::CREATE,
+            Op::DELETE,
+            Op::ALTER,
+            Op::DESCRIBE,
+            Op::DESCRIBE_CONFIGS,
+            Op::ALTER_CONFIGS,
+        ],
+    ),
+    (ResourceType::GROUP, &[Op::READ, Op::DELETE, Op::DESCRIBE, Op::DESCRIBE_CONFIGS, Op::ALTER_CONFIGS]),
+    (
+        ResourceType::CLUSTER,
+        &[
+            Op::CREATE,
+            Op::ALTER,
+            Op::DESCRIBE,
+            Op::CLUSTER_ACTION,
+            Op::DESCRIBE_CONFIGS,
+            Op::ALTER_CONFIGS,
+            Op::IDEMPOTENT_WRITE,
+        ],
+    ),
+    (ResourceType::TRANSACTIONAL_ID, &[Op::WRITE, Op::DESCRIBE, Op::TWO_PHASE_COMMIT]),
+    (ResourceType::DELEGATION_TOKEN, &[Op::DESCRIBE]),
+    (ResourceType::USER, &[Op::CREATE_TOKENS, Op::DESCRIBE_TOKENS]),
+];
+
+/// The ACLs to add for one principal.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Grant {
+    principal: String,
+    host: Option<String>,
+    permission: Option<String>,
+    pattern_type: Option<String>,
+    preset: Option<Preset>,
+    // The resources of a preset.
+    topic: Option<String>,
+    group: Option<String>,
+    transactional_id: Option<String>,
+    // The ACL without a preset.
+    resource_type: Option<String>,
+    resource_name: Option<String>,
+    operation: Option<String>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Preset {
+    Producer,
+    Consumer,
+}
+
+impl Grant {
+    /// Errors: status 400 if a field is missing or invalid, or if an ACL could never match.
+    pub(super) fn to_acls(&self) -> Result<Vec<Acl>, HttpError> {
+        let permission = self.permission.as_deref().map_or(Ok(AclPermission::ALLOW), parse)?;
+        let pattern_type = self.pattern_type.as_deref().map_or(Ok(PatternType::LITERAL), parse)?;
+        let (principal, host) =
+            (to_principal(&self.principal)?, to_host(self.host.as_deref().unwrap_or("*"))?);
+        let mut acls = Vec::new();
+        for (resource_type, name, operations) in self.resources()? {
+            let pattern_type =
+                if resource_type == ResourceType::CLUSTER { PatternType::LITERAL } else { pattern_type };
+            if pattern_type == PatternType::PREFIXED && name.ends_with('*') {
+                return Err(HttpError::bad_request("`*` is no wildcard in a prefix; omit it"));
+            }
+            acls.extend(operations.into_iter().map(|operation| Acl {
+                resource_type,
+                resource_name: name.to_owned(),
+                pattern_type,
+                principal: principal.clone(),
+                host: host.clone(),
+                operation,
+                permission,
+            }));
+        }
+        Ok(acls)
+    }
+
+    fn resources(&self) -> Result<Vec<(ResourceType, &str, Vec<Op>)>, HttpError> {
+        let topic = |operations| {
+            Ok::<_, HttpError>((ResourceType::TOPIC, required(&self.topic, "topic")?, operations))
+        };
+        Ok(match self.preset {
+            Some(Preset::Producer) => {
+                let id = self.transactional_id.as_deref();
+                let id = id.map(|id| (ResourceType::TRANSACTIONAL_ID, id, vec![Op::WRITE, Op::DESCRIBE]));
+                [topic(vec![Op::WRITE, Op::DESCRIBE, Op::CREATE])?].into_iter().chain(id).collect()
+            }
+            Some(Preset::Consumer) => {
+                let group = self.group.as_deref().map(|id| (ResourceType::GROUP, id, vec![Op::READ]));
+                [topic(vec![Op::READ, Op::DESCRIBE])?].into_iter().chain(group).collect()
+            }
+            None => {
+                let resource_type = parse(required(&self.resource_type, "resource_type")?)?;
+                let operation = parse(required(&self.operation, "operation")?)?;
+                check_operation(resource_type, operation)?;
+                let name = match resource_type {
+                    ResourceType::CLUSTER => Acl::CLUSTER_NAME,
+                    _ => required(&self.resource_name, "resource_name")?,
+                };
+                vec![(resource_type, name, vec![operation])]
+            }
+        })
+    }
+}
+
+/// Parses the name of a resource type, pattern type, operation or permission.
+pub(super) fn parse<T: FromStr<Err = String>>(text: &str) -> Result<T, HttpError> {
+    text.parse().map_err(HttpError::bad_request)
+}
+
+/// Returns a name such as `TRANSACTIONAL_ID` as `Transactional id`.
+pub(super) fn label(name: &str) -> String {
+    let lower = name.chars().skip(1).map(|it| if it == '_' { ' ' } else { it.to_ascii_lowercase() });
+    name.chars().take(1).chain(lower).collect()
+}
+
+/// Returns the dialog `add`, whose principal is initially `principal`.
+pub(super) fn dialog(principal: &str) -> Markup {
+    let mut operations: Vec<_> = OPERATIONS.iter().flat_map(|row| row.1).chain([&Op::ALL]).collect();
+    operations.sort();
+    operations.dedup();
+    let option = |name: String| html! { option value=(name) selected[name == "READ"] { (label(&name)) } };
+    FormDialog::new("add", "Add ACLs", "POST", "/api/v1/acls").done("Added the ACLs.").render(html! {
+        (field("Principal", "", html! {
+            input name="principal" value=(principal) placeholder="User:alice" required;
+        }))
+        (field("Access", "", html! {
+            select name="preset" {
+                option value="producer" { "Producer: write, describe and create a topic" }
+                option value="consumer" { "Consumer: read and describe a topic" }
+                option value="" { "One operation on any resource" }
+            }
+        }))
+        div data-when="preset=producer,consumer" {
+            (field("Topic", "`*` matches every name.", html! { input name="topic" required; }))
+        }
+        div data-when="preset=producer" {
+            (field("Transactional id", "Only for a producer with transactions.", html! {
+                input name="transactional_id";
+            }))
+        }
+        div data-when="preset=consumer" {
+            (field("Group", "Needed to join a group or commit offsets.", html! { input name="group"; }))
+        }
+        div.stack data-when="preset=" {
+            div.columns {
+                (field("Operation", "", html! {
+                    select name="operation" { @for it in operations { (option(it.to_string())) } }
+                }))
+                (field("Resource type", "", html! {
+                    select name="resource_type" { @for (it, _) in OPERATIONS { (option(it.to_string())) } }
+                }))
+            }
+            (field("Resource name", "`*` matches every name. The cluster needs none.", html! {
+                input name="resource_name";
+            }))
+        }
+        div.columns {
+            (field("Names are", "", html! {
+                select name="pattern_type" {
+                    option value="LITERAL" { "Exact" }
+                    option value="PREFIXED" { "Prefixes" }
+                }
+            }))
+            (field("Permission", "", html! {
+                select name="permission" { option value="ALLOW" { "Allow" } option value="DENY" { "Deny" } }
+            }))
+        }
+        (field("Client's IP address", "", html! { input name="host" placeholder="Any"; }))
+    })
+}
+
+fn required<'a>(value: &'a Option<String>, field: &str) -> Result<&'a str, HttpError> {
+    value.as_deref().ok_or_else(|| HttpError::bad_request(format!("`{field}` is missing")))
+}
+
+fn check_operation(resource_type: ResourceType, operation: Op) -> Result<(), HttpError> {
+    let valid = OPERATIONS.iter().find(|row| row.0 == resource_type).map_or(&[][..], |row| row.1);
+    if operation == Op::ALL || valid.contains(&operation) {
+        return Ok(());
+    }
+    let names = valid.iter().map(Op::to_string).collect::<Vec<_>>().join(", ");
+    Err(HttpError::bad_request(format!("{resource_type} has no {operation}, only {names}")))
+}
+
+fn to_principal(text: &str) -> Result<String, HttpError> {
+    match text {
+        "" => Err(HttpError::bad_request("`principal` must not be empty")),
+        _ if text.contains(':') => Ok(text.to_owned()),
+        _ => Ok(format!("User:{text}")),
+    }
+}
+
+/// Returns `host` as Java writes it, because brokers compare hosts as text.
+fn to_host(host: &str) -> Result<String, HttpError> {
+    match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        Ok(IpAddr::V4(address)) => Ok(address.to_string()),
+        Ok(IpAddr::V6(address)) => Ok(address.segments().map(|segment| format!("{segment:x}")).join(":")),
+        // The broker validates a CIDR range.
+        Err(_) if host == "*" || host.contains('/') => Ok(host.to_owned()),
+        Err(_) => Err(HttpError::bad_request("`host` must be an IP address, because a name never matches")),
+    }
+}

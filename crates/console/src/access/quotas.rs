@@ -1,0 +1,212 @@
+//! The quotas of users, client ids and IP addresses.
+
+use axum::Json;
+use maud::{Markup, html};
+use ottla_client::QuotaEntity;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::view::{
+    Action, Column, Confirmation, FormDialog, Icon, ListParams, Page, Paged, Section, card, empty_state,
+    field, filter_box, format, live, name, open_button, pager, table,
+};
+use crate::{HttpError, Session};
+
+/// The key and the description of each quota.
+const KEYS: [(&str, &str); 5] = [
+    ("producer_byte_rate", "Produced bytes per second"),
+    ("consumer_byte_rate", "Fetched bytes per second"),
+    ("request_percentage", "Request time, in percent of a thread"),
+    ("controller_mutation_rate", "Created and deleted partitions per second"),
+    ("connection_creation_rate", "New connections of an IP address per second"),
+];
+
+/// One quota of one entity. A name that `scope` includes is `None` for the default entity.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Quota {
+    scope: Scope,
+    user: Option<String>,
+    client_id: Option<String>,
+    ip: Option<String>,
+    key: String,
+    value: Option<f64>,
+}
+
+/// The components of an entity.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Scope {
+    User,
+    ClientId,
+    UserAndClientId,
+    Ip,
+}
+
+pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Paged<Quota>>, HttpError> {
+    load(&session, &params).await.map(Json)
+}
+
+pub(super) async fn page(session: Session, params: ListParams) -> Result<Markup, HttpError> {
+    let quotas = load(&session, &params).await?;
+    let page = Page::new(&session, Section::Quotas, "Quotas")
+        .subtitle(html! { "Limits on each broker. The most specific one applies to a client." })
+        .actions(open_button("set", "Set quota"));
+    Ok(page.render(html! {
+        (filter_box(&params, "Filter by user, client id or address"))
+        (live("quotas", card("", html! {
+            @if quotas.total > 0 {
+                (rows(&quotas.items))
+                (pager(&params, quotas.total))
+            } @else if params.filter.is_empty() {
+                (empty_state(Icon::Gauge, "No quotas yet", html! {
+                    "A quota slows down a client that uses more than its share, so that it cannot "
+                    "starve the others."
+                }))
+            } @else {
+                (empty_state(Icon::Search, "No quota matches the filter", "A default quota may still apply."))
+            }
+        })))
+        (dialog())
+    }))
+}
+
+pub(super) async fn set(session: Session, Json(quota): Json<Quota>) -> Result<Json<Quota>, HttpError> {
+    let value = quota.value.ok_or_else(|| HttpError::bad_request("`value` is missing"))?;
+    session.cluster.admin().alter_client_quotas(&quota.entity()?, &[(&quota.key, Some(value))]).await?;
+    Ok(Json(quota))
+}
+
+pub(super) async fn delete(
+    session: Session,
+    confirmation: Confirmation,
+    Json(quota): Json<Quota>,
+) -> Result<Json<Quota>, HttpError> {
+    confirmation.require(&quota.key)?;
+    let (admin, entity) = (session.cluster.admin(), quota.entity()?);
+    let value = admin.describe_client_quotas().await?.get(&entity).and_then(|it| it.get(&quota.key).copied());
+    if value.is_none() {
+        return Err(HttpError::not_found("this quota does not exist"));
+    }
+    admin.alter_client_quotas(&entity, &[(&quota.key, None)]).await?;
+    Ok(Json(Quota { value, ..quota }))
+}
+
+/// Formats the value of a quota with its unit.
+pub(crate) fn format_quota(key: &str, value: f64) -> String {
+    match key {
+        "producer_byte_rate" | "consumer_byte_rate" => format::byte_rate(value),
+        "request_percentage" => format!("{value}%"),
+        _ => format::rate(value),
+    }
+}
+
+async fn load(session: &Session, params: &ListParams) -> Result<Paged<Quota>, HttpError> {
+    let mut quotas = Vec::new();
+    for (entity, values) in session.cluster.admin().describe_client_quotas().await? {
+        let scope = match ["user", "client-id"].map(|kind| entity.contains_key(kind)) {
+            [true, true] => Scope::UserAndClientId,
+            [true, false] => Scope::User,
+            [false, true] => Scope::ClientId,
+            [false, false] => Scope::Ip,
+        };
+        let is_match = entity.values().flatten().any(|name| params.matches(name));
+        for (key, value) in values.into_iter().filter(|(key, _)| is_match || params.matches(key)) {
+            let [user, client_id, ip] =
+                ["user", "client-id", "ip"].map(|kind| entity.get(kind).cloned().flatten());
+            quotas.push(Quota { scope, user, client_id, ip, key, value: Some(value) });
+        }
+    }
+    let total = quotas.len();
+    Ok(params.select(quotas, total))
+}
+
+impl Quota {
+    /// Returns Kafka's entity type, a label and the name of each component, and whether `scope` includes it.
+    fn components(&self) -> [(&'static str, &'static str, Option<&str>, bool); 3] {
+        let is_in = |own| [own, Scope::UserAndClientId].contains(&self.scope);
+        [
+            ("user", "user", self.user.as_deref(), is_in(Scope::User)),
+            ("client-id", "client id", self.client_id.as_deref(), is_in(Scope::ClientId)),
+            ("ip", "address", self.ip.as_deref(), self.scope == Scope::Ip),
+        ]
+    }
+
+    /// Errors: status 400 for a name outside of `scope`. Ignoring it would select more clients than intended.
+    fn entity(&self) -> Result<QuotaEntity, HttpError> {
+        let mut entity = QuotaEntity::new();
+        for (kind, label, name, is_included) in self.components() {
+            if is_included {
+                entity.insert(kind.to_owned(), name.map(str::to_owned));
+            } else if name.is_some() {
+                return Err(HttpError::bad_request(format!("this `scope` has no {label}")));
+            }
+        }
+        Ok(entity)
+    }
+}
+
+fn rows(quotas: &[Quota]) -> Markup {
+    use Column::{Actions, Number, Text};
+    let rows = html! {
+        @for quota in quotas {
+            @let components = quota.components();
+            tr {
+                td {
+                    @for (index, (_, label, own_name, _)) in components.iter().filter(|it| it.3).enumerate() {
+                        @if index > 0 { span.muted { ", " } }
+                        @match own_name {
+                            Some(text) => { span.muted { (label) " " } (name(text)) }
+                            None => { span.muted { "default of each " (label) } }
+                        }
+                    }
+                }
+                td.mono { (quota.key) }
+                td.num { (format::optional(quota.value, |value| format_quota(&quota.key, value))) }
+                td.end.write {
+                    // The form sends an empty name as the default entity.
+                    @if components.iter().all(|it| it.2 != Some("")) {
+                        button.button.small type="button" data-open="set" data-fill=(json!(quota)) {
+                            "Change"
+                        }
+                    }
+                    (Action::new("Delete", "DELETE", "/api/v1/quotas")
+                        .class("small danger")
+                        .body(&json!(quota))
+                        .confirm("These clients then have a less specific quota, or no limit.", &quota.key)
+                        .done("Deleted the quota."))
+                }
+            }
+        }
+    };
+    table(&[Text("Applies to"), Text("Quota"), Number("Limit"), Actions], rows)
+}
+
+fn dialog() -> Markup {
+    let names = [
+        ("User", "user", "scope=user,user_and_client_id", "Default of each user"),
+        ("Client id", "client_id", "scope=client_id,user_and_client_id", "Default of each client id"),
+        ("IP address", "ip", "scope=ip", "Default of each address"),
+    ];
+    FormDialog::new("set", "Set quota", "PUT", "/api/v1/quotas").done("Set {key}.").render(html! {
+        (field("Applies to", "Only a user's quota limits a client that changes its id.", html! {
+            select name="scope" {
+                option value="user" { "A user" }
+                option value="client_id" { "A client id" }
+                option value="user_and_client_id" { "A user with a client id" }
+                option value="ip" { "An IP address" }
+            }
+        }))
+        @for (label, key, condition, placeholder) in names {
+            div data-when=(condition) {
+                (field(label, "", html! { input name=(key) placeholder=(placeholder); }))
+            }
+        }
+        (field("Quota", "", html! {
+            select name="key" { @for (key, description) in KEYS { option value=(key) { (description) } } }
+        }))
+        (field("Limit", "Bytes are a plain number: 1048576 is 1 MiB.", html! {
+            input name="value" type="number" min="0" step="any" required;
+        }))
+    })
+}

@@ -1,0 +1,125 @@
+//! The list of the clients of all brokers.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::Query;
+use maud::{Markup, html};
+use serde::{Deserialize, Serialize};
+
+use super::{badges, merge, subscriptions, url_of};
+use crate::report::{ClientReport, ClientsQuery};
+use crate::view::{
+    Column, Icon, ListParams, Page, Paged, Section, card, empty_state, filter_box_with, format, link, live,
+    name, pager, table, unavailable,
+};
+use crate::{HttpError, Session, Unavailable};
+
+/// Minimum number of clients that each node returns. Nodes share clients, so the total is exact only if they
+/// return all of them.
+const COUNTED_CLIENTS: usize = 1000;
+
+#[derive(Deserialize)]
+pub(super) struct Options {
+    /// `true` to list other nodes and consoles too.
+    #[serde(default)]
+    internal: bool,
+}
+
+#[derive(Serialize)]
+pub(super) struct Clients {
+    #[serde(flatten)]
+    list: Paged<ClientReport>,
+    unavailable: Vec<Unavailable>,
+}
+
+pub(super) async fn json(
+    session: Session,
+    params: ListParams,
+    Query(options): Query<Options>,
+) -> Result<Json<Clients>, HttpError> {
+    load(&session, &params, &options).await.map(Json)
+}
+
+pub(super) async fn page(
+    session: Session,
+    params: ListParams,
+    Query(options): Query<Options>,
+) -> Result<Markup, HttpError> {
+    let (clients, subscriptions) =
+        tokio::join!(load(&session, &params, &options), subscriptions::load(&session));
+    let Clients { list, unavailable: missing } = clients?;
+    let internal = html! {
+        label.check {
+            input type="checkbox" name="internal" value="true" checked[options.internal];
+            "Show nodes and consoles"
+        }
+    };
+    let page = Page::new(&session, Section::Clients, "Clients")
+        .subtitle(html! { "Connections to all brokers, grouped by client id, principal and host." });
+    Ok(page.render(html! {
+        (filter_box_with(&params, "Filter by id, user, host or library", internal))
+        (live("clients", html! {
+            (unavailable(&missing))
+            (card("", html! {
+                @if list.total > 0 {
+                    (rows(&list.items))
+                    (pager(&params, list.total))
+                } @else if params.filter.is_empty() {
+                    (empty_state(Icon::Plug, "No clients are connected", html! {
+                        "Producers, consumers and tools appear here a few seconds after they connect."
+                    }))
+                } @else {
+                    (empty_state(Icon::Search, "No client matches the filter", ""))
+                }
+            }))
+            // A user may see the clients without the right to see configs.
+            @if let Ok(subscriptions) = &subscriptions { (subscriptions::render(subscriptions)) }
+        }))
+    }))
+}
+
+async fn load(session: &Session, params: &ListParams, options: &Options) -> Result<Clients, HttpError> {
+    let limit = params.end().saturating_add(1).max(COUNTED_CLIENTS);
+    let query = ClientsQuery { filter: params.filter.clone(), includes_internal: options.internal, limit };
+    let all = session.cluster.query_all(&query).await?;
+    let (mut clients, mut total) = (BTreeMap::new(), 0);
+    for (_, listing) in all.results {
+        total = listing.total.max(total);
+        for client in listing.items {
+            let key = (client.client_id.clone(), client.principal.clone(), client.host.clone());
+            clients.entry(key).and_modify(|total| merge(total, &client)).or_insert(client);
+        }
+    }
+    let total = clients.len().max(total);
+    Ok(Clients { list: params.select(clients.into_values(), total), unavailable: all.unavailable })
+}
+
+fn rows(clients: &[ClientReport]) -> Markup {
+    use Column::{Number, Text};
+    let columns = [
+        Text("Client id"),
+        Text("Principal"),
+        Text("Host"),
+        Text("Library"),
+        Number("Connections"),
+        Number("Requests"),
+        Number("Sent"),
+        Number("Received"),
+    ];
+    let rows = html! {
+        @for client in clients {
+            tr {
+                td { (link(&url_of(client), &client.client_id)) " " (badges(client)) }
+                td { (name(&client.principal)) }
+                td { (client.host) }
+                td.muted { (name(client.software.as_deref().unwrap_or(format::UNKNOWN))) }
+                td.num { (format::count(client.connection_count)) }
+                td.num { (format::rate(client.request_rate)) }
+                td.num { (format::byte_rate(client.bytes_in_rate)) }
+                td.num { (format::byte_rate(client.bytes_out_rate)) }
+            }
+        }
+    };
+    table(&columns, rows)
+}

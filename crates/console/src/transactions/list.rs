@@ -1,0 +1,191 @@
+//! The list of the transactional ids of all coordinators.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::Query;
+use axum::http::StatusCode;
+use futures_util::future::join_all;
+use maud::{Markup, html};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::message::Request;
+use ottla_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
+use ottla_protocol::messages::list_transactions_request::ListTransactionsRequest;
+use ottla_protocol::types::BrokerId;
+use serde::{Deserialize, Serialize};
+
+use super::{OPEN_STATES, is_open, state_badge, tabs};
+use crate::view::{
+    Column, Icon, ListParams, Page, Paged, Section, card, empty_state, encode, filter_box_with, format, link,
+    live, pager, table, unavailable,
+};
+use crate::{HttpError, QueryError, Session, Unavailable};
+
+/// Maximum time to wait for one coordinator, so that a frozen node delays the page only briefly.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Deserialize)]
+pub(super) struct Options {
+    /// `true` to list only ids with an open transaction.
+    #[serde(default)]
+    open: bool,
+}
+
+#[derive(Serialize)]
+pub(super) struct Transactions {
+    #[serde(flatten)]
+    list: Paged<Transaction>,
+    unavailable: Vec<Unavailable>,
+}
+
+/// A transactional id. The optional fields are `None` if its coordinator did not describe it.
+#[derive(Serialize)]
+struct Transaction {
+    id: String,
+    state: String,
+    producer_id: i64,
+    coordinator: i32,
+    /// Start of its latest transaction.
+    started_at: Option<i64>,
+    partition_count: Option<usize>,
+}
+
+pub(super) async fn json(
+    session: Session,
+    params: ListParams,
+    Query(options): Query<Options>,
+) -> Result<Json<Transactions>, HttpError> {
+    load(&session, &params, &options).await.map(Json)
+}
+
+pub(super) async fn page(
+    session: Session,
+    params: ListParams,
+    Query(options): Query<Options>,
+) -> Result<Markup, HttpError> {
+    let Transactions { list, unavailable: missing } = load(&session, &params, &options).await?;
+    let open = html! {
+        label.check {
+            input type="checkbox" name="open" value="true" checked[options.open];
+            "Only open transactions"
+        }
+    };
+    Ok(Page::new(&session, Section::Transactions, "Transactions").render(html! {
+        (tabs("Transactional ids"))
+        (filter_box_with(&params, "Filter by transactional id", open))
+        (live("transactions", html! {
+            (unavailable(&missing))
+            (card("", html! {
+                @if list.total > 0 {
+                    (rows(&list.items))
+                    (pager(&params, list.total))
+                } @else if params.filter.is_empty() && !options.open {
+                    (empty_state(Icon::Arrows, "No transactional producers yet", html! {
+                        "A producer with a " code { "transactional.id" } " appears here when it starts."
+                    }))
+                } @else {
+                    (empty_state(Icon::Search, "No transaction matches the filter", ""))
+                }
+            }))
+        }))
+    }))
+}
+
+/// Lists the ids with open transactions first, and describes only those on the page.
+async fn load(session: &Session, params: &ListParams, options: &Options) -> Result<Transactions, HttpError> {
+    let state_filters = if options.open { OPEN_STATES.map(str::to_owned).into() } else { Vec::new() };
+    let request = ListTransactionsRequest { state_filters, duration_filter: -1, ..Default::default() };
+    let brokers = session.cluster.brokers().await?;
+    let responses = join_all(brokers.iter().map(|broker| send(session, *broker, &request))).await;
+    let (mut listed, mut unavailable) = (Vec::new(), Vec::new());
+    for (BrokerId(node), response) in brokers.into_iter().zip(responses) {
+        let states = response.and_then(|response| match ErrorCode(response.error_code) {
+            ErrorCode::NONE => Ok(response.transaction_states),
+            code => Err(QueryError::Rejected(code)),
+        });
+        match states {
+            Ok(states) => listed.push((node, states)),
+            Err(error) => unavailable.push(Unavailable { node, reason: error.to_string() }),
+        }
+    }
+    let params = params.clone();
+    let selecting = tokio::task::spawn_blocking(move || {
+        let states =
+            listed.into_iter().flat_map(|(node, states)| states.into_iter().map(move |it| (node, it)));
+        let matching = states.filter(|(_, it)| params.matches(&it.transactional_id));
+        let mut all: Vec<_> = matching
+            .map(|(coordinator, it)| Transaction {
+                id: it.transactional_id,
+                state: it.transaction_state,
+                producer_id: it.producer_id,
+                coordinator,
+                started_at: None,
+                partition_count: None,
+            })
+            .collect();
+        all.sort_by(|a, b| (is_open(&b.state), &a.id).cmp(&(is_open(&a.state), &b.id)));
+        let total = all.len();
+        params.select(all, total)
+    });
+    let mut list = selecting
+        .await
+        .map_err(|_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping"))?;
+    describe(session, &mut list.items).await;
+    Ok(Transactions { list, unavailable })
+}
+
+async fn describe(session: &Session, transactions: &mut [Transaction]) {
+    let mut requests = BTreeMap::<i32, DescribeTransactionsRequest>::new();
+    for transaction in &*transactions {
+        requests.entry(transaction.coordinator).or_default().transactional_ids.push(transaction.id.clone());
+    }
+    let responses =
+        join_all(requests.iter().map(|(node, request)| send(session, BrokerId(*node), request))).await;
+    let states = responses.iter().flatten().flat_map(|response| &response.transaction_states);
+    let by_id: BTreeMap<_, _> =
+        states.filter(|it| it.error_code == 0).map(|it| (&it.transactional_id, it)).collect();
+    for transaction in transactions {
+        if let Some(state) = by_id.get(&transaction.id) {
+            transaction.state.clone_from(&state.transaction_state);
+            transaction.started_at = Some(state.transaction_start_time_ms).filter(|at| *at >= 0);
+            transaction.partition_count = Some(state.topics.iter().map(|topic| topic.partitions.len()).sum());
+        }
+    }
+}
+
+async fn send<R: Request>(
+    session: &Session,
+    broker: BrokerId,
+    request: &R,
+) -> Result<R::Response, QueryError> {
+    let sending = session.cluster.client().send_to(broker, request);
+    Ok(tokio::time::timeout(TIMEOUT, sending).await.map_err(|_| QueryError::TimedOut)??)
+}
+
+fn rows(transactions: &[Transaction]) -> Markup {
+    use Column::{Number, Text};
+    let columns = [
+        Text("Transactional id"),
+        Text("State"),
+        Text("Started"),
+        Number("Partitions"),
+        Number("Producer id"),
+        Number("Coordinator"),
+    ];
+    let rows = html! {
+        @for transaction in transactions {
+            tr {
+                td { (link(&format!("/transactions/view?id={}", encode(&transaction.id)), &transaction.id)) }
+                td { (state_badge(&transaction.state)) }
+                td {
+                    @if let Some(at) = transaction.started_at { (format::ago(at)) } @else { (format::UNKNOWN) }
+                }
+                td.num { (format::optional(transaction.partition_count, format::count)) }
+                td.num { (transaction.producer_id) }
+                td.num { (transaction.coordinator) }
+            }
+        }
+    };
+    table(&columns, rows)
+}
