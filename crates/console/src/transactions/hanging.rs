@@ -103,7 +103,8 @@ pub(super) async fn page(
         }
         @if found.list.total == 0 {
             @let checked = format::plural(found.checked_partition_count, "partition");
-            (card("", empty_state(Icon::Check, &format!("No hanging transactions in {checked}"), explanation)))
+            @let title = format!("No hanging transactions in {checked}");
+            (card("", empty_state(Icon::Check, &title, explanation)))
         } @else {
             (notice(Tone::Critical, explanation))
             (card("", html! { (rows(&found.list.items)) (pager(&params, found.list.total)) }))

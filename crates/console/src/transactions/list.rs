@@ -179,7 +179,8 @@ fn rows(transactions: &[Transaction]) -> Markup {
                 td { (link(&format!("/transactions/view?id={}", encode(&transaction.id)), &transaction.id)) }
                 td { (state_badge(&transaction.state)) }
                 td {
-                    @if let Some(at) = transaction.started_at { (format::ago(at)) } @else { (format::UNKNOWN) }
+                    @if let Some(at) = transaction.started_at { (format::ago(at)) }
+                    @else { (format::UNKNOWN) }
                 }
                 td.num { (format::optional(transaction.partition_count, format::count)) }
                 td.num { (transaction.producer_id) }
