@@ -86,6 +86,12 @@ const SUITES: &[Suite] = &[
     ),
     Suite::new("oracle", 15, "the codec against Kafka's message classes", &["cargo xtask oracle"]),
     Suite::new(
+        "monitoring",
+        15,
+        "Prometheus with the dashboard and the alerts; the console in a browser",
+        &["pytest compat/ottla_compat/monitoring -m compat"],
+    ),
+    Suite::new(
         "limits",
         10,
         "connection and memory limits",

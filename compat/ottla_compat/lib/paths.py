@@ -22,6 +22,8 @@ HINTS = {
     "kcat": "kcat (Debian: apt-get install kcat)",
     "keytool": "a Java runtime, 17 or newer (Debian: apt-get install openjdk-17-jdk-headless)",
     "openssl": "OpenSSL 3 (Debian: apt-get install openssl)",
+    "prometheus": "Prometheus (Debian: apt-get install prometheus)",
+    "promtool": "Prometheus (Debian: apt-get install prometheus)",
     "cargo": "the Rust toolchain (https://rustup.rs)",
 }
 

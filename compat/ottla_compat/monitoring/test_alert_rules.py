@@ -1,0 +1,62 @@
+"""The alerts whose faults take too long for a real cluster, evaluated by promtool on synthetic series."""
+
+import json
+
+import pytest
+
+from ottla_compat.monitoring.prometheus import RULES, promtool
+
+pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+
+GROUP = '{consumergroup="g",topic="t",partition="0"}'
+PARTITION = '{topic="t",partition="0"}'
+REPLICAS, CONTROLLER = "kafka_server_replicamanager_", "kafka_controller_"
+
+# For each alert, the series in promtool's notation with one sample per minute. They are healthy for the first
+# hour, and faulty for the second.
+FAULTS = {
+    "OttlaDiskAlmostFull": {"ottla_disk_free_bytes": "15.1x60 14.9x60", "ottla_disk_size_bytes": "100x120"},
+    "OttlaDiskFillingUp": {"ottla_disk_free_bytes": "450x60 450-4x60", "ottla_disk_size_bytes": "1000x120"},
+    "OttlaUncleanLeaderElection": {f"{CONTROLLER}controllerstats_uncleanleaderelections_total": "0x114 1x6"},
+    "OttlaIsrFlapping": {
+        f"{REPLICAS}isrshrinks_total": "0x50 9x9 9+1x60",
+        f"{REPLICAS}isrexpands_total": "0x52 9x7 9+1x60",
+    },
+    "OttlaPreferredReplicaImbalance": {
+        f"{CONTROLLER}kafkacontroller_preferredreplicaimbalancecount": "0x60 3x60"
+    },
+    "OttlaMetadataLagging": {"kafka_server_brokermetadatametrics_last_applied_record_lag_ms": "9x60 1e6x60"},
+    "OttlaUncleanablePartitions": {"kafka_log_logcleanermanager_uncleanable_partitions_count": "0x60 1x60"},
+    "OttlaShardsOverloaded": {
+        "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent": "0.9x60 0.1x60"
+    },
+    "OttlaNodeRestarting": {"process_start_time_seconds": "1x50 2x9 2+60x60", "ottla_build_info": "1x120"},
+    "OttlaConsumerGroupLagGrowing": {f"kafka_consumergroup_lag_sum{GROUP}": "5x60 5+9x60"},
+    "OttlaConsumerGroupNearRetention": {
+        f"kafka_consumergroup_lag{GROUP}": "200x60 950x60",
+        f"kafka_topic_partition_oldest_offset{PARTITION}": "500+1x120",
+        f"kafka_topic_partition_current_offset{PARTITION}": "1500+1x120",
+    },
+    "OttlaLateTransactions": {f"{REPLICAS}partitionswithlatetransactionscount": "0x60 1x60"},
+    "OttlaTopicIdle": {f"kafka_topic_partition_current_offset{PARTITION}": "0+1x100 100x20"},
+}
+
+
+def test_promtool_accepts_rules():
+    promtool("check", "rules", "--lint-fatal", RULES)
+
+
+@pytest.mark.parametrize("alert", FAULTS)
+def test_only_this_alert_fires_and_only_under_its_fault(alert, tmp_path):
+    firing = 'count by (alertname) (ALERTS{alertstate="firing"})'
+    sample = {"labels": f'{{alertname="{alert}"}}', "value": 1}
+    case = {
+        "interval": "1m",
+        "input_series": [{"series": series, "values": values} for series, values in FAULTS[alert].items()],
+        "promql_expr_test": [
+            {"expr": firing, "eval_time": "60m", "exp_samples": []},
+            {"expr": firing, "eval_time": "120m", "exp_samples": [sample]},
+        ],
+    }
+    (tmp_path / "test.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [case]}))
+    promtool("test", "rules", tmp_path / "test.yml")

@@ -1,0 +1,187 @@
+# Alert rules for Ottla. They assume one scrape job for each cluster; deploy/README.md explains how to use them.
+groups:
+  - name: ottla-availability
+    rules:
+      - alert: OttlaOfflinePartitions
+        expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
+          description: Start the brokers that have their replicas. The log line "partition offline" names them.
+
+      - alert: OttlaNoActiveController
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} active controllers instead of one"
+          description: Leaders cannot fail over. Check that a majority of the controllers runs and is connected.
+
+      - alert: OttlaUnderMinIsrPartitions
+        expr: kafka_server_replicamanager_underminisrpartitioncount > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions on {{ $labels.instance }} are below min.insync.replicas"
+          description: They reject records with acks=all. Start or repair the brokers of their other replicas.
+
+      - alert: OttlaUnderReplicatedPartitions
+        expr: kafka_server_replicamanager_underreplicatedpartitions > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions on {{ $labels.instance }} are under-replicated"
+          description: A follower is down or slow. `ottla diagnose` names it.
+
+      - alert: OttlaNodeDown
+        # Selects the targets that have been Ottla nodes, whatever the name of their job.
+        expr: up == 0 and on (job, instance) last_over_time(ottla_build_info[1d])
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: Check the process, its log and ottla.http.listener.
+
+      - alert: OttlaNodeRestarting
+        expr: changes(process_start_time_seconds[15m]) > 2 and on (job, instance) ottla_build_info
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times in 15 minutes"
+          description: Read the last lines before each "node starting" in its log, and check its memory limit.
+
+  - name: ottla-replication
+    rules:
+      - alert: OttlaUncleanLeaderElection
+        expr: sum by (job) (increase(kafka_controller_controllerstats_uncleanleaderelections_total[10m])) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has elected a leader that may lack committed records"
+          description: The log line "unclean leader election" names the partition.
+
+      - alert: OttlaIsrFlapping
+        # The restart of a broker changes ISRs only once, so it is out of the range before `for` has passed.
+        expr: >-
+          rate(kafka_server_replicamanager_isrshrinks_total[5m])
+          + rate(kafka_server_replicamanager_isrexpands_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The ISRs of {{ $labels.instance }} keep changing
+          description: A follower's disk, network or CPU is overloaded. The log line "ISR shrank" names it.
+
+      - alert: OttlaPreferredReplicaImbalance
+        expr: max by (job) (kafka_controller_kafkacontroller_preferredreplicaimbalancecount) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} are not led by their preferred replica"
+          description: Check that all brokers run, and that auto.leader.rebalance.enable is true.
+
+      - alert: OttlaMetadataLagging
+        # An invalid record ends the process, so a node's metadata can be late, but has no errors to count.
+        expr: kafka_server_brokermetadatametrics_last_applied_record_lag_ms > 60000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has applied no metadata for a minute"
+          description: Check its connection to the active controller, and the disk of its metadata log.
+
+  - name: ottla-resources
+    rules:
+      - alert: OttlaLogDirectoryOffline
+        expr: kafka_log_logmanager_offlinelogdirectorycount > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} log directories of {{ $labels.instance }} are offline"
+          description: The log line "log directory failed" has the error. Repair the disk and restart the node.
+
+      - alert: OttlaDiskAlmostFull
+        expr: ottla_disk_free_bytes / ottla_disk_size_bytes < 0.15
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} free
+          description: Lower the retention of the largest topics, move replicas, or enlarge the disk.
+
+      - alert: OttlaDiskFillingUp
+        expr: >-
+          predict_linear(ottla_disk_free_bytes[1h], 6 * 3600) < 0
+          and ottla_disk_free_bytes / ottla_disk_size_bytes < 0.5
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: A disk of {{ $labels.instance }} will be full within six hours
+          description: Lower the retention of the fastest growing topics, move replicas, or enlarge the disk.
+
+      - alert: OttlaUncleanablePartitions
+        expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} logs on {{ $labels.instance }} cannot be compacted, and keep growing"
+          description: The log line "compaction failed" has the error. Stop the node and run `ottla doctor`.
+
+      - alert: OttlaShardsOverloaded
+        expr: avg_over_time(kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent[5m]) < 0.4
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The shards of {{ $labels.instance }} are idle for only {{ $value | humanizePercentage }}
+          description: Raise ottla.shard.count if the machine has free cores, or add brokers.
+
+  - name: ottla-clients
+    rules:
+      - alert: OttlaConsumerGroupLag
+        # The sum drops `instance`, so that the alert stays when the group's coordinator moves.
+        expr: sum by (job, consumergroup, topic) (kafka_consumergroup_lag > 0) > 10000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} is {{ $value }} records behind on {{ $labels.topic }}"
+          description: "`ottla diagnose` shows whether the group is stalled, slow or rebalancing."
+
+      - alert: OttlaConsumerGroupLagGrowing
+        expr: delta(sum by (job, consumergroup, topic) (kafka_consumergroup_lag_sum)[5m:1m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The lag of {{ $labels.consumergroup }} on {{ $labels.topic }} keeps growing
+          description: The group reads more slowly than the producers write. Add members or speed them up.
+
+      - alert: OttlaConsumerGroupNearRetention
+        # Retention has begun to delete records, and 90 % of the remaining ones are unread.
+        expr: >-
+          max by (job, consumergroup, topic) (
+            (kafka_consumergroup_lag > 100) / on (job, topic, partition) group_left ()
+            max by (job, topic, partition) (
+              kafka_topic_partition_current_offset - (kafka_topic_partition_oldest_offset > 0) > 0
+            )
+          ) > 0.9
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.consumergroup }} is about to lose unread records of {{ $labels.topic }}"
+          description: Raise the topic's retention until the group has caught up.
+
+      - alert: OttlaLateTransactions
+        expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions on {{ $labels.instance }} have a hanging transaction"
+          description: It blocks read_committed consumers and compaction. `ottla diagnose` names the producer.
+
+      - alert: OttlaTopicIdle
+        # Only for topics that had traffic before, so that unused topics do not fire forever.
+        expr: >-
+          sum by (job, topic) (changes(kafka_topic_partition_current_offset{topic!~"__.*"}[10m])) == 0
+          and sum by (job, topic) (changes(kafka_topic_partition_current_offset[1h])) > 10
+        for: 1m
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.topic }} has received no records for 10 minutes"
+          description: Check its producers, and search the log for "request rejected".
