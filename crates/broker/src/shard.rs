@@ -251,13 +251,7 @@ impl Shard {
         {
             cx.rpc.charge_messages(first_effect, account);
         }
-        api.measured.on_dispatched(
-            &mut cx.metrics.requests,
-            (request, dispatch),
-            (sink, start),
-            elapsed,
-            now.mono,
-        );
+        api.measured.on_dispatched(cx, (request, dispatch), (sink, start), elapsed, now.mono);
         dispatch
     }
 
@@ -341,12 +335,7 @@ impl Shard {
         if let ShardEffect::Respond { request, ref mut response } = effect {
             self.api.amendments.apply(&self.cx, request, response);
             self.api.metered.on_response(&self.cx, request, response, self.round_ended_at);
-            self.api.measured.on_response(
-                &mut self.cx.metrics.requests,
-                request,
-                response,
-                self.round_ended_at,
-            );
+            self.api.measured.on_response(&mut self.cx, request, response, self.round_ended_at);
             api::pipeline::complete(&mut self.api, request, Dispatch::Deferred);
         } else if let ShardEffect::Run(Job::Flush { partition, .. }) = effect {
             self.flushes.insert(partition, self.round_ended_at);

@@ -8,14 +8,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::image::ConfigResourceType;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::response::ResponseKind;
 use ottla_protocol::time::Monotonic;
 
 use super::RequestContext;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum number of combinations that one shard, or the node, logs in an [`INTERVAL`].
+/// Maximum number of combinations that one shard logs in an [`INTERVAL`].
 const ENTRIES_MAX: usize = 10;
 
 /// The rejections of the current interval.
@@ -54,7 +56,7 @@ pub(crate) struct Cause {
 impl RejectionLog {
     /// Logs or counts a request that has failed with `error`. `cause` is called only to log it.
     pub fn record(&self, context: &RequestContext, error: ErrorCode, cause: impl FnOnce() -> Cause) {
-        if is_routine(error) || !self.admit(context, error) {
+        if is_routine(context.api_key, error) || !self.admit(context, error) {
             return;
         }
         let Cause { partition, reason } = cause();
@@ -68,6 +70,14 @@ impl RejectionLog {
             reason = reason.as_deref().unwrap_or(error.message()),
             "request rejected"
         );
+    }
+
+    /// Like [`Self::record`], for the first unusual one among the error `codes` of `response`.
+    pub fn record_response(&self, context: &RequestContext, response: &ResponseKind, codes: &[i16]) {
+        if let Some(&code) = codes.iter().find(|code| !is_routine(context.api_key, ErrorCode(**code))) {
+            let cause = || Cause { partition: None, reason: error_message(response, code) };
+            self.record(context, ErrorCode(code), cause);
+        }
     }
 
     /// Starts a new interval if the current one has ended, and logs the repetitions in it.
@@ -108,15 +118,60 @@ impl Window {
     }
 }
 
-/// Returns `true` for a result that healthy clients receive in a healthy cluster, and handle themselves.
-fn is_routine(error: ErrorCode) -> bool {
-    matches!(
-        error,
+/// Returns `true` for a result that clients handle themselves, or that has another log line.
+fn is_routine(api: ApiKey, error: ErrorCode) -> bool {
+    match error {
         ErrorCode::NONE
-            | ErrorCode::NOT_LEADER_OR_FOLLOWER
-            | ErrorCode::CONCURRENT_TRANSACTIONS
-            | ErrorCode::DUPLICATE_SEQUENCE_NUMBER
-    )
+        | ErrorCode::NOT_LEADER_OR_FOLLOWER
+        | ErrorCode::CONCURRENT_TRANSACTIONS
+        | ErrorCode::DUPLICATE_SEQUENCE_NUMBER
+        | ErrorCode::REBALANCE_IN_PROGRESS
+        | ErrorCode::MEMBER_ID_REQUIRED
+        | ErrorCode::STALE_MEMBER_EPOCH
+        | ErrorCode::UNKNOWN_SUBSCRIPTION_ID
+        // Applications and tools use these to find out what exists.
+        | ErrorCode::TOPIC_ALREADY_EXISTS
+        | ErrorCode::GROUP_ID_NOT_FOUND
+        | ErrorCode::TRANSACTIONAL_ID_NOT_FOUND
+        | ErrorCode::RESOURCE_NOT_FOUND
+        | ErrorCode::SECURITY_DISABLED
+        // Logins and the audit log have their own lines.
+        | ErrorCode::SASL_AUTHENTICATION_FAILED
+        | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+        | ErrorCode::GROUP_AUTHORIZATION_FAILED
+        | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => true,
+        ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::CORRUPT_MESSAGE => false,
+        // A producer drops its records if the retries outlast its delivery timeout.
+        error => error.is_retriable() && api != ApiKey::Produce,
+    }
+}
+
+/// Returns the message of the first item that has failed with `code`, for the APIs whose messages explain more
+/// than their codes.
+fn error_message(response: &ResponseKind, code: i16) -> Option<String> {
+    macro_rules! of_item {
+        ($items:expr, $name:ident) => {{
+            let item = $items.find(|item| item.error_code == code)?;
+            Some(format!("{}: {}", item.$name, item.error_message.as_deref()?))
+        }};
+    }
+    // A message about a broker config may quote a secret.
+    let broker = ConfigResourceType::Broker.id();
+    match response {
+        ResponseKind::CreateTopics(body) => of_item!(body.topics.iter(), name),
+        ResponseKind::CreatePartitions(body) => of_item!(body.results.iter(), name),
+        ResponseKind::AlterConfigs(body) => {
+            of_item!(body.responses.iter().filter(|it| it.resource_type != broker), resource_name)
+        }
+        ResponseKind::IncrementalAlterConfigs(body) => {
+            of_item!(body.responses.iter().filter(|it| it.resource_type != broker), resource_name)
+        }
+        ResponseKind::ConsumerGroupHeartbeat(body) => body.error_message.clone(),
+        ResponseKind::ShareGroupHeartbeat(body) => body.error_message.clone(),
+        ResponseKind::StreamsGroupHeartbeat(body) => body.error_message.clone(),
+        ResponseKind::UpdateFeatures(body) => body.error_message.clone(),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

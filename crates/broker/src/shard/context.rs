@@ -30,6 +30,7 @@ use crate::security::access::Access;
 use crate::security::authorizer::Authorizer;
 use crate::shard::rpc::Rpc;
 use crate::shard::rpc::fan_out::{CoordinatorRequest, SubResponse};
+use crate::shard::rpc::fetch::TopicKey;
 use crate::shard::rpc::outbound::OutboundRequestKind;
 use topic_creation::TopicCreation;
 
@@ -112,6 +113,17 @@ impl ShardContext {
         match self.image.topics.partition(id) {
             Some(_) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        }
+    }
+
+    /// Returns the name of a requested partition, for the log. It has the topic id if that is unknown.
+    pub fn partition_name(&self, topic: &TopicKey, partition: i32) -> String {
+        match topic {
+            TopicKey::Name(name) => format!("{name}-{partition}"),
+            TopicKey::Id(id) => match self.image.topics.by_id(*id) {
+                Some(topic) => format!("{}-{partition}", topic.name),
+                None => format!("{id}-{partition}"),
+            },
         }
     }
 

@@ -15,6 +15,7 @@ use super::fetch_session::FetchContext;
 use super::metadata::{self, LeaderEndpoint};
 use crate::metrics::TopicCounters;
 use crate::request::RequestOrigin;
+use crate::request::rejection_log::Cause;
 use crate::request::response::{FrameWriter, ResponseSink};
 use crate::shard::context::ShardContext;
 use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, ReaderKind};
@@ -69,6 +70,13 @@ pub(super) fn encode(
         sessions.report(session, &target.topic, target.partition, fetched.reported())
     });
     let listed: Vec<(&FetchTarget, Fetched)> = listed.collect();
+    if let Some((target, failed)) = listed.iter().find(|(_, fetched)| fetched.partition.error_code != 0) {
+        let cause = || Cause {
+            partition: Some(apis.cx.partition_name(&target.topic, target.partition)),
+            reason: None,
+        };
+        apis.cx.rejections.record(context, failed.partition.error_code.into(), cause);
+    }
     let codes = listed.iter().map(|(_, fetched)| fetched.partition.error_code);
     apis.cx.metrics.requests.count_errors(ApiKey::Fetch, [ErrorCode::NONE.0].into_iter().chain(codes));
     let leaders = listed.iter().map(|(_, fetched)| fetched.partition.current_leader.leader_id);

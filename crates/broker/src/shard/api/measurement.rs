@@ -15,10 +15,11 @@ use ottla_protocol::wire::Reader;
 
 use super::ApiState;
 use super::delayed::DelayedOperation;
-use crate::metrics::{PurgatorySizes, RequestKind, RequestMetrics};
+use crate::metrics::{PurgatorySizes, RequestKind};
 use crate::request::error_codes::error_codes;
 use crate::request::response::{Dispatch, ResponseSink};
-use crate::request::{ConnectionId, RequestId};
+use crate::request::{ConnectionId, RequestContext, RequestId};
+use crate::shard::context::ShardContext;
 
 /// Maximum size in bytes of a response that is decoded for its error codes. Decoding a larger one would
 /// occupy the shard for too long.
@@ -33,11 +34,12 @@ pub(crate) struct MeasuredRequests {
     deferred: BTreeMap<RequestId, (MeasuredRequest, Monotonic, Duration)>,
 }
 
-#[derive(Clone, Copy)]
 pub(super) struct MeasuredRequest {
     pub kind: RequestKind,
     pub version: i16,
     pub is_counted_by_handler: bool,
+    /// The sender, if an error in the decoded response is to be logged.
+    pub context: Option<Box<RequestContext>>,
 }
 
 impl MeasuredRequests {
@@ -45,32 +47,32 @@ impl MeasuredRequests {
     /// deferred. Its response starts at index `start` of the sink's bytes.
     pub fn on_dispatched(
         &mut self,
-        metrics: &mut RequestMetrics,
+        cx: &mut ShardContext,
         (id, dispatch): (RequestId, Dispatch),
         (sink, start): (&ResponseSink, usize),
         local_time: Duration,
         now: Monotonic,
     ) {
         let Some(request) = self.current.take() else { return };
-        *metrics.kind_mut(request.kind).versions.entry(request.version).or_default() += 1;
+        *cx.metrics.requests.kind_mut(request.kind).versions.entry(request.version).or_default() += 1;
         if dispatch == Dispatch::Deferred {
             self.deferred.insert(id, (request, now, local_time));
         } else {
-            request.complete(metrics, (sink, start), (local_time, Duration::ZERO), now);
+            request.complete(cx, (sink, start), (local_time, Duration::ZERO), now);
         }
     }
 
     /// Completes a request whose response was deferred.
     pub fn on_response(
         &mut self,
-        metrics: &mut RequestMetrics,
+        cx: &mut ShardContext,
         id: RequestId,
         response: &ResponseSink,
         now: Monotonic,
     ) {
         if let Some((request, started_at, local_time)) = self.deferred.remove(&id) {
             let remote_time = now.since(started_at).saturating_sub(local_time);
-            request.complete(metrics, (response, 0), (local_time, remote_time), now);
+            request.complete(cx, (response, 0), (local_time, remote_time), now);
         }
     }
 
@@ -83,12 +85,12 @@ impl MeasuredRequests {
 impl MeasuredRequest {
     fn complete(
         self,
-        metrics: &mut RequestMetrics,
+        cx: &mut ShardContext,
         (sink, start): (&ResponseSink, usize),
         (local_time, remote_time): (Duration, Duration),
         now: Monotonic,
     ) {
-        let times = metrics.kind_mut(self.kind);
+        let times = cx.metrics.requests.kind_mut(self.kind);
         times.total_time.record(local_time.saturating_add(remote_time));
         times.local_time.record(local_time);
         times.remote_time.record(remote_time);
@@ -96,12 +98,16 @@ impl MeasuredRequest {
         if !self.is_counted_by_handler
             && let Some(response) = sink.bytes.get(start..).and_then(|frame| self.decode(frame))
         {
-            metrics.count_errors(self.kind.api, error_codes(&response, self.version));
+            let codes = error_codes(&response, self.version);
+            if let Some(context) = &self.context {
+                cx.rejections.record_response(context, &response, &codes);
+            }
+            cx.metrics.requests.count_errors(self.kind.api, codes);
         }
     }
 
     /// Decodes a response frame. Returns `None` if it is large, or if parts of it are in files.
-    fn decode(self, frame: &[u8]) -> Option<ResponseKind> {
+    fn decode(&self, frame: &[u8]) -> Option<ResponseKind> {
         let (size, frame) = frame.split_first_chunk::<FRAME_LENGTH_SIZE>()?;
         if frame.len() > DECODED_SIZE_MAX || frame.len() != u32::from_be_bytes(*size) as usize {
             return None;
@@ -114,7 +120,12 @@ impl MeasuredRequest {
     /// Returns the request for an ApiVersions of an unknown version. As in Kafka it counts as version 0, in
     /// which its response is encoded.
     pub fn of_unknown_version() -> Self {
-        Self { kind: RequestKind::of(ApiKey::ApiVersions), version: 0, is_counted_by_handler: false }
+        Self {
+            kind: RequestKind::of(ApiKey::ApiVersions),
+            version: 0,
+            is_counted_by_handler: false,
+            context: None,
+        }
     }
 }
 

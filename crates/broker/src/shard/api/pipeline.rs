@@ -130,11 +130,15 @@ fn run_stages(
     // Measure.
     let is_from_follower = head.api_key == ApiKey::Fetch
         && (listener == Listener::Controller || body.as_fetch(head.api_version)?.replica_id >= 0);
+    let is_counted_by_handler = !matches!(authorization, Authorization::Denied(_))
+        && matches!(handler, Handler::Shard(ShardApi::Produce | ShardApi::Fetch | ShardApi::Metadata));
     apis.state.measured.current = Some(MeasuredRequest {
         kind: RequestKind { api: head.api_key, is_from_follower },
         version: head.api_version,
-        is_counted_by_handler: !matches!(authorization, Authorization::Denied(_))
-            && matches!(handler, Handler::Shard(ShardApi::Produce | ShardApi::Fetch | ShardApi::Metadata)),
+        is_counted_by_handler,
+        // On a controller listener, the sender is a node that logs the rejection itself.
+        context: (!is_counted_by_handler && listener == Listener::Broker)
+            .then(|| origin.context.clone().into()),
     });
     // The only request that changes the state of its connection, to which handlers have no access.
     if head.api_key == ApiKey::OttlaImpersonate && authorization == Authorization::Allowed {

@@ -550,10 +550,6 @@ fn respond(cx: &mut ShardContext, delayed: DelayedProduce) {
 impl Outcome {
     /// Describes the error of a failed outcome for the log.
     fn cause(&self, cx: &ShardContext) -> Cause {
-        let topic = match &self.topic {
-            TopicKey::Name(name) => name.to_string(),
-            TopicKey::Id(id) => cx.image.topics.by_id(*id).map_or(id.to_string(), |it| it.name.to_string()),
-        };
         let reason = self.response.error_message.clone().or_else(|| {
             Some(match ErrorCode::from(self.response.error_code) {
                 ErrorCode::MESSAGE_TOO_LARGE => "the batch exceeds the topic's max.message.bytes".to_owned(),
@@ -564,7 +560,7 @@ impl Outcome {
                 _ => return None,
             })
         });
-        Cause { partition: Some(format!("{topic}-{}", self.id.partition)), reason }
+        Cause { partition: Some(cx.partition_name(&self.topic, self.id.partition)), reason }
     }
 
     fn fail(&mut self, error: ErrorCode) {

@@ -180,7 +180,7 @@ async fn missing_offsets_topic_is_logged_once_with_its_remedy() {
 }
 
 #[tokio::test]
-async fn rejected_produce_is_logged_once_and_client_id_cannot_forge_a_line() {
+async fn rejected_requests_are_logged_once_and_client_id_cannot_forge_a_line() {
     let mut node = Server::new(2);
     node.start().await;
     let client = Client::builder(node.address()).client_id("app\nERROR forged").connect().await.unwrap();
@@ -195,6 +195,10 @@ async fn rejected_produce_is_logged_once_and_client_id_cannot_forge_a_line() {
     );
     assert!((1..5).contains(&lines(&node, &[rejected, "max.message.bytes"]).len()));
     assert!(!node.output().contains("\nERROR"));
+
+    client.admin().create_topic(&NewTopic::new("wide").replication_factor(5)).await.unwrap_err();
+    let rejected = "request rejected api=CreateTopics error=INVALID_REPLICATION_FACTOR";
+    wait_for_line(&node, &[rejected, r#"client_id="app"#, r#"reason="wide: "#]).await;
 }
 
 #[tokio::test]
