@@ -4,6 +4,7 @@ The tests mount tmpfs file systems, which requires root, and inject sync failure
 either is unavailable. Apache Kafka is not expected to pass all of them.
 """
 
+import json
 import os
 import shutil
 import subprocess
@@ -187,6 +188,27 @@ def test_nearly_full_disk_rejects_writes_to_keep_reserve(options):
 def test_completely_full_disk_rejects_only_writes(options):
     with Harness(options, "full", [128 * MIB]) as env:
         assert_rejects_writes_while_full(env, 0)
+
+
+def test_diagnosis_forecasts_full_disk_and_clears(options):
+    with Harness(options, "forecast", [128 * MIB], {"ottla.monitor.interval.ms": "100"}) as env:
+        env.topic()
+
+        def kinds():
+            command = [paths.ottla_binary(), "diagnose", "--json", "--bootstrap-server", env.node.address]
+            output = subprocess.run(command, capture_output=True, check=False).stdout
+            return {finding["kind"] for finding in json.loads(output)["findings"]} - {"single_node"}
+
+        def is_forecast():
+            assert env.produce(b"x" * 300_000)[0] == 0, "the disk was full before the forecast"
+            return kinds() == {"disk_filling"}
+
+        eventually("a steady writer causes a forecast", is_forecast, 60)
+        eventually("the forecast ends with the writes", lambda: not kinds())
+        env.disks[0].fill(MIB)
+        eventually("the disk is full", lambda: kinds() == {"disk_full"})
+        env.disks[0].empty()
+        eventually("the finding clears", lambda: not kinds())
 
 
 def test_read_only_disk_takes_only_its_partitions_offline(options):

@@ -75,7 +75,7 @@ fn probe(url: &str, endpoint: &Endpoint) -> Health {
                 format!("{url} returned status {status} without a result; check the port and the scheme")
             }
         },
-        Err(error) => format!("no response from {url}: {error}; a secured node needs --tls-ca or --insecure"),
+        Err(error) => format!("no response from {url}: {error}"),
     };
     Health::from_iter([Reason::new("unreachable", message)])
 }

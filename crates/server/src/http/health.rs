@@ -90,13 +90,11 @@ fn start_check(monitor: Arc<Monitor>) -> watch::Receiver<Option<(Instant, Health
     check
 }
 
-/// Returns `true` if clients need a login or an ACL to see the names of topics.
+/// Returns `true` if clients may need a login or an ACL to see the names of topics.
 fn is_secured(monitor: &Monitor) -> bool {
     let config = &monitor.sources.config;
-    let mut listeners = config.node.advertised_listeners.iter();
-    config.authorizer.is_enabled
-        || listeners
-            .any(|it| monitor.sources.security.protocol(&it.name) != Some(SecurityProtocol::PLAINTEXT))
+    let mut protocols = config.node.listeners.iter().map(|listener| listener.security_protocol);
+    config.authorizer.is_enabled || protocols.any(|protocol| protocol != SecurityProtocol::PLAINTEXT)
 }
 
 fn stopping() -> Health {

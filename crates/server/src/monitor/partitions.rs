@@ -1,7 +1,7 @@
 //! The replicas and disks of this node, and the replication state of the cluster.
 //!
-//! Offsets and sizes come from the latest sample. Leaders and ISRs come from the current metadata image, which
-//! is scanned only when a query or a scrape needs it.
+//! Offsets and sizes come from the latest sample. Leaders and ISRs come from the current metadata image,
+//! which is scanned only when a query or a scrape needs it.
 
 pub(crate) mod affected;
 mod disks;

@@ -1,6 +1,7 @@
 //! The health probes and `ottla health`.
 
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use ottla_client::{NewTopic, TopicPartition};
 use ottla_console::Cluster;
@@ -50,7 +51,8 @@ async fn command_reports_each_probe_of_a_single_node_in_its_exit_code() {
 
     node.client().await.admin().create_topic(&NewTopic::new("orders").partitions(7)).await.unwrap();
     let expected = "not safe to stop\n  the quorum needs 1 of 1 voter, and 0 would remain\n  \
-                    7 partitions would go offline: orders-0, orders-1, orders-2, orders-3, orders-4 and 2 more\n";
+                    7 partitions would go offline: orders-0, orders-1, orders-2, orders-3, orders-4 \
+                    and 2 more\n";
     assert_eq!(shell.run("health --safe-to-stop", ""), Err(expected.into()));
     shell.fails("health --live --ready", "cannot be used with");
     shell.fails("health --url ftp://localhost", "must start with http:// or https://");
@@ -58,22 +60,53 @@ async fn command_reports_each_probe_of_a_single_node_in_its_exit_code() {
 }
 
 #[tokio::test]
-async fn secured_node_is_probed_over_tls_without_login_and_names_no_topic() {
-    let (mut node, http) = with_http(node());
-    node.arguments.extend([
-        "--controller-listen".into(),
-        format!("127.0.0.1:{}", free_ports()),
-        "--secure".into(),
-    ]);
-    node.start().await;
-    let admin = Shell::default().with("OTTLA_COMMAND_CONFIG", node.path("data/client.properties").display());
+async fn secured_node_is_probed_without_login_and_names_no_topic() {
+    let secure = |mut node: Server, port: u16| {
+        node.arguments.extend(["--controller-listen".into(), format!("127.0.0.1:{port}"), "--secure".into()]);
+        node
+    };
+    let ((first, http), port) = (with_http(node()), free_ports());
+    let mut first = secure(first, port);
+    first.start().await;
+    let admin = Shell::default().with("OTTLA_COMMAND_CONFIG", first.path("data/client.properties").display());
     admin.run("topic create salaries", "").unwrap();
     let shell = Shell::default().with("OTTLA_HTTP_URL", &http.address);
-    shell.run(&format!("health --tls-ca {}", node.path("data/ottla-ca.pem").display()), "").unwrap();
-    shell.fails("health", "not ready");
+    shell.run("health", "").unwrap();
+    shell.run(&format!("health --tls-ca {}", first.path("data/ottla-ca.pem").display()), "").unwrap();
     shell.fails(&format!("health --url https://{}", http.address), "certificate");
     shell.fails("health --tls-ca /no/such/file", "invalid --tls-ca");
     shell.fails("health --insecure --safe-to-stop", "1 partition would go offline\n");
+
+    // The second node needs its own credentials to describe the quorum.
+    let (second, http) = with_http(node());
+    let mut second = secure(second, free_ports());
+    let (seed, file) = (format!("localhost:{}", port + 1), first.path("data/ottla-join.pem"));
+    second.arguments.extend(["--join".into(), seed, "--join-file".into(), file.display().to_string()]);
+    second.start().await;
+    wait_for(&http, "/safe-to-stop", &["quorum_majority"]).await;
+}
+
+#[tokio::test]
+async fn flood_of_probes_sends_few_requests_to_the_controller() {
+    let [mut first, mut second] = [node(), node()];
+    first.start().await;
+    second.arguments.extend(["--join".into(), first.address()]);
+    second.start().await;
+    let request_count = async || -> u128 {
+        let text = first.http().get("/metrics").await.body;
+        let prefix = "kafka_network_requestmetrics_requests_total{request=\"DescribeQuorum\"";
+        let lines = text.lines().filter(|line| line.starts_with(prefix));
+        lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u128>().unwrap()).sum()
+    };
+    let http = second.http();
+    wait_for(&http, "/safe-to-stop", &["quorum_majority"]).await;
+    let (started, before) = (Instant::now(), request_count().await);
+    while started.elapsed() < Duration::from_secs(1) {
+        let probe = || http.get("/safe-to-stop");
+        tokio::join!(probe(), probe(), probe(), probe());
+    }
+    let count = request_count().await - before;
+    assert!(before > 0 && count <= started.elapsed().as_millis() / 250 + 2, "{count} after {before}");
 }
 
 #[tokio::test]

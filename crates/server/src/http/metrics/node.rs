@@ -1,11 +1,11 @@
 //! The series of the control plane and of the process.
 
-use ottla_broker::node::status::NodeState;
 use ottla_protocol::types::BrokerId;
 use rustix::process::{Resource, getrlimit};
 
 use super::{Metric, Writer};
 use crate::monitor::counters::Reading;
+use crate::monitor::health::broker_state;
 use crate::monitor::{Monitor, process};
 
 /// Adds the series of `now`. Quantiles and rates cover the time since `window_start`.
@@ -37,17 +37,6 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     }
     write_quorum(out, now, window_start);
     write_process(out, monitor);
-}
-
-/// Returns the number of Kafka's `BrokerState`, in which a fenced broker is still running.
-fn broker_state(state: NodeState) -> u8 {
-    match state {
-        NodeState::Starting => 1,
-        NodeState::Recovering => 2,
-        NodeState::Running | NodeState::Fenced => 3,
-        NodeState::ControlledShutdown => 6,
-        NodeState::Stopping => 7,
-    }
 }
 
 fn write_quorum(out: &mut Writer, now: &Reading, window_start: &Reading) {

@@ -25,9 +25,9 @@ const OUTAGES: [Outage; 2] = [
         kind: "offline_partitions",
         applies: |partition| partition.is_offline(),
         problem: "Reads and writes fail, because there is no leader",
-        remedy: "Start the brokers that hold these replicas, or repair their disks. If their data is lost for \
-                 good, `unclean.leader.election.enable=true` on the topic elects another replica, which may \
-                 lack acknowledged records.",
+        remedy: "Start the brokers that hold these replicas, or repair their disks. If their data is lost \
+                 for good, `unclean.leader.election.enable=true` on the topic elects another replica, which \
+                 may lack acknowledged records.",
     },
     Outage {
         kind: "under_min_isr",

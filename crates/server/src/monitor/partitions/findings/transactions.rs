@@ -41,8 +41,8 @@ pub(super) fn hung(
         let (producer, offset) = (state.producer_id.0, state.first_offset.0);
         let age = duration(now.since(transaction.first_seen).as_secs_f64());
         let evidence = format!(
-            "Producer {producer} has had a transaction open in {name}-{index} for at least {age}. It starts at \
-             offset {offset}, and holds back {}.",
+            "Producer {producer} has had a transaction open in {name}-{index} for at least {age}. It starts \
+             at offset {offset}, and holds back {}.",
             plural(replica.log.high_watermark.0.saturating_sub(offset).max(0), "record"),
         );
         let subject = Subject::Topic(name.to_string());
@@ -54,11 +54,11 @@ pub(super) fn hung(
                 kind: "hung_transaction".to_owned(),
                 severity: if is_overdue(transaction) { Severity::Critical } else { Severity::Warning },
                 subject,
-                summary: format!("An open transaction has blocked read_committed consumers of {name} for {age}."),
+                summary: format!("A transaction has blocked read_committed consumers of {name} for {age}."),
                 evidence: vec![evidence],
                 remedy: format!(
-                    "`ottla txn list --producer-id {producer}` shows the producer's transactional id. If that \
-                     transaction is ongoing, restart the application, which aborts it. Otherwise run \
+                    "`ottla txn list --producer-id {producer}` shows the producer's transactional id. If \
+                     that transaction is ongoing, restart the application, which aborts it. Otherwise run \
                      `ottla txn abort {name} --partition {index} --start-offset {offset}`."
                 ),
             });
