@@ -358,8 +358,14 @@ impl Joiner<'_> {
     fn log_wait(&mut self, reason: &str) {
         // The first probes of a healthy start complete within a moment, and are not worth a message.
         let waited = self.log_origin.elapsed();
-        if waited >= RETRY_INTERVAL && self.wait_log.allow(Monotonic(0) + waited).is_some() {
-            tracing::warn!(reason, "waiting for the cluster");
+        if waited < RETRY_INTERVAL {
+            return;
+        }
+        // Seeds rarely start at the same moment, so only a repeated message is a warning.
+        match self.wait_log.allow(Monotonic(0) + waited) {
+            Some(0) => tracing::info!(reason, "waiting for the cluster"),
+            Some(_) => tracing::warn!(reason, "waiting for the cluster"),
+            None => {}
         }
     }
 }

@@ -24,19 +24,22 @@ impl Node {
         // In single-node mode the local broker sends no heartbeats, and is alive as long as this process.
         let local_broker = self.controller_channel.is_none().then_some(self.identity.node_id);
         let failure_detector = std::mem::take(&mut self.failure_detector);
-        let changed = self.decide_mut(request, |controller, next_offset, body: &BrokerRegistrationRequest, context| {
-            let id = BrokerId(body.broker_id);
-            cluster_id = Some(body.cluster_id.clone());
-            if local_broker == Some(id) {
-                controller.broker_registered(id, now);
-            } else if !failure_detector.is_connected(id) && controller.is_restart_with_same_directory(body) {
-                tracing::info!(broker = %id, "broker restarted with the same directories; ending its previous session");
-                controller.end_session(id);
-            }
-            let outcome = controller.register_broker(body, next_offset, context);
-            registered = (outcome.response.error_code == 0).then_some(id);
-            outcome
-        });
+        let changed =
+            self.decide_mut(request, |controller, next_offset, body: &BrokerRegistrationRequest, context| {
+                let id = BrokerId(body.broker_id);
+                cluster_id = Some(body.cluster_id.clone());
+                if local_broker == Some(id) {
+                    controller.broker_registered(id, now);
+                } else if !failure_detector.is_connected(id)
+                    && controller.is_restart_with_same_directory(body)
+                {
+                    tracing::debug!(broker = %id, "broker restarted; ending its previous session");
+                    controller.end_session(id);
+                }
+                let outcome = controller.register_broker(body, next_offset, context);
+                registered = (outcome.response.error_code == 0).then_some(id);
+                outcome
+            });
         self.failure_detector = failure_detector;
         changed?;
         self.control().metadata_log.mismatches.check_request(&origin, cluster_id.as_deref(), now);

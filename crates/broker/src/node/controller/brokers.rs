@@ -137,7 +137,11 @@ impl Node {
             to,
             channel: PeerChannel::Lifecycle,
             id: id_base + u64::from(id.0.unsigned_abs()) + endpoint * ENDPOINT_ID_STEP,
-            body: PeerBody::new(ApiVersionsRequest::default()),
+            body: PeerBody::new(ApiVersionsRequest {
+                client_software_name: "ottla".to_owned(),
+                client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+                ..Default::default()
+            }),
             timeout: PROBE_TIMEOUT,
         }));
         true

@@ -48,7 +48,7 @@ fn log_broker(old: Option<&BrokerRegistration>, new: &BrokerRegistration) {
         }
     }
     if same.is_none() {
-        let (listeners, rack) = (listeners(&new.endpoints), new.rack.as_deref());
+        let (listeners, rack) = (listeners(&new.endpoints), new.rack.as_deref().filter(|it| !it.is_empty()));
         info!(target: TARGET, %broker, epoch = new.epoch.0, listeners, rack, "broker registered");
     }
     if !new.fenced && same.is_none_or(|old| old.fenced) {

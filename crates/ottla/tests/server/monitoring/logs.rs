@@ -82,6 +82,7 @@ async fn frozen_node_is_logged_by_all_nodes_with_topic_names() {
     wait_for_line(other, &["INFO", "broker fenced: it has shut down"]).await;
     restarted.start().await;
     assert_eq!(lines(restarted, &["topic created"]), [""; 0]);
+    assert_eq!(lines(other, &["request rejected"]), [""; 0]);
 }
 
 #[tokio::test]
