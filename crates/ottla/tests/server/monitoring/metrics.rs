@@ -277,6 +277,26 @@ async fn large_scrapes_are_complete_when_they_overlap_and_partition_series_can_b
 }
 
 #[tokio::test]
+async fn blocked_shard_keeps_its_previous_counts_and_is_not_idle() {
+    let mut node = node(1);
+    node.start().await;
+    let client = node.client().await;
+    let (sent, _) = produce_and_fetch(&client, create(&client, 1).await, 0).await;
+    let bytes_in = ["", "{topic=\"orders\"}"].map(|labels| format!("{TRAFFIC}_bytesin_total{labels}"));
+    let has_bytes = |it: &Scrape| bytes_in.iter().all(|series| it.get(series) == Some(sent));
+    Scrape::when(&node, "/metrics", "the bytes are counted", has_bytes).await;
+
+    // Opening a named pipe blocks, like a read from a disk that hangs.
+    let pipe = node.path("data/blocked-0/partition.metadata");
+    std::fs::create_dir(pipe.parent().unwrap()).unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    tokio::spawn(async move { client.admin().create_topic(&NewTopic::new("blocked")).await });
+    let idle = "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent";
+    let scrape = Scrape::when(&node, "/metrics", "the shard is busy", |it| it.get(idle) == Some(0.0)).await;
+    assert!(has_bytes(&scrape) && has_bytes(&Scrape::of(&node, "/metrics").await));
+}
+
+#[tokio::test]
 async fn controller_only_node_serves_the_metrics_of_the_quorum_and_none_of_a_broker() {
     let node = node(1).set("process.roles", "controller");
     let listeners = format!("CONTROLLER://127.0.0.1:{}", node.port + 1);
