@@ -62,6 +62,8 @@ pub struct QuorumStatus {
     pub high_watermark: Option<Offset>,
     /// The end offset of the local metadata log.
     pub log_end_offset: Offset,
+    /// The last contact with a leader, if this node has caught up with the log since its start.
+    pub leader_contact_at: Option<Monotonic>,
     /// The voters, ordered by id.
     pub voters: Vec<VoterStatus>,
 }
@@ -206,6 +208,10 @@ impl Node {
             voted_for: quorum.election().voted.map(|voted| voted.id),
             high_watermark: quorum.high_watermark(),
             log_end_offset,
+            leader_contact_at: quorum
+                .last_leader_contact()
+                .map(|(_, at)| at)
+                .filter(|_| quorum.is_caught_up()),
             voters: quorum.membership().voters().ids().map(voter).collect(),
         }
     }

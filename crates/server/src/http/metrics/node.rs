@@ -1,5 +1,6 @@
 //! The series of the control plane and of the process.
 
+use ottla_broker::node::status::NodeStatus;
 use ottla_protocol::types::BrokerId;
 use rustix::process::{Resource, getrlimit};
 
@@ -11,8 +12,7 @@ use crate::monitor::{Monitor, process};
 /// Adds the series of `now`. Quantiles and rates cover the time since `window_start`.
 pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_start: &Reading) {
     let (status, roles) = (&now.control_plane.status, monitor.sources.config.node.roles);
-    let applied_at = status.last_applied_at.unwrap_or(monitor.traffic.started_at);
-    let lag_ms = monitor.sources.clock.now().wall.0.saturating_sub(applied_at.0).max(0);
+    let lag_ms = metadata_lag_ms(monitor, status);
     if roles.broker {
         out.add(Metric::BrokerState, &[], broker_state(status.state));
         out.add(Metric::BrokerMetadataLagMs, &[], lag_ms);
@@ -24,8 +24,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         let (now, start) = (&now.control_plane, &window_start.control_plane);
         out.add(Metric::ActiveControllerCount, &[], u8::from(status.is_active_controller));
         out.add(Metric::MetadataErrorCount, &[], 0);
-        // As in Kafka, the active controller has no lag, however old its last record is.
-        out.add(Metric::LastAppliedRecordLagMs, &[], if status.is_active_controller { 0 } else { lag_ms });
+        out.add(Metric::LastAppliedRecordLagMs, &[], lag_ms);
         out.add(Metric::UncleanLeaderElections, &[], status.counters.unclean_elections);
         out.add_quantiles(Metric::EventQueueTimeMs, &[], &now.queue_time, &start.queue_time);
         out.add_quantiles(
@@ -37,6 +36,20 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     }
     write_quorum(out, now, window_start);
     write_process(out, monitor);
+}
+
+/// Returns the age of the node's metadata. Kafka reports the age of the last record, and writes a no-op
+/// record twice a second. Ottla writes none, so a response from the leader counts as such a record.
+fn metadata_lag_ms(monitor: &Monitor, status: &NodeStatus) -> u128 {
+    let now = monitor.sources.clock.now();
+    match status.quorum.leader_contact_at {
+        _ if status.is_active_controller => 0,
+        Some(contact) => now.mono.since(contact).as_millis(),
+        None => {
+            let applied_at = status.last_applied_at.unwrap_or(monitor.traffic.started_at);
+            u128::try_from(now.wall.0.saturating_sub(applied_at.0)).unwrap_or(0)
+        }
+    }
 }
 
 fn write_quorum(out: &mut Writer, now: &Reading, window_start: &Reading) {

@@ -58,8 +58,8 @@ metrics! {
             "Received requests. Fetch is also counted as FetchConsumer or FetchFollower.";
         Errors: Counter "kafka_network_requestmetrics_errors_total" ["request", "error"]
             "kafka.network:type=RequestMetrics,name=ErrorsPerSec"
-            "Error codes in responses, including NONE. Responses above 128 KiB count only for Produce, Fetch, \
-             ShareFetch and Metadata.";
+            "Error codes in responses, including NONE. Responses above 128 KiB count only for Produce, \
+             Fetch, ShareFetch and Metadata.";
         TotalTimeMs: Quantiles "kafka_network_requestmetrics_totaltimems" ["request"]
             "kafka.network:type=RequestMetrics,name=TotalTimeMs"
             "Time from the start of a request to its response.";
@@ -285,7 +285,8 @@ metrics! {
             "Always 0, because a record that cannot be applied ends the process.";
         LastAppliedRecordLagMs: Gauge "kafka_controller_kafkacontroller_lastappliedrecordlagms" []
             "kafka.controller:type=KafkaController,name=LastAppliedRecordLagMs"
-            "Age of the last metadata record that this controller has applied, or 0 if it is active.";
+            "Time since the last contact with the quorum's leader, or 0 on the leader. Before the node has \
+             caught up, the age of its last metadata record.";
         UncleanLeaderElections: Counter "kafka_controller_controllerstats_uncleanleaderelections_total" []
             "kafka.controller:type=ControllerStats,name=UncleanLeaderElectionsPerSec"
             "Unclean leader elections by this controller.";
@@ -340,7 +341,8 @@ metrics! {
             "Responses to this node's quorum requests.";
         BrokerMetadataLagMs: Gauge "kafka_server_brokermetadatametrics_last_applied_record_lag_ms" []
             "kafka.server:type=broker-metadata-metrics"
-            "Age of the last metadata record that this broker has applied.";
+            "Time since the last contact with the quorum's leader, or 0 on the leader. Before the node has \
+             caught up, the age of its last metadata record.";
         BrokerMetadataApplyErrors: Gauge "kafka_server_brokermetadatametrics_metadata_apply_error_count" []
             "kafka.server:type=broker-metadata-metrics"
             "Always 0, because a record that cannot be applied ends the process.";

@@ -35,7 +35,7 @@ impl Partitions {
         if sources.config.node.roles.controller {
             write_controller(replication, out);
         }
-        if status.is_active_controller {
+        if out.has_controller_series {
             write_cluster(sources, replication, out);
         }
         if holds_session(&status, now) {
