@@ -106,6 +106,7 @@ impl Clients {
     }
 
     pub fn write_metrics(&self, _: &Monitor, out: &mut Writer) {
+        use ottla_broker::image::ClientQuotaType::{ControllerMutation, Fetch, Produce, Request};
         let state = self.lock();
         for (shard, counts) in &state.software {
             for ((listener, software), count) in counts {
@@ -122,7 +123,9 @@ impl Clients {
             &[],
             clients().filter(|client| client.throttling().is_some()).count(),
         );
-        for (quota_type, time) in &state.table.throttle_times {
+        // The series start at 0, because `rate` misses the increase that creates one.
+        for quota_type in [Produce, Fetch, Request, ControllerMutation] {
+            let time = state.table.throttle_times.get(&quota_type).copied().unwrap_or_default();
             out.add(Metric::ClientThrottleTime, &[&quota_type.key()], time.as_secs_f64());
         }
         let instance_count: usize = state.table.iter().map(|client| client.instance_count()).sum();

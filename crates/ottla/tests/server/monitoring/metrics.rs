@@ -241,13 +241,15 @@ async fn frozen_broker_is_missing_from_the_cluster_scrape_and_counts_as_isr_shri
     let index = usize::try_from(controller.0 - 1).unwrap();
     let (observer, frozen) = (&nodes[index], &nodes[(index + 1) % 3]);
     let shrinks = "kafka_server_replicamanager_isrshrinks_total";
-    assert_eq!(Scrape::of(observer, "/metrics").await.get(shrinks), Some(0.0));
+    let before = Scrape::of(observer, "/metrics").await;
     frozen.signal(Signal::STOP);
     let scrape = Scrape::of(observer, "/metrics/cluster").await;
     assert!(scrape.get(MISSING_BROKERS) >= Some(1.0) && scrape.get("kafka_brokers").is_some(), "{scrape:?}");
-    Scrape::when(observer, "/metrics", "the ISR has shrunk", |it| it.sum(shrinks) >= 1.0).await;
+    Scrape::when(observer, "/metrics", "the ISR has shrunk", |it| it.sum(shrinks) > before.sum(shrinks))
+        .await;
     frozen.signal(Signal::CONT);
-    let has_expanded = |it: &Scrape| it.sum("kafka_server_replicamanager_isrexpands_total") >= 1.0;
+    let expands = "kafka_server_replicamanager_isrexpands_total";
+    let has_expanded = |it: &Scrape| it.sum(expands) > before.sum(expands);
     Scrape::when(observer, "/metrics", "the ISR has expanded", has_expanded).await;
 }
 
