@@ -205,9 +205,10 @@ fn pages_of_any_size_have_each_member_and_offset_once() {
 #[test]
 fn assignments_of_all_kinds_expand_to_partitions() {
     let mut world = World::new();
-    let commands = "config streams_delay=0s delay=0s; topics t=2 in=2; beat a epoch=0 topics=t group=consumer; \
-        stream a epoch=0 group=streams; share-beat a epoch=0 group=share; states; after 1s; \
-        share-beat a epoch=2 group=share; join c v3 group=classic; after 1s; sync c1 gen=1 c1=consumer:t:1 group=classic";
+    let commands = "config streams_delay=0s delay=0s; topics t=2 in=2; beat a epoch=0 topics=t \
+        group=consumer; stream a epoch=0 group=streams; share-beat a epoch=0 group=share; states; after 1s; \
+        share-beat a epoch=2 group=share; join c v3 group=classic; after 1s; sync c1 gen=1 c1=consumer:t:1 \
+        group=classic";
     commands.split("; ").for_each(|command| drop(world.run(command)));
     let image = world.image();
     let shown = pages(&mut world, 1_000).concat().into_iter().map(|group| {

@@ -53,8 +53,8 @@ async fn read_shard(sources: &Sources, shard: usize) -> ShardGroups {
     Some(groups)
 }
 
-/// Returns the groups by id, each with its history from `previous`. The groups of a shard that did not respond
-/// are kept with unknown offsets.
+/// Returns the groups by id, each with its history from `previous`. The groups of a shard that did not
+/// respond are kept with unknown offsets.
 pub(super) fn merge(shards: Vec<ShardGroups>, previous: &[Group], image: &MetadataImage) -> Vec<Group> {
     let mut groups = Vec::with_capacity(shards.iter().flatten().map(Vec::len).sum());
     let mut budget = UNCOMMITTED_PARTITIONS_MAX;

@@ -6,6 +6,8 @@ use ottla_broker::image::TopicImage;
 use ottla_console::report::{LogRange, NextRecord};
 use ottla_protocol::types::PartitionId;
 
+use super::history::BLOCK_SAMPLES;
+
 /// Maximum number of samples for which a timestamp is interpolated from an earlier lookup, when a sample has
 /// more lookups than its limit.
 const INTERPOLATED_SAMPLES_MAX: u32 = 60;
@@ -61,8 +63,10 @@ pub(super) struct Progress {
     pub stalled_since: i64,
     /// Number of samples since the end offset last grew, or `None` if it has not grown yet.
     pub quiet_samples: Option<u32>,
-    /// Number of samples for which unread records have been deleted.
-    pub lost_samples: u32,
+    /// Number of consecutive samples in which the offset was below the log start offset.
+    lost_samples: u32,
+    /// Number of offsets that the last loss has deleted unread, and the number of samples since it ended.
+    pub last_loss: Option<(u64, u32)>,
     /// An earlier end offset that the group has not reached yet, the lag at that time, and the number of
     /// samples since then.
     target_offset: i64,
@@ -77,6 +81,21 @@ impl Progress {
     /// it does not depend on the timestamps that producers set.
     pub fn delay_samples(&self) -> u32 {
         self.target_samples.max(self.previous_target_samples)
+    }
+
+    /// Counts a sample in which the offset is `lost_count` below the log start offset.
+    ///
+    /// A consumer that keeps up has read the deleted records, and commits within a block of samples. One that
+    /// is far behind soon resets its offset, so two samples suffice for it. One would not: records may be
+    /// committed and deleted between the reads of a sample.
+    fn track_loss(&mut self, lost_count: u64) {
+        self.lost_samples = if lost_count > 0 { self.lost_samples.saturating_add(1) } else { 0 };
+        let samples_min = if self.delay_samples() >= BLOCK_SAMPLES { 2 } else { BLOCK_SAMPLES };
+        self.last_loss = if self.lost_samples >= samples_min {
+            Some((lost_count, 0))
+        } else {
+            self.last_loss.map(|(count, samples)| (count, samples.saturating_add(1)))
+        };
     }
 }
 
@@ -147,7 +166,7 @@ impl Partition {
             .is_some_and(|lag| if is_kafka { lag > 1 } else { lag > 0 && self.current_lookup().is_some() })
     }
 
-    /// Returns `true` if a consumer with `read_committed` has read all that it may, up to an open transaction.
+    /// Returns `true` if a consumer with `read_committed` has read everything before an open transaction.
     pub fn is_blocked_by_transaction(&self) -> bool {
         let stable_end = self.range.as_ref().and_then(|range| range.stable_end.filter(|it| *it < range.end));
         stable_end.zip(self.current_lookup()).is_some_and(|(stable_end, lookup)| lookup.to >= stable_end)
@@ -198,7 +217,7 @@ impl Partition {
         else {
             return (0, 0);
         };
-        let (position, has_lost) = (offset.saturating_add(completed_count.into()), self.lost_count() > 0);
+        let (position, lost_count) = (offset.saturating_add(completed_count.into()), self.lost_count());
         let count_if = |condition: bool, samples: u32| if condition { samples.saturating_add(1) } else { 0 };
         let progress = &mut self.progress;
         let (last_position, last_end) =
@@ -213,7 +232,7 @@ impl Partition {
         }
         let quiet_samples = progress.quiet_samples.map(|samples| samples.saturating_add(1));
         progress.quiet_samples = if range.end > last_end { Some(0) } else { quiet_samples };
-        progress.lost_samples = count_if(has_lost, progress.lost_samples);
+        progress.track_loss(lost_count);
         progress.target_samples = progress.target_samples.saturating_add(1);
         if lag == 0 || position >= progress.target_offset || range.end < progress.target_offset {
             progress.previous_target_samples = if lag == 0 { 0 } else { progress.target_samples };

@@ -36,15 +36,16 @@ pub(super) fn stalled(view: &GroupView<'_>) -> Option<Finding> {
     });
     let remedy = if stalled.iter().all(|partition| partition.is_blocked_by_transaction()) {
         evidence.push("The unread records follow the start of an open transaction.".to_owned());
-        "A consumer with `isolation.level=read_committed` waits until that transaction ends. Find its producer \
-         with `ottla txn list`, and let it commit or abort."
+        "A consumer with `isolation.level=read_committed` waits until that transaction ends. Find its \
+         producer with `ottla txn list`, and let it commit or abort."
     } else if group.state != "Stable" {
         evidence.push(format!("The group is in the state {}.", group.state));
         "The group has not finished a rebalance. Its rebalance history shows the members that caused it; \
          restart a member that does not rejoin."
     } else {
         "The member sends heartbeats, but commits no progress. Check its log and a thread dump for a record \
-         that fails repeatedly, a blocked call, a paused partition or failing commits, and restart it if needed."
+         that fails repeatedly, a blocked call, a paused partition or failing commits, and restart it if \
+         needed."
     };
     let problem = format!("is stalled on {}", format::plural(stalled.len(), "partition"));
     Some(view.finding("stalled_consumer", Severity::Warning, &problem, evidence, remedy.to_owned()))
@@ -127,24 +128,24 @@ fn scaling_advice(view: &GroupView<'_>, worst: &Partition, lag: u64, rates: Rate
     let has_own_member = group.partitions.iter().filter(|it| it.owner == worst.owner).count() == 1;
     if is_dominant && has_own_member && partition_count > 1 {
         format!(
-            "More members would not help: most of the lag is in partition {topic}-{}, which has a member of its \
-             own. Spread the records over the partitions more evenly, or {FASTER}.",
+            "More members would not help: most of the lag is in partition {topic}-{}, which has a member of \
+             its own. Spread the records over the partitions more evenly, or {FASTER}.",
             worst.index
         )
     } else if working_count >= partition_count {
         format!(
-            "More members would not help: the group has {members}, and {topic} has {partitions}. Add partitions \
-             and members, about {needed} of each, or {FASTER}."
+            "More members would not help: the group has {members}, and {topic} has {partitions}. Add \
+             partitions and members, about {needed} of each, or {FASTER}."
         )
     } else if needed <= partition_count {
         format!(
-            "Add members: the group has {members} for the {partitions} of {topic}, and needs about {needed} at \
-             the current speed."
+            "Add members: the group has {members} for the {partitions} of {topic}, and needs about {needed} \
+             at the current speed."
         )
     } else {
         format!(
-            "Add members, up to one for each of the {partitions} of {topic}. The group needs about {needed} at \
-             the current speed, so also add partitions, or {FASTER}."
+            "Add members, up to one for each of the {partitions} of {topic}. The group needs about {needed} \
+             at the current speed, so also add partitions, or {FASTER}."
         )
     }
 }

@@ -124,12 +124,12 @@ fn remedy(cause: RebalanceCause) -> &'static str {
              `max.poll.interval.ms`, or find the call that blocks."
         }
         RebalanceCause::SessionTimeout => {
-            "The client's heartbeats stop. Check whether its process crashes, pauses or loses its network. If \
-             the pauses are expected, raise its session timeout."
+            "The client's heartbeats stop. Check whether its process crashes, pauses or loses its network. \
+             If the pauses are expected, raise its session timeout."
         }
         RebalanceCause::MemberLeft => {
-            "The client leaves and joins again. Check whether it exceeds `max.poll.interval.ms`, restarts, or \
-             creates a consumer for each task. With `group.instance.id`, a restart causes no rebalance."
+            "The client leaves and joins again. Check whether it exceeds `max.poll.interval.ms`, restarts, \
+             or creates a consumer for each task. With `group.instance.id`, a restart causes no rebalance."
         }
         RebalanceCause::StaticMemberReplaced => {
             "Check whether the process restarts repeatedly, or whether two processes have the same \

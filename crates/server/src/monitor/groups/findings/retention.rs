@@ -9,6 +9,8 @@ use super::{GroupView, duration_ms, list};
 
 /// Share of `retention.ms` or `retention.bytes` from which unread records are at risk.
 const RISK_SHARE: f64 = 0.8;
+/// Number of samples for which a loss is reported after the group has moved past it.
+const LOSS_SAMPLES: u32 = 60;
 
 /// Finds unread records that are close to the end of their retention. A group that reads old records and
 /// catches up, or that reaches each record within a block of samples, is not at risk.
@@ -22,8 +24,8 @@ pub(super) fn at_risk(view: &GroupView<'_>) -> Option<Finding> {
             && risk(partition, now).is_some()
     })?;
     let evidence = list(&at_risk, |partition| risk(partition, now).unwrap_or_default());
-    let remedy = "Raise the topic's `retention.ms` or `retention.bytes` now, with `ottla topic alter`. Then start \
-                  or speed up the consumers, and restore the setting once they have caught up.";
+    let remedy = "Raise the topic's `retention.ms` or `retention.bytes` now, with `ottla topic alter`. Then \
+                  start or speed up the consumers, and restore the setting once they have caught up.";
     let problem = "is about to lose unread records to retention";
     Some(view.finding(
         "retention_risk",
@@ -34,21 +36,23 @@ pub(super) fn at_risk(view: &GroupView<'_>) -> Option<Finding> {
     ))
 }
 
-/// Finds offsets below the log start offset. A consumer that has read the deleted records commits its
-/// position within a block of samples.
+/// Finds offsets that are below the log start offset, or were until recently.
 pub(super) fn lost(view: &GroupView<'_>) -> Option<Finding> {
-    let lost = view.select(|it| it.progress.lost_samples >= BLOCK_SAMPLES && it.lost_count() > 0)?;
+    let lost = view.select(|it| it.progress.last_loss.is_some_and(|(_, samples)| samples < LOSS_SAMPLES))?;
     let evidence = list(&lost, |partition| {
-        format!(
-            "starts at offset {}, but the group is at offset {}: up to {} deleted unread",
-            partition.range.as_ref().map_or(0, |range| range.start),
-            partition.position.offset().unwrap_or_default(),
-            format::plural(partition.lost_count(), "record"),
-        )
+        let (count, samples) = partition.progress.last_loss.unwrap_or_default();
+        let records = format::plural(count, "record");
+        match (partition.position.offset(), &partition.range) {
+            (Some(offset), Some(range)) if samples == 0 => format!(
+                "starts at offset {}, but the group is at offset {offset}: up to {records} deleted unread",
+                range.start
+            ),
+            _ => format!("had up to {records} deleted unread, and the group has since moved past them"),
+        }
     });
-    let remedy = "The consumers continue where `auto.offset.reset` puts them, and `latest` skips the remaining \
-                  records too. Choose the position with `ottla group reset`, and raise the topic's retention. \
-                  If the group is no longer needed, remove it with `ottla group delete`.";
+    let remedy = "The consumers continue where `auto.offset.reset` puts them, and `latest` skips the \
+                  remaining records too. Choose the position with `ottla group reset`, and raise the topic's \
+                  retention. If the group is no longer needed, remove it with `ottla group delete`.";
     let problem = "has lost records that were deleted before it read them";
     Some(view.finding(
         "records_lost",

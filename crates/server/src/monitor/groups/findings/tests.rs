@@ -120,9 +120,9 @@ fn group_that_catches_up_from_the_start_of_a_full_log_is_healthy() {
 fn stalled_partition_is_reported_with_its_member_until_it_moves() {
     let mut simulation = Simulation::new(2, 2);
     let offsets = |sample, index| (if index == 1 { 7 } else { sample * 10 }, sample * 10);
-    assert_eq!(simulation.run(30, offsets), NONE);
-    assert_eq!(simulation.run(50, offsets), ["stalled_consumer"]);
-    let evidence = "Partition orders-1 has stayed at offset 7 for 6 min 30 s, with 793 records unread; it is \
+    assert_eq!(simulation.run(29, offsets), NONE);
+    assert_eq!(simulation.run(51, offsets), ["stalled_consumer"]);
+    let evidence = "Partition orders-1 has stayed at offset 7 for 6 min 35 s, with 793 records unread; it is \
                     assigned to member \"m1\", client \"app\" on 10.0.0.1.";
     assert_eq!(simulation.findings()[0].evidence, [evidence]);
     assert_eq!(simulation.run(1, |sample, _| (sample * 10, sample * 10)), NONE);
@@ -184,6 +184,18 @@ fn unread_records_are_at_risk_from_four_fifths_of_either_retention_limit() {
         let mut simulation = Simulation::new(1, 0);
         simulation.range.size_and_retention_bytes = Some((1_000, 1_000));
         assert_eq!(simulation.run(20, |_, _| (offset, 100)), expected);
+    }
+}
+
+#[test]
+fn loss_is_reported_for_a_while_after_a_consumer_that_was_behind_resets_its_offset() {
+    for (samples_below_start, expected) in [(1, &[][..]), (2, &["records_lost"])] {
+        let mut simulation = Simulation::new(1, 1);
+        simulation.run(20, |sample, _| (sample, 1_000));
+        simulation.range.start = 500;
+        simulation.run(samples_below_start, |sample, _| (sample, 1_000));
+        assert_eq!(simulation.run(59, |_, _| (1_000, 1_000)), expected);
+        assert_eq!(simulation.run(1, |_, _| (1_000, 1_000)), NONE);
     }
 }
 
