@@ -122,6 +122,8 @@ fn denied_or_invalid_impersonation_changes_nothing() {
     }
     assert!(visible_topics(&mut cluster).contains(&TOPIC.to_owned()));
 
-    let response = BrokerHost::start(Options::default()).call(&request("alice", "::1"));
+    let mut without_authorizer = BrokerHost::start(Options::default());
+    without_authorizer.connect();
+    let response = without_authorizer.call(&request("alice", "::1"));
     assert_eq!(ErrorCode(response.error_code), ErrorCode::SECURITY_DISABLED);
 }

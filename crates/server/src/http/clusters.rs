@@ -98,3 +98,42 @@ fn configure(options: &mut ClientOptions, user: Option<Impersonation>) {
     // A page for a topic that does not exist must not take seconds.
     options.unknown_topic_wait = Duration::from_millis(500);
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_client::{Address, ClientTls};
+
+    use super::*;
+
+    fn route(port: u16, tls: Option<&ClientTls>) -> Route {
+        Route { brokers: vec![Address::new("broker", port)], tls: tls.map(ClientTls::config) }
+    }
+
+    fn user(index: usize) -> Option<Impersonation> {
+        Some(Impersonation { user: index.to_string().into(), address: [127, 0, 0, 1].into() })
+    }
+
+    #[tokio::test]
+    async fn client_is_shared_until_the_user_the_brokers_or_the_stores_change() {
+        let ca = concat!(env!("CARGO_MANIFEST_DIR"), "/../security/tests/fixtures/tls/ca.pem");
+        let configs = BTreeMap::from([("ssl.truststore.location".to_owned(), ca.to_owned())]);
+        let [tls, reloaded] = [(); 2].map(|()| ClientTls::from_configs(&configs).unwrap());
+        let is_shared = |user_index, port, later_tls| {
+            let clusters = Clusters::default();
+            let first = clusters.cell(user(0), route(1, Some(&tls)));
+            Arc::ptr_eq(&first, &clusters.cell(user(user_index), route(port, Some(later_tls))))
+        };
+        let cases = [(0, 1, &tls), (1, 1, &tls), (0, 2, &tls), (0, 1, &reloaded)];
+        assert_eq!(cases.map(|(user, port, tls)| is_shared(user, port, tls)), [true, false, false, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_are_bounded_and_closed_when_idle() {
+        let clusters = Clusters::default();
+        (0..100).for_each(|index| drop(clusters.cell(user(index), route(1, None))));
+        let _ = timeout(IDLE_TIMEOUT - Duration::from_secs(1), clusters.close_idle()).await;
+        assert_eq!(clusters.entries().len(), CLIENTS_MAX);
+        let _ = timeout(IDLE_TIMEOUT, clusters.close_idle()).await;
+        assert!(clusters.entries().is_empty());
+    }
+}

@@ -10,9 +10,9 @@ use rustls::ClientConfig;
 /// The settings that a client was connected with. A client must be replaced when they change.
 pub(crate) struct Route {
     /// The advertised addresses of the brokers' inter-broker listeners.
-    pub(super) brokers: Vec<Address>,
+    pub brokers: Vec<Address>,
     /// The TLS settings, which a reload of the stores replaces.
-    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub tls: Option<Arc<ClientConfig>>,
 }
 
 impl PartialEq for Route {
