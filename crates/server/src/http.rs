@@ -2,7 +2,8 @@
 //!
 //! | paths | checks |
 //! |---|---|
-//! | the probes, and the console's assets | none |
+//! | the console's assets | none |
+//! | the probes | [`gate::check_probe`] |
 //! | the metrics | [`gate::check_scrape`] |
 //! | `/login`, `/logout` | [`gate::check_request`] |
 //! | all others | [`gate::check_request`] and [`gate::add_session`] |
@@ -87,7 +88,7 @@ fn router(gate: &Arc<Gate>) -> Router {
         .layer(from_fn_with_state(state(), gate::check_request))
         .layer(from_fn(view::error_pages));
     Router::new()
-        .merge(health::routes())
+        .merge(health::routes().route_layer(from_fn_with_state(state(), gate::check_probe)))
         .merge(metrics::routes().route_layer(from_fn_with_state(state(), gate::check_scrape)))
         .with_state(Arc::clone(&gate.monitor))
         .merge(view::routes())

@@ -70,6 +70,15 @@ impl Gate {
         })
     }
 
+    /// Errors: a browser has sent the request for another web site.
+    fn check_browser(&self, request: &Request) -> Result<(), HttpError> {
+        if browser::is_from_browser(request) {
+            self.hosts.check(request)?;
+            browser::check_origin(request)?;
+        }
+        Ok(())
+    }
+
     /// Errors: the node is starting. Its credentials and ACLs may then be out of date.
     fn check_started(&self) -> Result<(), HttpError> {
         let has_started = self.monitor.sources.has_started.load(Ordering::Relaxed);
@@ -185,6 +194,18 @@ pub(super) async fn add_session(
     gate.console_slots.run(&peer, handler).await
 }
 
+/// The middleware of the probes. Only the reasons of `/safe-to-stop` may name topics.
+pub(super) async fn check_probe(
+    State(gate): State<Arc<Gate>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, HttpError> {
+    if request.uri().path() == "/safe-to-stop" {
+        gate.check_browser(&request)?;
+    }
+    Ok(next.run(request).await)
+}
+
 /// The middleware of the metrics. Prometheus scrapes them under any DNS name of the node.
 pub(super) async fn check_scrape(
     State(gate): State<Arc<Gate>>,
@@ -192,10 +213,7 @@ pub(super) async fn check_scrape(
     request: Request,
     next: Next,
 ) -> Result<Response, HttpError> {
-    if browser::is_from_browser(&request) {
-        gate.hosts.check(&request)?;
-        browser::check_origin(&request)?;
-    }
+    gate.check_browser(&request)?;
     let sources = &gate.monitor.sources;
     let config = &sources.config.authorizer;
     let is_open = !config.is_enabled && matches!(gate.policies.current().access, Access::Open);

@@ -90,10 +90,13 @@ fn start_check(monitor: Arc<Monitor>) -> watch::Receiver<Option<(Instant, Health
     check
 }
 
-/// Returns `true` if clients may need a login or an ACL to see the names of topics.
+/// Returns `true` if clients may need a login or an ACL to see the names of topics. A controller has no
+/// client listeners, so those of the brokers count too.
 fn is_secured(monitor: &Monitor) -> bool {
-    let config = &monitor.sources.config;
-    let mut protocols = config.node.listeners.iter().map(|listener| listener.security_protocol);
+    let (config, image) = (&monitor.sources.config, monitor.sources.image());
+    let own = config.node.listeners.iter().map(|listener| listener.security_protocol);
+    let endpoints = image.cluster.brokers.values().flat_map(|broker| &broker.endpoints);
+    let mut protocols = own.chain(endpoints.map(|endpoint| endpoint.security_protocol));
     config.authorizer.is_enabled || protocols.any(|protocol| protocol != SecurityProtocol::PLAINTEXT)
 }
 

@@ -152,7 +152,11 @@ async fn unknown_host_reaches_only_the_probes_and_without_a_browser_the_metrics(
         assert!(response.status == 403 && response.body.contains("ottla.http.allowed.hosts"), "{host}");
         assert_eq!(rebound.with("User-Agent", "Prometheus/3").get("/metrics").await.status, 200);
         let browser = rebound.with("Accept-Language", "en");
-        assert_eq!((browser.get("/metrics").await.status, browser.get("/livez").await.status), (403, 200));
+        for (path, status) in
+            [("/metrics", 403), ("/metrics/cluster", 403), ("/safe-to-stop", 403), ("/livez", 200)]
+        {
+            assert_eq!(browser.get(path).await.status, status, "{host}{path}");
+        }
     }
 }
 

@@ -89,7 +89,7 @@ async fn secure_node_serves_only_the_probes_without_tls_or_a_login() {
     }
     let location = format!("https://{}/topics?page=2", plain.address);
     assert_eq!(plain.get("/topics?page=2").await.header("location"), Some(&*location));
-    for path in [TOPICS, "/metrics"] {
+    for path in [TOPICS, "/metrics", "/metrics/cluster"] {
         let response = basic(&plain, "admin", &password).get(path).await;
         assert!(response.status == 400 && response.body.contains("https://"), "{response:?}");
         let response = https.get(path).await;
@@ -173,7 +173,7 @@ async fn restricted_user_on_three_secure_nodes_sees_only_its_topics_and_cannot_d
     for node in [&first, &others[0], &others[1]] {
         let alice = log_in(&secure_https(node), "username=alice&password=s3cret").await;
         eventually("the topic is listed", async || alice.get(TOPICS).await.body.find("orders")).await;
-        for path in [TOPICS, "/", "/topics", "/events", "/diagnosis", "/acls", "/metrics"] {
+        for path in [TOPICS, "/", "/topics", "/events", "/diagnosis", "/acls", "/metrics", "/safe-to-stop"] {
             assert!(!alice.get(path).await.body.contains("payroll"), "{path}");
         }
         assert_eq!(alice.get("/api/v1/topics/payroll").await.status, 403);
