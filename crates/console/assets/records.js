@@ -112,7 +112,8 @@ if (document.getElementById("records")) {
     tailState = tail.dataset.state = state;
     tail.lastChild.textContent = { off: "Live tail", running: "Pause", paused: "Resume" }[state];
     if (state === "off") return;
-    progress.textContent = state === "paused" ? "Paused." : `Live. The newest ${TAIL_ROWS_MAX} rows are kept.`;
+    const live = `Live. The newest ${TAIL_ROWS_MAX} rows are kept.`;
+    progress.textContent = state === "paused" ? "Paused." : live;
     offer(more, "Stop the tail");
   };
 

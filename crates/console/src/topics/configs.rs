@@ -85,12 +85,7 @@ pub(super) async fn page(
     let content = html! {
         (view::filter_box(&params, "Filter configs"))
         (view::live("configs", view::card("", list)))
-        (FormDialog::new("set-config", "Set config", "PUT", &format!("{url}/{{key}}")).done("Set {key}.").render(html! {
-            (view::field("Key", "", html! { input.mono name="key" readonly tabindex="-1"; }))
-            (view::field("Value", "The change takes effect at once. A shorter retention deletes records.", html! {
-                input.mono name="value" data-keep-empty autofocus spellcheck="false";
-            }))
-        }))
+        (set_dialog(&url))
     };
     Ok(frame::render(&session, &topic?, "Configs", &content))
 }
@@ -133,6 +128,23 @@ async fn load(cluster: &Cluster, name: &str, params: &ListParams) -> Result<Page
     Ok(params.select(configs, total))
 }
 
+fn set_dialog(url: &str) -> Markup {
+    let dialog = FormDialog::new("set-config", "Set config", "PUT", &format!("{url}/{{key}}"));
+    dialog.done("Set {key}.").render(html! {
+        (view::field("Key", "", html! { input.mono name="key" readonly tabindex="-1"; }))
+        (view::field("Value", "The change takes effect at once. A shorter retention deletes records.", html! {
+            input.mono name="value" data-keep-empty autofocus spellcheck="false";
+        }))
+    })
+}
+
+fn reset_button(url: &str, key: &str) -> Action {
+    Action::new("Reset", "DELETE", &format!("{url}/{}", view::encode(key)))
+        .class("small")
+        .confirm(&format!("The topic will use the broker's value of {key}."), key)
+        .done(&format!("Reset {key}."))
+}
+
 fn table(url: &str, configs: &[Config]) -> Markup {
     let rows = html! {
         @for config in configs {
@@ -154,14 +166,10 @@ fn table(url: &str, configs: &[Config]) -> Markup {
                     }
                 }
                 td.end.write {
-                    @if config.is_override {
-                        (Action::new("Reset", "DELETE", &format!("{url}/{}", view::encode(&config.name)))
-                            .class("small")
-                            .confirm(&format!("The topic will use the broker's value of {}.", config.name), &config.name)
-                            .done(&format!("Reset {}.", config.name)))
-                    }
+                    @if config.is_override { (reset_button(url, &config.name)) }
                     @if !config.is_read_only {
-                        button.button.small type="button" data-open="set-config" aria-label={ "Set " (config.name) }
+                        button.button.small type="button" data-open="set-config"
+                            aria-label={ "Set " (config.name) }
                             data-fill=(json!({ "key": config.name, "value": value })) { "Set" }
                     }
                 }

@@ -103,7 +103,8 @@ pub(super) fn health(topic: &TopicSummary) -> Markup {
         @if topic.offline_count > 0 {
             (badge(Tone::Critical, format!("{} offline", format::count(topic.offline_count))))
         } @else if topic.under_replicated_count > 0 {
-            (badge(Tone::Warning, format!("{} under-replicated", format::count(topic.under_replicated_count))))
+            @let count = format::count(topic.under_replicated_count);
+            (badge(Tone::Warning, format!("{count} under-replicated")))
         } @else {
             (badge(Tone::Good, "Healthy"))
         }

@@ -42,7 +42,10 @@ pub(super) async fn page(
 ) -> Result<Markup, HttpError> {
     let list = load(&session.cluster, &params, &options).await?;
     let internal = html! {
-        label.check { input type="checkbox" name="internal" value="true" checked[options.internal]; "Internal topics" }
+        label.check {
+            input type="checkbox" name="internal" value="true" checked[options.internal];
+            "Internal topics"
+        }
     };
     let content = html! {
         (view::unavailable(&list.unavailable))

@@ -95,24 +95,31 @@ fn table(name: &str, partitions: &[Partition]) -> Markup {
     let rows = html! {
         @for each in partitions {
             @let log = each.log.as_ref();
-            @let lagging: Vec<i32> = each.replicas.iter().copied().filter(|id| !each.isr.contains(id)).collect();
+            @let lagging: Vec<i32> =
+                each.replicas.iter().copied().filter(|id| !each.isr.contains(id)).collect();
             tr {
                 td {
                     a.resource href={ (view::topic_url(name)) "?partition=" (each.partition) }
                         title="Browse its records" { (each.partition) }
                 }
                 td {
-                    @if let Some(leader) = each.leader { (leader) } @else { (view::badge(Tone::Critical, "Offline")) }
+                    @match each.leader {
+                        Some(leader) => (leader),
+                        None => (view::badge(Tone::Critical, "Offline")),
+                    }
                 }
                 td { (ids(&each.replicas)) }
                 td {
                     (ids(&each.isr))
-                    @if !lagging.is_empty() { " " (view::badge(Tone::Warning, format!("without {}", ids(&lagging)))) }
+                    @if !lagging.is_empty() {
+                        " " (view::badge(Tone::Warning, format!("without {}", ids(&lagging))))
+                    }
                 }
                 td.num { (format::optional(log.map(|log| log.log_start_offset), format::count)) }
                 td.num {
                     @if let Some(log) = log.filter(|log| log.last_stable_offset < log.high_watermark) {
-                        (view::badge(Tone::Info, format!("stable to {}", format::count(log.last_stable_offset)))) " "
+                        @let stable = format::count(log.last_stable_offset);
+                        (view::badge(Tone::Info, format!("stable to {stable}"))) " "
                     }
                     (format::optional(log.map(|log| log.high_watermark), format::count))
                 }

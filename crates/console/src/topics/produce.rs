@@ -125,7 +125,9 @@ pub(super) fn dialog(topic: &TopicSummary) -> Markup {
             (field("Key format", "", encodings("key_encoding", None)))
         }
         div data-when="value_encoding=text,hex,base64" {
-            (field("Value", "", html! { textarea name="value" rows="6" data-keep-empty spellcheck="false" {} }))
+            (field("Value", "", html! {
+                textarea name="value" rows="6" data-keep-empty spellcheck="false" {}
+            }))
         }
         div.field-pair {
             (field("Value format", "", encodings("value_encoding", Some("Null (tombstone)"))))

@@ -8,3 +8,5 @@ mod login;
 mod logs;
 mod metrics;
 mod partitions;
+mod records;
+mod topics;

@@ -143,7 +143,8 @@ pub(super) async fn find(
         (_, Some(problem)) => Err(unavailable(&problem.reason)),
         (None, None) if page.stop == Stop::Time => Err(unavailable("the leader did not respond in time")),
         _ => Err(HttpError::not_found(format!(
-            "partition {partition} has no record at offset {offset}; retention or compaction may have removed it"
+            "partition {partition} has no record at offset {offset}; retention or compaction may have \
+             removed it"
         ))),
     }
 }

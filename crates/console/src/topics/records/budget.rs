@@ -61,8 +61,8 @@ pub(super) struct Budget {
     _permit: OwnedSemaphorePermit,
 }
 
-/// A guard that exhausts a [`Budget`] when it is dropped. It stops the work on the blocking pool when the HTTP
-/// client disconnects, which drops the handler's future.
+/// A guard that exhausts a [`Budget`] when it is dropped. It stops the work on the blocking pool when the
+/// HTTP client disconnects, which drops the handler's future.
 pub(super) struct CancelOnDrop(Arc<AtomicBool>);
 
 /// A response body that holds a permit.

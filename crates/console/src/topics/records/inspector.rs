@@ -62,8 +62,8 @@ fn inspector(topic: &str, record: &Record, requested: Option<View>) -> Markup {
             div.stack {
                 @if let Some(marker) = record.batch.marker {
                     p {
-                        "This " (marker) " marker ends a transaction. It has an offset, but applications do not \
-                         receive it."
+                        "This " (marker) " marker ends a transaction. It has an offset, but applications do \
+                         not receive it."
                     }
                 } @else {
                     (part("Key", record.key.as_ref(), requested, &format!("/api/v1{url}/key")))
@@ -113,7 +113,9 @@ fn part(label: &str, field: Option<&Field>, requested: Option<View>, download: &
                 @if bytes.len() < field.size {
                     (view::badge(Tone::Warning, format!("first {} shown", format::bytes(bytes.len() as u64))))
                 }
-                a.small href=(download) download aria-label={ "Download the " (label.to_lowercase()) } { "Download" }
+                a.small href=(download) download aria-label={ "Download the " (label.to_lowercase()) } {
+                    "Download"
+                }
             }
             // A browser drops a line break that directly follows the start tag.
             pre.hex[view == View::Hex] tabindex="0" {

@@ -1,5 +1,5 @@
-//! The tab with a topic's records. It contains no records, because its script loads them as `rows`, which lets
-//! the user cancel a scan.
+//! The tab with a topic's records. It contains no records, because its script loads them as `rows`, which
+//! lets the user cancel a scan.
 
 use axum::extract::{Path, Query};
 use maud::{Markup, html};

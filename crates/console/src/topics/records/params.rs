@@ -101,7 +101,7 @@ impl ScanParams {
             Some((first, _)) if first >= count => Err(no_such_partition(first, count)),
             Some((first, last)) => Ok(first..count.min(last.saturating_add(1))),
             None => Err(HttpError::bad_request(format!(
-                "`partition` must be an index, or a range such as 0-9 of at most {PARTITION_COUNT_MAX} indexes"
+                "`partition` must be an index, or a range such as 0-9 with at most {PARTITION_COUNT_MAX}"
             ))),
         }
     }

@@ -122,8 +122,8 @@ impl Reader {
         }
     }
 
-    /// Examines fetched batches until the queue has `capacity` records or the budget is exhausted. It may take
-    /// long, so it must run on the blocking pool.
+    /// Examines fetched batches until the queue has `capacity` records or the budget is exhausted. It may
+    /// take long, so it must run on the blocking pool.
     pub fn on_records(
         &mut self,
         data: &PartitionData,

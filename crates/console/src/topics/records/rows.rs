@@ -86,8 +86,8 @@ fn notes(params: &ScanParams, page: &RecordPage) -> Markup {
     html! {
         @if params.partition.is_empty() && page.last_partition + 1 < page.partition_count {
             (view::notice(Tone::Info, html! {
-                "This shows partitions 0 to " (page.last_partition) " of " (format::count(page.partition_count))
-                ". For others, enter an index or a range such as "
+                "This shows partitions 0 to " (page.last_partition) " of "
+                (format::count(page.partition_count)) ". For others, enter an index or a range such as "
                 code { (page.last_partition + 1) "-" (2 * page.last_partition + 1) } "."
             }))
         }
@@ -131,8 +131,9 @@ fn progress(page: &RecordPage, has_filter: bool) -> Markup {
     };
     html! {
         @if has_filter || bound.is_some() {
-            "Scanned " (format::plural(page.scanned.records, "record")) " (" (format::bytes(page.scanned.bytes))
-            ") in " (format::millis(page.scanned.milliseconds as f64)) ". "
+            "Scanned " (format::plural(page.scanned.records, "record"))
+            " (" (format::bytes(page.scanned.bytes)) ") in "
+            (format::millis(page.scanned.milliseconds as f64)) ". "
         }
         @if let Some(bound) = bound {
             "Stopped at the " (bound) " limit of one scan"
@@ -140,6 +141,10 @@ fn progress(page: &RecordPage, has_filter: bool) -> Markup {
             ". "
         }
         @if !page.is_ordered { "The order across partitions is approximate. " }
-        @if page.remaining > 0 { (format::plural(page.remaining, "offset")) " left." } @else { "End of the log." }
+        @if page.remaining > 0 {
+            (format::plural(page.remaining, "offset")) " left."
+        } @else if page.problems.is_empty() {
+            "There are no more."
+        }
     }
 }
