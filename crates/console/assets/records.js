@@ -87,7 +87,7 @@ if (document.getElementById("records")) {
 
   const count = () => {
     const total = rows.querySelectorAll(".record").length;
-    return `${total.toLocaleString("en-US")} record${total === 1 ? "" : "s"} shown. `;
+    return total ? `${total.toLocaleString("en-US")} record${total === 1 ? "" : "s"} shown. ` : "";
   };
 
   const loadMore = async () => {
@@ -105,6 +105,7 @@ if (document.getElementById("records")) {
     rows.append(...result.rows);
     while (rows.children.length > ROWS_MAX) rows.firstChild.remove();
     progress.replaceChildren(count(), ...result.progress);
+    progress.normalize();
     offer(result.more ? more : null, result.more);
   };
 

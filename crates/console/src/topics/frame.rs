@@ -30,11 +30,11 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
     };
     let replicas = format!("{} of each", format::plural(summary.replication_factor, "replica"));
     let total = format!("{} in all replicas", format::bytes(usage.replica_bytes));
-    let readers = format!("read by {}", format::plural(usage.group_count, "group"));
+    let readers = format!("Read by {}", format::plural(usage.group_count, "group"));
     let figures = html! {
         (view::unavailable(&topic.unavailable))
         (view::tiles(html! {
-            (view::tile("Records", format::count(usage.record_count), "by their offsets"))
+            (view::tile("Records", format::count(usage.record_count), "Counted by offsets"))
             (view::tile("Records in", format::rate(usage.records_in_rate), readers))
             (view::tile("Size", format::bytes(usage.size_bytes), total))
             (view::tile("Partitions", format::count(summary.partition_count), replicas))

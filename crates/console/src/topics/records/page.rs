@@ -75,7 +75,7 @@ fn form(params: &ScanParams, partition_count: usize) -> Markup {
                 }
                 input name="key" value=(params.key) spellcheck="false" placeholder="Key contains"
                     aria-label="Key contains";
-                input name="header" value=(params.header) spellcheck="false" placeholder="Header: name=value"
+                input name="header" value=(params.header) spellcheck="false" placeholder="Header=value"
                     aria-label="Header";
                 button.button type="submit" { "Search" }
             }

@@ -34,7 +34,7 @@ pub(super) fn render(topic: &str, params: &ScanParams, page: &RecordPage) -> Mar
                 }
             }
             div #nothing { (nothing(params, page, is_tail, has_filter)) }
-            span #progress { (progress(page, has_filter)) }
+            span #progress { (progress(params, page, has_filter)) }
         }
     }
 }
@@ -122,7 +122,7 @@ fn nothing(params: &ScanParams, page: &RecordPage, is_tail: bool, has_filter: bo
     view::empty_state(icon, title, help)
 }
 
-fn progress(page: &RecordPage, has_filter: bool) -> Markup {
+fn progress(params: &ScanParams, page: &RecordPage, has_filter: bool) -> Markup {
     let bound = match page.stop {
         Stop::End | Stop::Limit => None,
         Stop::Bytes => Some("size"),
@@ -143,7 +143,7 @@ fn progress(page: &RecordPage, has_filter: bool) -> Markup {
         @if !page.is_ordered { "The order across partitions is approximate. " }
         @if page.remaining > 0 {
             (format::plural(page.remaining, "offset")) " left."
-        } @else if page.problems.is_empty() {
+        } @else if page.problems.is_empty() && !(params.cursor.is_empty() && page.records.is_empty()) {
             "There are no more."
         }
     }
