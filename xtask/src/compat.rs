@@ -84,6 +84,12 @@ const SUITES: &[Suite] = &[
         "Kafka Connect under kill -9",
         &["pytest compat/ottla_compat/connect -m compat"],
     ),
+    Suite::new(
+        "console",
+        15,
+        "the web console in headless Chromium",
+        &["pytest compat/ottla_compat/console -m compat"],
+    ),
     Suite::new("oracle", 15, "the codec against Kafka's message classes", &["cargo xtask oracle"]),
     Suite::new(
         "monitoring",

@@ -109,6 +109,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/cluster_faults -m full"],
     ),
     long(
+        "console",
+        "the console's lists with 10,000 groups and 50,000 partitions",
+        &["pytest compat/ottla_compat/console -m full"],
+    ),
+    long(
         "examples",
         "the examples of the six use cases",
         &[

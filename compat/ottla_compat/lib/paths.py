@@ -24,6 +24,7 @@ HINTS = {
     "openssl": "OpenSSL 3 (Debian: apt-get install openssl)",
     "prometheus": "Prometheus (Debian: apt-get install prometheus)",
     "promtool": "Prometheus (Debian: apt-get install prometheus)",
+    "chromium": "the Chromium browser (Debian: apt-get install chromium)",
     "cargo": "the Rust toolchain (https://rustup.rs)",
 }
 

@@ -1,0 +1,1 @@
+"""Suite `console`: the web console, driven by headless Chromium."""
