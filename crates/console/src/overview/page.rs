@@ -80,7 +80,7 @@ fn first_steps(bootstrap: &str, session: &Session) -> Markup {
             div.stack {
                 p { "The cluster has no topics yet. Any Kafka client can connect with this bootstrap address:" }
                 (view::command(bootstrap))
-                div.row.write { a.button.primary href="/topics#create-topic" { (Icon::Plus) "Create a topic" } }
+                div.row.write { a.button.primary href="/topics#create" { (Icon::Plus) "Create a topic" } }
             }
             div.stack.tight {
                 p {

@@ -1,6 +1,7 @@
 //! Logs, metrics, health probes and the console.
 
 mod clients;
+mod console;
 mod groups;
 mod health;
 mod http;
