@@ -14,7 +14,7 @@ use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-pub(crate) use list::{load, state, table};
+pub(crate) use list::{Groups, load, table};
 
 use crate::error::within;
 use crate::view::{Confirmation, ListParams};

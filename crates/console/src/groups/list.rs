@@ -171,7 +171,7 @@ pub(super) fn trend(group: &GroupSummary) -> Markup {
 }
 
 /// Returns the badge of a group's state.
-pub(crate) fn state(state: &str) -> Markup {
+pub(super) fn state(state: &str) -> Markup {
     let tone = match state {
         "Stable" => Tone::Good,
         "Empty" | "Dead" => Tone::Neutral,

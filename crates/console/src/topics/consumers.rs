@@ -3,27 +3,19 @@
 use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
-use serde::Serialize;
 
 use super::{detail, frame, metadata};
-use crate::report::{GroupSummary, GroupsQuery};
-use crate::view::{self, Column, Icon, ListParams, Paged, format};
-use crate::{Cluster, HttpError, Session, Unavailable};
-
-#[derive(Serialize)]
-pub(super) struct GroupList {
-    #[serde(flatten)]
-    groups: Paged<GroupSummary>,
-    unavailable: Vec<Unavailable>,
-}
+use crate::groups::{Groups, load, table};
+use crate::view::{self, Icon, ListParams};
+use crate::{HttpError, Session};
 
 pub(super) async fn api(
     session: Session,
     Path(name): Path<String>,
     params: ListParams,
-) -> Result<Json<GroupList>, HttpError> {
+) -> Result<Json<Groups>, HttpError> {
     metadata::describe(session.cluster.client(), &name).await?;
-    load(&session.cluster, &name, &params).await.map(Json)
+    load(&session.cluster, &params, Some(&name)).await.map(Json)
 }
 
 pub(super) async fn page(
@@ -34,7 +26,7 @@ pub(super) async fn page(
     let cluster = &session.cluster;
     let topic = metadata::describe(cluster.client(), &name).await?;
     let (topic, list) =
-        tokio::try_join!(detail::load(cluster, &name, &topic), load(cluster, &name, &params))?;
+        tokio::try_join!(detail::load(cluster, &name, &topic), load(cluster, &params, Some(&name)))?;
     let list = html! {
         @if list.groups.total > 0 {
             (table(&list.groups.items))
@@ -51,42 +43,4 @@ pub(super) async fn page(
     let content =
         html! { (view::filter_box(&params, "Filter groups")) (view::live("groups", view::card("", list))) };
     Ok(frame::render(&session, &topic, "Groups", &content))
-}
-
-async fn load(cluster: &Cluster, name: &str, params: &ListParams) -> Result<GroupList, HttpError> {
-    let query = GroupsQuery {
-        filter: params.filter.clone(),
-        topic: Some(name.to_owned()),
-        is_sorted_by_lag: true,
-        limit: params.end(),
-    };
-    let listings = cluster.query_all(&query).await?;
-    let total = listings.results.iter().map(|(_, listing)| listing.total).sum();
-    let mut groups: Vec<_> = listings.results.into_iter().flat_map(|(_, listing)| listing.items).collect();
-    groups.sort_by(|a, b| b.lag.cmp(&a.lag).then_with(|| a.id.cmp(&b.id)));
-    Ok(GroupList { groups: params.select(groups, total), unavailable: listings.unavailable })
-}
-
-fn table(groups: &[GroupSummary]) -> Markup {
-    let columns = [
-        Column::Text("Group"),
-        Column::Text("Type"),
-        Column::Text("State"),
-        Column::Number("Members"),
-        Column::Number("Lag in this topic"),
-        Column::Number("Time lag"),
-    ];
-    let rows = html! {
-        @for group in groups {
-            tr {
-                td { (view::link(&view::group_url(&group.id), &group.id)) }
-                td { (group.kind) }
-                td { (crate::groups::state(&group.state)) }
-                td.num { (format::count(group.member_count)) }
-                td.num { (format::optional(group.lag, format::count)) }
-                td.num { (format::optional(group.lag_seconds, format::duration)) }
-            }
-        }
-    };
-    view::table(&columns, rows)
 }
