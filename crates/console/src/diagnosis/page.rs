@@ -24,7 +24,7 @@ pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup,
         (view::pager(&params, findings.total))
     };
     Ok(Page::new(&session, Section::Diagnosis, "Diagnosis")
-        .subtitle(html! { "Problems, with their evidence and a remedy" })
+        .subtitle(html! { "Problems, with their evidence and a remedy." })
         .render(html! { (view::filter_box(&params, "Filter findings")) (view::live("findings", body)) }))
 }
 
@@ -76,6 +76,6 @@ fn subject_page(subject: &Subject) -> Option<(&'static str, String)> {
         Subject::Broker(id) => Some(("View broker", format!("/brokers/{id}"))),
         Subject::Topic(name) => Some(("View topic", view::topic_url(name))),
         Subject::Group(id) => Some(("View group", view::group_url(id))),
-        Subject::Client(id) => Some(("View client", format!("/clients?filter={}", view::encode(id)))),
+        Subject::Client(id) => Some(("View client", format!("/clients/view?id={}", view::encode(id)))),
     }
 }

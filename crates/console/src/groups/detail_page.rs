@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::detail::{Group, Member, Partition, load};
-use super::list::{state, trend};
+use super::list::{RATE_MIN, is_keeping_up, state, trend};
 use crate::report::Rebalance;
 use crate::view::Column::{Number, Text};
 use crate::view::format::{self, count, duration, optional};
@@ -77,13 +77,13 @@ pub(super) async fn show(
 
 fn summary(group: &Group) -> Markup {
     let Group { summary, history, .. } = group;
-    let catch_up = summary.lag.zip(summary.lag_rate).filter(|(lag, rate)| *lag > 0 && *rate < -0.05);
-    let age_note = match catch_up {
+    let catch_up = summary.lag.zip(summary.lag_rate).filter(|(lag, rate)| *lag > 0 && *rate < -RATE_MIN);
+    let age_note = match catch_up.filter(|_| !is_keeping_up(summary)) {
         Some((lag, rate)) => format!("Catches up in about {}", duration((lag as f64 / -rate).ceil())),
         None => "Age of the oldest unread record".into(),
     };
     let topics = html! {
-        @if let Some(topic) = summary.topics.first() { "Reading " (view::link(&view::topic_url(topic), topic)) }
+        @if let Some(topic) = summary.topics.first() { "Of " (view::link(&view::topic_url(topic), topic)) }
         @if summary.topics.len() > 1 { " and more" }
     };
     let records = history.iter().map(|sample| (sample.at, sample.lag as f64));
@@ -97,8 +97,8 @@ fn summary(group: &Group) -> Markup {
             (view::tile("Members", count(summary.member_count), topics))
         }))
         div.columns {
-            (Chart::new("Lag", Unit::Count).series("Unread records", records))
-            (Chart::new("Time lag", Unit::Seconds).series("Oldest unread record", seconds))
+            (Chart::new("Lag", Unit::Count).without_gaps().series("Unread records", records))
+            (Chart::new("Time lag", Unit::Seconds).without_gaps().series("Oldest unread record", seconds))
         }
     }
 }
@@ -169,7 +169,9 @@ fn members(members: &[Member]) -> Markup {
                 td { (view::name(&member.host)) }
                 td.wrap {
                     @for (topic, indexes) in member.assignment.iter().take(TOPIC_COUNT_MAX) {
-                        div { (view::link(&view::topic_url(topic), topic)) " " span.muted { (ranges(indexes)) } }
+                        div {
+                            (view::link(&view::topic_url(topic), topic)) " " span.muted { (ranges(indexes)) }
+                        }
                     }
                     @match member.assignment.len() {
                         0 => span.muted { "No partitions" },

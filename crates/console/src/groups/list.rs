@@ -13,6 +13,11 @@ use crate::view::Column::{Number, Text};
 use crate::view::{self, Icon, ListParams, Page, Paged, Section, Tone, format};
 use crate::{Cluster, HttpError, Session, Unavailable};
 
+/// Smallest change of a lag that counts as a trend, in records per second.
+pub(super) const RATE_MIN: f64 = 0.05;
+/// Time lag below which a group keeps up: two intervals of the Java consumer's automatic commits.
+const CURRENT_SECONDS_MAX: f64 = 10.0;
+
 /// The order of the list.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -143,7 +148,9 @@ pub(crate) fn table(groups: &[GroupSummary]) -> Markup {
                 td.muted { (group.kind) }
                 td.num { (format::count(group.member_count)) }
                 td {
-                    @if let Some(topic) = group.topics.first() { (view::link(&view::topic_url(topic), topic)) }
+                    @if let Some(topic) = group.topics.first() {
+                        (view::link(&view::topic_url(topic), topic))
+                    }
                     @if group.topics.len() > 1 {
                         span.muted title=(group.topics.join(", ")) { " and more" }
                     }
@@ -154,16 +161,21 @@ pub(crate) fn table(groups: &[GroupSummary]) -> Markup {
     view::table(&columns, rows)
 }
 
+/// Returns `true` if a group reads recent records. Its lag then moves with each commit, which is no trend.
+pub(super) fn is_keeping_up(group: &GroupSummary) -> bool {
+    group.member_count > 0 && group.lag_seconds.is_some_and(|seconds| seconds < CURRENT_SECONDS_MAX)
+}
+
 /// Returns the direction and the speed of the change of a group's lag.
 pub(super) fn trend(group: &GroupSummary) -> Markup {
-    // The lag of a group that keeps up moves with each commit, which is not a trend.
-    let is_current = group.lag_seconds.is_some_and(|seconds| seconds < 10.0);
     html! {
         @match (group.lag, group.lag_rate) {
             (Some(0), _) => span.muted { "Caught up" },
-            (Some(_), _) if is_current && group.member_count > 0 => span.muted { "Keeping up" },
-            (Some(_), Some(rate @ 0.05..)) => span.toned.warning { "↑ Growing " (format::rate(rate)) },
-            (Some(_), Some(rate @ ..-0.05)) => span.toned.good { "↓ Shrinking " (format::rate(-rate)) },
+            (Some(_), _) if is_keeping_up(group) => span.muted { "Keeping up" },
+            (Some(_), Some(rate @ RATE_MIN..)) => span.toned.warning { "↑ Growing " (format::rate(rate)) },
+            (Some(_), Some(rate)) if rate <= -RATE_MIN => {
+                span.toned.good { "↓ Shrinking " (format::rate(-rate)) }
+            },
             (Some(_), Some(_)) => span.muted { "Steady" },
             _ => span.muted { (format::UNKNOWN) },
         }

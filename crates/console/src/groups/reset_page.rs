@@ -16,7 +16,7 @@ const TARGETS: [(&str, &str); 5] = [
     ("latest", "The latest offset"),
     ("time", "A point in time"),
     ("offset", "An offset"),
-    ("shift", "The current offset, shifted"),
+    ("shift", "A relative offset"),
 ];
 
 pub(super) async fn show(session: Session, Query(options): Query<Options>) -> Markup {
@@ -26,7 +26,7 @@ pub(super) async fn show(session: Session, Query(options): Query<Options>) -> Ma
     let (plan, reports) = tokio::join!(plan, session.cluster.query_all(&query));
     let report = reports.into_iter().flat_map(|all| all.results).find_map(|(_, report)| report);
     let summary = report.map(|report| report.summary).unwrap_or_default();
-    let subtitle = html! { "Group " (view::link(&view::group_url(&options.id), &options.id)) };
+    let subtitle = html! { a href=(view::group_url(&options.id)) { (view::name(&options.id)) } };
     Page::detail(&session, Section::Groups, "Reset offsets").subtitle(subtitle).render(html! {
         @if plan.is_none() && summary.member_count > 0 {
             (view::notice(Tone::Warning, html! {
@@ -57,7 +57,9 @@ fn form(options: &Options, topics: &[String]) -> Markup {
             }))
             (field("Reset to", "", html! {
                 select name="to" {
-                    @for (value, label) in TARGETS { option value=(value) selected[options.to == value] { (label) } }
+                    @for (value, label) in TARGETS {
+                        option value=(value) selected[options.to == value] { (label) }
+                    }
                 }
             }))
             div data-when="to=time" hidden {
@@ -66,7 +68,9 @@ fn form(options: &Options, topics: &[String]) -> Markup {
                 }))
             }
             div data-when="to=offset" hidden {
-                (field("Offset", "", html! { input type="number" name="offset" min="0" value=(options.offset) required; }))
+                (field("Offset", "", html! {
+                    input type="number" name="offset" min="0" value=(options.offset) required;
+                }))
             }
             div data-when="to=shift" hidden {
                 (field("Shift by", "", html! {
@@ -82,12 +86,14 @@ fn confirmation(id: &str, plan: &Plan) -> Markup {
     let moves = || plan.offsets.iter().filter_map(|it| Some(it.new_offset.saturating_sub(it.old_offset?)));
     let skipped = moves().filter(|distance| *distance > 0).fold(0, i64::saturating_add);
     let repeated = moves().filter(|distance| *distance < 0).fold(0, i64::saturating_sub);
-    let consequence = format!(
-        "The group skips {} and reads {} again, in {}.",
-        format::plural(skipped, "record"),
-        count(repeated),
-        format::plural(plan.offsets.len(), "partition")
-    );
+    let records = |number: i64| format::plural(number, "record");
+    let effect = match (skipped, repeated) {
+        (0, 0) => "continues at the new offsets".to_owned(),
+        (_, 0) => format!("skips {}", records(skipped)),
+        (0, _) => format!("reads {} again", records(repeated)),
+        _ => format!("skips {} and reads {} again", records(skipped), records(repeated)),
+    };
+    let consequence = format!("In {}, the group {effect}.", format::plural(plan.offsets.len(), "partition"));
     let offset =
         |it: &Change| json!({ "topic": it.topic, "partition": it.partition, "new_offset": it.new_offset });
     let apply =
@@ -95,7 +101,7 @@ fn confirmation(id: &str, plan: &Plan) -> Markup {
             .class("primary")
             .body(&json!({ "offsets": plan.offsets.iter().map(offset).collect::<Vec<_>>() }))
             .confirm(&consequence, id)
-            .done("The offsets were reset. The lag follows with the next sample.")
+            .done("The offsets were reset.")
             .then(&view::group_url(id));
     let columns = [
         Text("Topic"),
@@ -121,5 +127,6 @@ fn confirmation(id: &str, plan: &Plan) -> Markup {
             }
         }
     };
-    html! { div #preview { (view::card_with("Preview", html! { (consequence) (apply) }, view::table(&columns, rows))) } }
+    let card = view::card_with("Preview", html! { (consequence) (apply) }, view::table(&columns, rows));
+    html! { div #preview { (card) } }
 }

@@ -101,21 +101,26 @@ pub(super) async fn show(session: Session, Path(id): Path<i32>) -> Result<Markup
         (view::unavailable(&broker.unavailable))
         @if report.is_fenced {
             (view::notice(Tone::Critical, view::prose(
-                "The controller has fenced this broker, because it is stopped, unreachable or still starting. \
-                 Start it, or remove it with `ottla cluster remove`.",
+                "The controller has fenced this broker, because it is stopped, unreachable or still \
+                 starting. Start it, or remove it with `ottla cluster remove`.",
             )))
         }
         (view::tiles(html! {
-            (view::tile("Leaders", count(report.leader_count), html! { "Of " (format::plural(report.replica_count, "replica")) }))
+            (view::tile("Leaders", count(report.leader_count), html! {
+                "Of " (format::plural(report.replica_count, "replica"))
+            }))
             (view::tile("Connections", optional(node, |it| count(it.connection_count)), ""))
             (view::tile("Shards", optional(node, |it| count(it.shard_count)), ""))
             (view::tile("Memory", optional(node, |it| bytes(it.resident_bytes)), "Resident"))
-            (view::tile("Uptime", optional(node, uptime), html! { @if let Some(node) = node { "Version " (node.version) } }))
+            (view::tile("Uptime", optional(node, uptime), html! {
+                @if let Some(node) = node { "Version " (node.version) }
+            }))
         }))
         @if node.is_some() {
             (traffic::charts(&broker.history))
             (Chart::new("Load", Unit::Ratio).series("Time in which the shards work", busy))
-            (view::card("Disks", view::table(&[Text("Directory"), Text("Used"), Number("Logs"), Number("Free")], disks)))
+            @let columns = [Text("Directory"), Text("Used"), Number("Logs"), Number("Free")];
+            (view::card("Disks", view::table(&columns, disks)))
             (view::card("Configs that are set", config_table(broker.configs.as_deref())))
         }
     };
@@ -135,7 +140,10 @@ fn config_table(configs: Option<&[Config]>) -> Markup {
             tr {
                 td.mono { (view::name(&config.name)) }
                 td.wrap {
-                    @match &config.value { Some(value) => span.mono { (value) }, None => span.muted { "Hidden" } }
+                    @match &config.value {
+                        Some(value) => span.mono { (value) },
+                        None => span.muted { "Hidden" }
+                    }
                 }
                 td.muted {
                     @match config.source {

@@ -114,7 +114,7 @@ pub(super) async fn show(
     let card =
         view::card("", html! { (list(&events.items, format::time)) (view::pager(&params, events.total)) });
     Ok(Page::new(&session, Section::Events, "Events")
-        .subtitle(html! { "The latest log lines of all brokers, since each of them started" })
+        .subtitle(html! { "The latest log lines of all brokers, since each of them started." })
         .render(html! {
             (view::filter_box_with(&params, "Filter events", levels))
             (view::live("events", html! { (view::unavailable(&unavailable)) (card) }))

@@ -31,7 +31,8 @@ pub(super) async fn show(session: Session) -> Result<Markup, HttpError> {
         }
         @if !overview.cluster.brokers.is_empty() { (view::card("Brokers", brokers(&overview))) }
         @if !overview.groups.is_empty() {
-            (view::card_with("Groups by lag", html! { a href="/groups" { "All groups" } }, groups::table(&overview.groups)))
+            @let all = html! { a href="/groups" { "All groups" } };
+            (view::card_with("Groups by lag", all, groups::table(&overview.groups)))
         }
         @if !overview.is_restricted {
             div.columns {
@@ -78,7 +79,7 @@ fn first_steps(bootstrap: &str, session: &Session) -> Markup {
     let steps = html! {
         div.padded.columns {
             div.stack {
-                p { "The cluster has no topics yet. Any Kafka client can connect with this bootstrap address:" }
+                p { "There are no topics yet. Any Kafka client can connect to this address:" }
                 (view::command(bootstrap))
                 div.row.write { a.button.primary href="/topics#create" { (Icon::Plus) "Create a topic" } }
             }
@@ -189,19 +190,20 @@ fn quorum(quorum: Option<&Quorum>) -> Markup {
     let rows = html! {
         @for voter in &quorum.voters {
             @let is_leader = quorum.leader == Some(voter.id);
+            @let since_fetch = voter.seconds_since_fetch.filter(|_| !is_leader);
             tr {
                 td { "Node " (voter.id) }
                 td {
                     @if is_leader {
                         (view::badge(Tone::Info, "Leader"))
-                    } @else if voter.seconds_since_fetch.is_some_and(|seconds| seconds < SILENCE_SECONDS) {
+                    } @else if since_fetch.is_some_and(|seconds| seconds < SILENCE_SECONDS) {
                         (view::badge(Tone::Neutral, "Follower"))
                     } @else {
                         (view::badge(Tone::Warning, "Not fetching"))
                     }
                 }
                 td.num { (optional(voter.lag, count)) }
-                td.num { (optional(voter.seconds_since_fetch.filter(|_| !is_leader), |it| format::duration(it) + " ago")) }
+                td.num { (optional(since_fetch, |seconds| format::duration(seconds) + " ago")) }
             }
         }
     };

@@ -66,6 +66,10 @@ impl Unit {
             }
             _ => 1.0,
         };
+        if matches!(self, Self::Bytes | Self::ByteRate) && wanted / scale > 200.0 {
+            // The upper labels are in the next unit, in which only a power of two is round.
+            return wanted.log2().ceil().exp2();
+        }
         let power = 10f64.powf((wanted / scale).log10().floor()) * scale;
         let factors: &[f64] = if power == scale { &[1.0, 2.0, 3.0, 5.0] } else { &[1.0, 1.5, 2.0, 2.5, 5.0] };
         factors.iter().map(|factor| factor * power).find(|step| *step >= wanted).unwrap_or(10.0 * power)
@@ -78,6 +82,7 @@ impl Unit {
 pub struct Chart {
     title: String,
     unit: Unit,
+    has_gaps: bool,
     series: Vec<(String, BTreeMap<i64, f64>)>,
 }
 
@@ -92,7 +97,7 @@ struct Axis {
 impl Chart {
     /// Starts a chart.
     pub fn new(title: &str, unit: Unit) -> Self {
-        Self { title: title.into(), unit, series: Vec::new() }
+        Self { title: title.into(), unit, has_gaps: true, series: Vec::new() }
     }
 
     /// Adds a line from Unix times in milliseconds and values. A missing sample, or one that is `NaN`, leaves
@@ -100,6 +105,11 @@ impl Chart {
     pub fn series(mut self, label: &str, samples: impl IntoIterator<Item = (i64, f64)>) -> Self {
         self.series.push((label.into(), samples.into_iter().filter(|sample| sample.0 >= 0).collect()));
         self
+    }
+
+    /// Connects all samples. It suits a level, such as a lag, that is recorded at uneven intervals.
+    pub fn without_gaps(self) -> Self {
+        Self { has_gaps: false, ..self }
     }
 
     fn axis(&self) -> Axis {
@@ -113,7 +123,7 @@ impl Chart {
         let mut distances: Vec<i64> = times.iter().zip(times.iter().skip(1)).map(|(a, b)| b - a).collect();
         distances.sort_unstable();
         let interval = distances.get(distances.len() / 2).copied().unwrap_or(0).min(span);
-        Axis { end, span, gap: interval * 3 / 2 + span / BUCKET_COUNT }
+        Axis { end, span, gap: if self.has_gaps { interval * 3 / 2 + span / BUCKET_COUNT } else { span } }
     }
 
     /// Reduces samples to one point per bucket: the maximum for latencies, whose spikes matter, or the mean.
@@ -192,8 +202,9 @@ impl Render for Chart {
                             text.y x="-8" y=(position) {
                                 @if tick == 0 { "0" } @else { (self.unit.format(step * f64::from(tick))) }
                             }
-                            text.x.first[tick == TICK_COUNT].last[tick == 0] x=(position) y="100%" dy="18" {
-                                @if tick == 0 { "now" } @else { "−" (format::millis(axis.span as f64 * share)) }
+                            text.x.minor[tick % 2 == 1].last[tick == 0] x=(position) y="100%" dy="18" {
+                                @let age = format::millis(axis.span as f64 * share);
+                                @if tick == 0 { "now" } @else { "−" (age) }
                             }
                         }
                     }
@@ -238,6 +249,7 @@ mod tests {
     fn axes_have_round_steps() {
         assert_eq!([0.0, 7.0, 90.0, 4001.0].map(|max| Unit::Count.step(max)), [1.0, 2.0, 25.0, 1500.0]);
         assert_eq!(Unit::ByteRate.format(Unit::ByteRate.step(7e6)), "2 MiB/s");
+        assert_eq!(Unit::Bytes.format(4.0 * Unit::Bytes.step(1.7e6)), "2 MiB");
         assert_eq!(Unit::Seconds.format(Unit::Seconds.step(1000.0)), "5 min");
     }
 
