@@ -45,6 +45,8 @@ const OPERATIONS: [(ResourceType, &[Op]); 6] = [
     (ResourceType::USER, &[Op::CREATE_TOKENS, Op::DESCRIBE_TOKENS]),
 ];
 
+const PRESET_HINT: &str = "A producer may write, describe and create. A consumer may read and describe.";
+
 /// The ACLs to add for one principal.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -147,10 +149,10 @@ pub(super) fn dialog(principal: &str) -> Markup {
         (field("Principal", "", html! {
             input name="principal" value=(principal) placeholder="User:alice" required;
         }))
-        (field("Access", "", html! {
+        (field("Access", PRESET_HINT, html! {
             select name="preset" {
-                option value="producer" { "Producer: write, describe and create a topic" }
-                option value="consumer" { "Consumer: read and describe a topic" }
+                option value="producer" { "Producer of a topic" }
+                option value="consumer" { "Consumer of a topic" }
                 option value="" { "One operation on any resource" }
             }
         }))

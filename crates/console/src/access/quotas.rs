@@ -50,7 +50,9 @@ pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Pa
 pub(super) async fn page(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let quotas = load(&session, &params).await?;
     let page = Page::new(&session, Section::Quotas, "Quotas")
-        .subtitle(html! { "Limits on each broker. The most specific one applies to a client." })
+        .subtitle(
+            html! { "Limits on each broker. A user's quota, even the default, overrides a client id's." },
+        )
         .actions(open_button("set", "Set quota"));
     Ok(page.render(html! {
         (filter_box(&params, "Filter by user, client id or address"))

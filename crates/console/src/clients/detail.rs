@@ -178,14 +178,17 @@ fn telemetry_card(report: &TelemetryReport) -> Markup {
         @for series in &report.series {
             @let labels: Vec<_> = series.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
             tr {
-                td.mono { (name(&series.name)) }
+                td.wrap {
+                    // Names differ at their ends, so they are wrapped instead of shortened.
+                    bdi.mono { @for part in series.name.split_inclusive('.') { (part) wbr; } }
+                    @if !labels.is_empty() { div.muted.small { bdi { (labels.join(", ")) } } }
+                }
                 td.num { (format_value(series)) }
-                td.muted { @if !labels.is_empty() { (name(&labels.join(", "))) } }
             }
         }
     };
     let content = html! {
-        (table(&[Column::Text("Metric"), Column::Number("Value"), Column::Text("Labels")], rows))
+        (table(&[Column::Text("Metric"), Column::Number("Value")], rows))
         @if report.is_truncated {
             p.padded.muted.small {
                 "The client has pushed more than the broker keeps. Subscribe to fewer metrics."

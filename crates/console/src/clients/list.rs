@@ -98,10 +98,8 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
 fn rows(clients: &[ClientReport]) -> Markup {
     use Column::{Number, Text};
     let columns = [
-        Text("Client id"),
-        Text("Principal"),
-        Text("Host"),
-        Text("Library"),
+        Text("Client id and library"),
+        Text("Principal and host"),
         Number("Connections"),
         Number("Requests"),
         Number("Sent"),
@@ -110,10 +108,11 @@ fn rows(clients: &[ClientReport]) -> Markup {
     let rows = html! {
         @for client in clients {
             tr {
-                td { (link(&url_of(client), &client.client_id)) " " (badges(client)) }
-                td { (name(&client.principal)) }
-                td { (client.host) }
-                td.muted { (name(client.software.as_deref().unwrap_or(format::UNKNOWN))) }
+                td {
+                    (link(&url_of(client), &client.client_id)) " " (badges(client))
+                    div.muted.small { (name(client.software.as_deref().unwrap_or("Unknown library"))) }
+                }
+                td { (name(&client.principal)) div.muted.small { (client.host) } }
                 td.num { (format::count(client.connection_count)) }
                 td.num { (format::rate(client.request_rate)) }
                 td.num { (format::byte_rate(client.bytes_in_rate)) }

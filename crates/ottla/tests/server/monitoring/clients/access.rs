@@ -1,8 +1,10 @@
 //! The JSON API for users, ACLs and quotas.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use ottla_client::{
     Acl, AclOperation, AclPermission, Connection, ConnectionOptions, PatternType, ResourceType, Sasl,
-    ScramMechanism,
+    ScramCredential, ScramMechanism,
 };
 use ottla_security::jaas::SCRAM_MODULE;
 use serde_json::{Value, json};
@@ -38,7 +40,10 @@ async fn created_user_logs_in_with_its_latest_password_until_it_is_deleted() {
         .set("listener.name.client.scram-sha-256.sasl.jaas.config", &format!("{SCRAM_MODULE} required;"))
         .set("ottla.monitor.interval.ms", "200");
     server.start().await;
-    let http = server.http();
+    let root = ScramCredential { user: "root".into(), mechanism: ScramMechanism::Sha256, iterations: 4096 };
+    server.client().await.admin().set_scram_credential(&root, "secret").await.unwrap();
+    let http = server.http().with("Authorization", &format!("Basic {}", STANDARD.encode("root:secret")));
+    wait_for(&http, USERS, "/total", json!(1)).await;
     let log_in = async |password: &str| {
         let sasl = Some(Sasl::scram(ScramMechanism::Sha256, "a/b", password));
         let address = format!("127.0.0.1:{port}").parse().unwrap();
@@ -53,7 +58,7 @@ async fn created_user_logs_in_with_its_latest_password_until_it_is_deleted() {
     change(&http, "POST", USERS, user("a/b", "first"), 200).await;
     wait_for(
         &http,
-        USERS,
+        "/api/v1/users?filter=a/b",
         "/items",
         json!([{ "name": "a/b", "mechanisms": ["SCRAM-SHA-256", "SCRAM-SHA-512"] }]),
     )
@@ -68,7 +73,7 @@ async fn created_user_logs_in_with_its_latest_password_until_it_is_deleted() {
 
     change(&http, "DELETE", "/api/v1/users?name=a/b&confirm=a", Value::Null, 400).await;
     change(&http, "DELETE", "/api/v1/users?name=a/b&confirm=a/b", Value::Null, 200).await;
-    wait_for(&http, USERS, "/total", json!(0)).await;
+    wait_for(&http, USERS, "/total", json!(1)).await;
 }
 
 #[tokio::test]
