@@ -18,7 +18,7 @@ use ottla_protocol::time::Monotonic;
 
 use super::connection::Mailbox;
 
-/// Maximum number of open connections in a page, which takes a shard about 0.3 ms.
+/// Maximum number of open connections in a page, so that a page delays a shard only briefly.
 const PAGE_CONNECTIONS_MAX: usize = 1024;
 /// Maximum number of closed connections that a shard keeps until the next sample.
 const CLOSED_CONNECTIONS_MAX: usize = 512;

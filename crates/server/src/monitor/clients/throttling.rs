@@ -32,7 +32,8 @@ pub(super) fn finding(client: &ClientView<'_>, node: BrokerId, viewer: &Viewer<'
         }
     };
     let (share, period) = (format::percent(ratio), format::duration(elapsed.as_secs_f64()));
-    let principal = client.key.principal();
+    // Names may contain control characters, and findings are printed to terminals.
+    let principal = client.key.principal().escape_debug().to_string();
     let mut evidence = vec![
         format!("Broker {node} muted it for {share} of the last {period}."),
         format!("In that time it {observed}, as {principal} from {host}."),
@@ -47,7 +48,7 @@ pub(super) fn finding(client: &ClientView<'_>, node: BrokerId, viewer: &Viewer<'
         kind: "throttled_client".to_owned(),
         severity: Severity::Warning,
         subject: Subject::Client(client_id.to_string()),
-        summary: format!("Client \"{client_id}\" is slowed down by the quota {key}."),
+        summary: format!("Client {client_id:?} is slowed down by the quota {key}."),
         evidence,
         remedy: remedy + ".",
     })
