@@ -7,6 +7,7 @@
 //! supervisor      listeners, watchdog, the control plane's connections to other nodes
 //! node thread     control plane: metadata log, controller, metadata image
 //! shard threads   data plane: connections, partitions, coordinators
+//! monitor thread  samples of the shards; HTTP: metrics, health probes, console
 //! TLS threads     handshakes of each TLS listener; reloading of key stores
 //! job threads     syncs, cold reads, compaction; pools per log directory, shared by all other threads
 //! ```
@@ -16,6 +17,7 @@
 //! logs.
 //!
 //! The modules depend on each other in one direction: `runtime` → `inter_broker` → `network` → `security`.
+//! `runtime` also starts `http` → `monitor`, which reads the other threads through `runtime`'s channels.
 
 mod config_providers;
 mod embedded;
