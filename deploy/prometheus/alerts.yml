@@ -1,4 +1,4 @@
-# Alert rules for Ottla. They assume one scrape job for each cluster; deploy/README.md explains how to use them.
+# Alert rules for Ottla. They assume one scrape job for each cluster; see deploy/README.md.
 groups:
   - name: ottla-availability
     rules:
@@ -8,7 +8,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
-          description: Start the brokers that have their replicas. The log line "partition offline" names them.
+          description: Start the brokers of their replicas. The log line "partition offline" names them.
 
       - alert: OttlaNoActiveController
         expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} active controllers instead of one"
-          description: Leaders cannot fail over. Check that a majority of the controllers runs and is connected.
+          description: Leaders cannot fail over. Check that a majority of the controllers is reachable.
 
       - alert: OttlaUnderMinIsrPartitions
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
@@ -97,7 +97,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} log directories of {{ $labels.instance }} are offline"
-          description: The log line "log directory failed" has the error. Repair the disk and restart the node.
+          description: The log line "log directory failed" has the error. Repair the disk, then restart.
 
       - alert: OttlaDiskAlmostFull
         expr: ottla_disk_free_bytes / ottla_disk_size_bytes < 0.15

@@ -146,8 +146,8 @@ fn is_routine(api: ApiKey, error: ErrorCode) -> bool {
     }
 }
 
-/// Returns the message of the first item that has failed with `code`, for the APIs whose messages explain more
-/// than their codes.
+/// Returns the message of the first item that has failed with `code`, for the APIs whose messages explain
+/// more than their codes.
 fn error_message(response: &ResponseKind, code: i16) -> Option<String> {
     macro_rules! of_item {
         ($items:expr, $name:ident) => {{

@@ -79,8 +79,8 @@ impl TransactionCoordinator {
         Ok((Arc::clone(id), action))
     }
 
-    /// Reports a committed prepare record to the host if it aborts a transaction that has partitions. Only the
-    /// timeout scan aborts without a `reply`.
+    /// Reports a committed prepare record to the host if it aborts a transaction that has partitions. Only
+    /// the timeout scan aborts without a `reply`.
     pub(super) fn maybe_log_abort(&mut self, id: &Arc<str>, reply: Option<EndReply>) {
         let Some(Transaction { metadata, .. }) = self.transactions.get(id) else { return };
         let (TransactionState::PrepareAbort, Some(first)) = (metadata.state, metadata.partitions.first())

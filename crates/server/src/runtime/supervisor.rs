@@ -260,7 +260,7 @@ async fn supervise(
             due_at = checks.tick() => {
                 log_pause(due_at.elapsed());
                 logging::report_losses(std::time::Instant::now());
-                // The watchdog starts when the broker is ready, because log recovery can take arbitrarily long.
+                // The watchdog starts when the broker is ready, because log recovery has no time limit.
                 if clients.is_none() && threads.watchdog.check() && is_stopping {
                     bail!("disk stalled during shutdown; exiting without closing the logs");
                 }

@@ -66,8 +66,8 @@ impl Kind {
 pub(super) struct Change {
     /// The name of the changed topic, partition or other resource.
     pub subject: String,
-    /// The old and the new value. They hold only numbers, because the console shows them to every user who may
-    /// describe the topic.
+    /// The old and the new value. They hold only numbers, because the console shows them to every user that
+    /// may describe the topic.
     pub from: Option<String>,
     pub to: Option<String>,
     pub details: Option<String>,

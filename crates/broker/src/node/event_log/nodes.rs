@@ -1,4 +1,4 @@
-//! The changes of brokers, controllers and feature levels between two images. They are few, so each has a line.
+//! The changes of brokers, controllers and feature levels between two images. Each has its own line.
 
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{BrokerRegistration, Endpoint, MetadataImage};
@@ -60,7 +60,8 @@ fn log_broker(old: Option<&BrokerRegistration>, new: &BrokerRegistration) {
     }
     let failed: Vec<_> = old.log_dirs.iter().filter(|dir| !new.log_dirs.contains(dir)).collect();
     if !failed.is_empty() {
-        warn!(target: TARGET, %broker, directory_ids = %list(failed), "broker reported a failed log directory");
+        let directory_ids = list(failed);
+        warn!(target: TARGET, %broker, %directory_ids, "broker reported a failed log directory");
     }
 }
 
