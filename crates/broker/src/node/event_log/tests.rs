@@ -56,7 +56,7 @@ fn show(line: Line) -> String {
 }
 
 fn change(edit: impl FnOnce(&mut PartitionChangeRecord)) -> [MetadataRecord; 1] {
-    let mut record = PartitionChangeRecord { topic_id: ORDERS.id.0, ..Default::default() };
+    let mut record = PartitionChangeRecord { topic_id: ORDERS.id.0, partition_id: 0, ..Default::default() };
     edit(&mut record);
     [MetadataRecord::PartitionChange(record)]
 }
