@@ -114,10 +114,10 @@ fn render(Client { summary, connections, telemetry }: &Client) -> Markup {
             }))
         }
         (tiles(html! {
-            (tile("Sent", format::byte_rate(summary.bytes_in_rate), "to all brokers"))
-            (tile("Received", format::byte_rate(summary.bytes_out_rate), "from all brokers"))
-            (tile("Requests", format::rate(summary.request_rate), "of all APIs"))
-            (tile("Connections", format::count(summary.connection_count), "open now"))
+            (tile("Sent", format::byte_rate(summary.bytes_in_rate), "To all brokers"))
+            (tile("Received", format::byte_rate(summary.bytes_out_rate), "From all brokers"))
+            (tile("Requests", format::rate(summary.request_rate), "Of all APIs"))
+            (tile("Connections", format::count(summary.connection_count), "Open now"))
         }))
         @if !connections.is_empty() {
             (card_with("Connections", html! {

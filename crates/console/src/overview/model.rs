@@ -30,7 +30,7 @@ pub(super) struct Overview {
     /// The most severe findings.
     pub findings: Vec<Finding>,
     pub cluster: ClusterReport,
-    /// The addresses of some unfenced brokers, on the listener that the console uses.
+    /// The addresses of some unfenced brokers, for clients. It is empty if `is_restricted`.
     pub bootstrap_servers: String,
     /// `true` if the user may not describe the cluster, which leaves the nodes and all below them empty.
     pub is_restricted: bool,
@@ -89,12 +89,16 @@ pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
     unavailable.sort_by_key(|missing| missing.node);
     unavailable.dedup_by_key(|missing| missing.node);
     let metadata = cluster.client().cluster();
-    let addresses: Vec<_> = metadata.brokers.values().take(3).map(|it| it.address.to_string()).collect();
+    let address = |broker: &ottla_client::Broker| {
+        let registered = report.brokers.iter().find(|other| other.id == broker.id.0);
+        client_address(registered.map_or(&[], |it| &it.listeners), &broker.address.to_string())
+    };
+    let addresses: Vec<_> = metadata.brokers.values().take(3).map(address).collect();
     Ok(Overview {
         health: diagnosis.health,
         findings: diagnosis.findings,
         cluster: report,
-        bootstrap_servers: addresses.join(","),
+        bootstrap_servers: if is_restricted { String::new() } else { addresses.join(",") },
         is_restricted,
         group_count: groups.groups.total,
         groups: groups.groups.items,
@@ -105,6 +109,13 @@ pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
         events,
         unavailable,
     })
+}
+
+/// Returns the address to suggest to clients. The console's `own` address is on the inter-broker listener,
+/// which clients use only if it is the broker's only one.
+fn client_address(listeners: &[String], own: &str) -> String {
+    let mut addresses = listeners.iter().filter_map(|listener| Some(listener.split_once("://")?.1));
+    addresses.find(|address| *address != own).unwrap_or(own).to_owned()
 }
 
 fn is_forbidden(error: &QueryError) -> bool {
@@ -140,5 +151,17 @@ impl From<&QuorumDescription> for Quorum {
             voters: quorum.voters.iter().map(replica).collect(),
             observers: quorum.observers.iter().map(replica).collect(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bootstrap_address_avoids_the_inter_broker_listener() {
+        let listeners = ["INTERNAL://a:9094".to_owned(), "CLIENT://a:9092".to_owned()];
+        assert_eq!(client_address(&listeners, "a:9094"), "a:9092");
+        assert_eq!(client_address(&listeners[..1], "a:9094"), "a:9094");
     }
 }

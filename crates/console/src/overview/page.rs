@@ -48,8 +48,10 @@ pub(super) async fn show(session: Session) -> Result<Markup, HttpError> {
     };
     let subtitle = html! { "Cluster " span.mono { (overview.cluster.cluster_id) } };
     let copy = html! {
-        button.button data-copy=(overview.bootstrap_servers) title=(overview.bootstrap_servers) {
-            (Icon::Copy) "Copy bootstrap address"
+        @if !overview.is_restricted {
+            button.button data-copy=(overview.bootstrap_servers) title=(overview.bootstrap_servers) {
+                (Icon::Copy) "Copy bootstrap address"
+            }
         }
     };
     let page = Page::new(&session, Section::Overview, "Overview").subtitle(subtitle).actions(copy);
@@ -161,7 +163,7 @@ fn brokers(overview: &Overview) -> Markup {
                 td.muted {
                     @if let Some(listener) = report.listeners.first() {
                         (view::name(listener.split_once("://").map_or(listener.as_str(), |parts| parts.1)))
-                    }
+                    } @else { (format::UNKNOWN) }
                     @if let Some(rack) = &report.rack { " · " (view::name(rack)) }
                 }
                 td.num { (count(report.leader_count)) }

@@ -134,7 +134,7 @@ pub fn login_page(LoginForm { has_password, has_token, username, next, error }: 
             (brand())
             div {
                 h1 { "Log in" }
-                p.muted { "Use your Kafka user. The console acts with its rights." }
+                p.muted { "The console acts with your Kafka user's rights." }
             }
             @if let Some(error) = error { (notice(Tone::Critical, prose(&sentence(error)))) }
             form.stack method="post" action="/login" {
