@@ -282,12 +282,17 @@ async fn ten_thousand_groups_are_sampled_in_pages_and_listed() {
     let (server, fixture) = Fixture::start(server, 3).await;
     fixture.produce("orders", 0, 1_000).await;
     fixture.commit("group-0", "orders", &[(0, 0)]).await;
-    let (connection, topic) = (server.connection().await, fixture.client.topic("orders").await.unwrap());
+    let topic = fixture.client.topic("orders").await.unwrap();
+    // The commits of one connection are written one after another, and those of many share their flushes.
+    let mut connections = Vec::new();
+    for _ in 0..100 {
+        connections.push(server.connection().await);
+    }
     // A listing fails until all coordinators are loaded.
     eventually("the groups are listed", async || fixture.client.admin().list_groups().await.ok()).await;
     for first in (0..10_000).step_by(100) {
         let mut pending = Vec::new();
-        for index in first..first + 100 {
+        for (index, connection) in (first..).zip(&connections) {
             let offsets = [(0, index % 1_000), (1, 0), (2, 0)];
             let request = fixture::commit_request(&format!("group-{index}"), &topic, &offsets);
             pending.push(connection.enqueue(&request, 8, TIMEOUT).await.unwrap());
