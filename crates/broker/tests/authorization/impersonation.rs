@@ -19,7 +19,7 @@ use crate::cluster::{ADMIN, BROKER, Cluster, Right, error_codes};
 use crate::secrets::{OTHER_TOPIC, TOPIC, add};
 
 fn request(user: &str, address: &str) -> OttlaImpersonateRequest {
-    OttlaImpersonateRequest { user: user.into(), address: address.into(), ..Default::default() }
+    OttlaImpersonateRequest { user: user.into(), address: address.into() }
 }
 
 fn impersonate(cluster: &mut Cluster, user: &str, address: &str) -> ErrorCode {

@@ -146,7 +146,7 @@ impl Stream {
             return Err(AuthenticationError::Impersonation("the broker runs Apache Kafka".to_owned()));
         };
         let (user, address) = (user.to_string(), address.to_string());
-        let request = OttlaImpersonateRequest { user, address, ..Default::default() };
+        let request = OttlaImpersonateRequest { user, address };
         let reason = match ErrorCode(self.send(&request, version).await?.error_code) {
             ErrorCode::NONE => return Ok(()),
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "the connection needs CLUSTER_ACTION on the cluster",

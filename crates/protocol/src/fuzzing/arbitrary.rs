@@ -3260,7 +3260,7 @@ impl Arbitrary for messages::ottla_query_response::OttlaQueryResponse {
 
 impl Arbitrary for messages::ottla_impersonate_request::OttlaImpersonateRequest {
     fn arbitrary(random: &mut Random, _version: i16) -> Self {
-        Self { user: random.string(), is_token: random.bool(), address: random.string() }
+        Self { user: random.string(), address: random.string() }
     }
 }
 

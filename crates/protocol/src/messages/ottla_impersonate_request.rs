@@ -14,8 +14,6 @@ use crate::wire::{DecodeError, Reader, Writer};
 pub struct OttlaImpersonateRequest {
     /// `User`.
     pub user: String,
-    /// `IsToken`.
-    pub is_token: bool,
     /// `Address`.
     pub address: String,
 }
@@ -27,7 +25,7 @@ impl Message for OttlaImpersonateRequest {
 
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         message::begin_decode::<Self>(reader, version)?;
-        let this = Self { user: reader.string()?, is_token: reader.bool()?, address: reader.string()? };
+        let this = Self { user: reader.string()?, address: reader.string()? };
         reader.skip_tagged_fields()?;
         Ok(this)
     }
@@ -35,7 +33,6 @@ impl Message for OttlaImpersonateRequest {
     fn encode(&self, writer: &mut Writer, version: i16) {
         message::begin_encode::<Self>(writer, version);
         writer.string(&self.user);
-        writer.bool(self.is_token);
         writer.string(&self.address);
         writer.no_tagged_fields();
     }
