@@ -53,8 +53,8 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Removes `members`, for the causes in `rebalances`. The group is downgraded if only classic members remain.
-    /// Source: Kafka `GroupMetadataManager.consumerGroupFenceMembers`.
+    /// Removes `members`, for the causes in `rebalances`. The group is downgraded if only classic members
+    /// remain. Source: Kafka `GroupMetadataManager.consumerGroupFenceMembers`.
     pub(in super::super) fn fence_members(
         &mut self,
         group_id: &Arc<str>,

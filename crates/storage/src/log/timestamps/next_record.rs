@@ -82,7 +82,7 @@ impl NextRecordLookup {
     /// Errors: the disk fails.
     pub fn run(self) -> Result<NextRecord, StorageError> {
         let offset = self.files.log_start_offset;
-        // The first records of the batches so far that are not aborted, with the producers of open transactions.
+        // The first record of each unaborted batch, with its producer while the transaction is open.
         let mut candidates = VecDeque::<(Option<ProducerId>, NextRecord)>::new();
         let first_or =
             |candidates: &VecDeque<(_, NextRecord)>, other| candidates.front().map_or(other, |it| it.1);
