@@ -46,7 +46,8 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// Negotiates versions, and then logs in and impersonates a user, as `options` requires. No timeout applies.
+    /// Negotiates versions, and then logs in and impersonates a user if `options` requires it.
+    /// No timeout applies.
     pub(super) async fn open(
         reader: BoxReader,
         writer: BoxWriter,

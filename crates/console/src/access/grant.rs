@@ -73,6 +73,9 @@ enum Preset {
     Consumer,
 }
 
+/// The type and name of a resource, and the operations on it.
+type GrantedResource<'a> = (ResourceType, &'a str, Vec<Op>);
+
 impl Grant {
     /// Errors: status 400 if a field is missing or invalid, or if an ACL could never match.
     pub(super) fn to_acls(&self) -> Result<Vec<Acl>, HttpError> {
@@ -100,7 +103,7 @@ impl Grant {
         Ok(acls)
     }
 
-    fn resources(&self) -> Result<Vec<(ResourceType, &str, Vec<Op>)>, HttpError> {
+    fn resources(&self) -> Result<Vec<GrantedResource<'_>>, HttpError> {
         let topic = |operations| {
             Ok::<_, HttpError>((ResourceType::TOPIC, required(&self.topic, "topic")?, operations))
         };

@@ -192,6 +192,6 @@ pub(super) fn unauthorized(message: &str) -> HttpError {
     HttpError::new(StatusCode::UNAUTHORIZED, message)
 }
 
-fn internal_error(error: impl ToString) -> HttpError {
-    HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+fn internal_error(error: impl std::fmt::Display) -> HttpError {
+    HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}"))
 }

@@ -98,7 +98,7 @@ async fn create(client: &Client, partitions: i32) -> TopicId {
 async fn produce_and_fetch(client: &Client, topic_id: TopicId, index: i32) -> (f64, f64) {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     // The records are large enough to be sent from their file.
-    (0..2).for_each(|_| _ = batch.append(Timestamp(1), None, Some(&[7; 50_000]), &[]).unwrap());
+    (0..2).for_each(|_| batch.append(Timestamp(1), None, Some(&[7; 50_000]), &[]).unwrap());
     let records = batch.build();
     let size = records.len();
     let connection = client.connection(client.leader("orders", index).await.unwrap().id).await.unwrap();
