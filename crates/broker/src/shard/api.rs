@@ -91,6 +91,7 @@ pub(crate) struct ApiState {
     heartbeat_connections: BTreeSet<ConnectionId>,
     logins: authentication::Logins,
     rejection_log: LogThrottle,
+    impersonation_log: impersonation::ImpersonationLog,
     /// The requests in flight, for the request log. Empty unless trace logging is enabled.
     traced_requests: BTreeMap<RequestId, RequestContext>,
 }
@@ -126,6 +127,7 @@ impl ApiState {
             heartbeat_connections: BTreeSet::new(),
             logins: authentication::Logins::default(),
             rejection_log: LogThrottle::default(),
+            impersonation_log: impersonation::ImpersonationLog::default(),
             traced_requests: BTreeMap::new(),
         }
     }

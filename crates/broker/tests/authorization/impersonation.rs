@@ -110,6 +110,17 @@ fn impersonation_survives_reauthentication() {
 }
 
 #[test]
+fn impersonation_is_denied_on_a_listener_for_clients() {
+    let mut cluster = Cluster::with_secrets(1);
+    cluster.grant("mallory", &[Right::cluster(ClusterAction)]);
+    cluster.connect("CLIENT", "mallory");
+    assert_eq!(impersonate(&mut cluster, ADMIN, "::1"), ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    assert_eq!(visible_topics(&mut cluster), [""; 0]);
+    cluster.connect(BROKER, "mallory");
+    assert_eq!(impersonate(&mut cluster, ADMIN, "::1"), ErrorCode::NONE);
+}
+
+#[test]
 fn denied_or_invalid_impersonation_changes_nothing() {
     let mut cluster = Cluster::with_secrets(1);
     cluster.connect(BROKER, "mallory");

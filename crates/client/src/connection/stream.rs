@@ -150,7 +150,9 @@ impl Stream {
         let request = OttlaImpersonateRequest { user, address };
         let reason = match ErrorCode(self.send(&request, version).await?.error_code) {
             ErrorCode::NONE => return Ok(()),
-            ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "the connection needs CLUSTER_ACTION on the cluster",
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+                "the connection needs CLUSTER_ACTION on the cluster, and the inter-broker listener"
+            }
             ErrorCode::SECURITY_DISABLED => "the broker has no authorizer",
             code => code.message(),
         };

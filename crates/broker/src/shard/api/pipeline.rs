@@ -142,8 +142,9 @@ fn run_stages(
     });
     // The only request that changes the state of its connection, to which handlers have no access.
     if head.api_key == ApiKey::OttlaImpersonate && authorization == Authorization::Allowed {
-        let response = super::impersonation::handle(apis.cx, connection, &origin.context, body.bytes)?;
-        return Ok(crate::request::response::respond(sink, &origin.context, response));
+        let (log, context) = (&mut apis.state.impersonation_log, &origin.context);
+        let response = super::impersonation::handle(apis.cx, log, connection, context, body.bytes, now.mono)?;
+        return Ok(crate::request::response::respond(sink, context, response));
     }
 
     // Meter. Other nodes are exempt from quotas, and denied requests are not. Clients that share
