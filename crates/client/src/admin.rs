@@ -1,6 +1,7 @@
 //! The admin client: typed operations on topics, configs, offsets, records, groups, security and the cluster.
 
 mod acls;
+mod assignment;
 mod by_leader;
 mod cluster;
 mod configs;

@@ -18,6 +18,7 @@ use ottla_protocol::messages::streams_group_describe_request::StreamsGroupDescri
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::wire::Reader;
 
+use super::assignment::{ASSIGNED_MAX, collect_within, partitions_of};
 use super::{Admin, EachResult};
 use crate::client::AutoCreate;
 use crate::error::{ApiError, Error};
@@ -67,7 +68,7 @@ pub struct GroupMember {
     /// The host that the member connected from.
     pub host: String,
     /// The assigned partitions. In a streams group, these are the input partitions of the member's active
-    /// tasks.
+    /// tasks. A description has at most a million, for all members together.
     pub assignment: Vec<TopicPartition>,
 }
 
@@ -165,6 +166,7 @@ impl Admin {
         let what = || format!("describe group `{group}`");
         ApiError::check(described.error_code, described.error_message)
             .map_err(|error| Error::api(what(), error))?;
+        let mut budget = ASSIGNED_MAX;
         Ok(GroupDescription {
             id: described.group_id,
             state: described.group_state,
@@ -172,7 +174,7 @@ impl Admin {
             group_type: "consumer".to_owned(),
             assignor: described.assignor_name,
             coordinator,
-            members: described.members.into_iter().map(consumer_member).collect(),
+            members: described.members.into_iter().map(|it| consumer_member(it, &mut budget)).collect(),
         })
     }
 
@@ -192,6 +194,7 @@ impl Admin {
         };
         let what = || format!("describe group `{group}`");
         ApiError::check(code, described.error_message).map_err(|error| Error::api(what(), error))?;
+        let mut budget = ASSIGNED_MAX;
         Ok(GroupDescription {
             id: described.group_id,
             state: described.group_state,
@@ -199,7 +202,7 @@ impl Admin {
             group_type: "classic".to_owned(),
             assignor: described.protocol_data,
             coordinator,
-            members: described.members.into_iter().map(classic_member).collect(),
+            members: described.members.into_iter().map(|it| classic_member(it, &mut budget)).collect(),
         })
     }
 
@@ -310,12 +313,13 @@ fn committed_offsets(
     Ok(offsets)
 }
 
-fn consumer_member(member: consumer_group_describe_response::Member) -> GroupMember {
-    let partitions = member.assignment.topic_partitions.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|&partition| TopicPartition::new(topic.topic_name.as_str(), partition))
-    });
+fn consumer_member(member: consumer_group_describe_response::Member, budget: &mut usize) -> GroupMember {
+    let topics = member.assignment.topic_partitions.iter();
     GroupMember {
-        assignment: partitions.collect(),
+        assignment: collect_within(
+            budget,
+            topics.flat_map(|it| partitions_of(&it.topic_name, &it.partitions)),
+        ),
         id: member.member_id,
         instance_id: member.instance_id,
         client_id: member.client_id,
@@ -323,10 +327,10 @@ fn consumer_member(member: consumer_group_describe_response::Member) -> GroupMem
     }
 }
 
-fn classic_member(member: describe_groups_response::DescribedGroupMember) -> GroupMember {
+fn classic_member(member: describe_groups_response::DescribedGroupMember, budget: &mut usize) -> GroupMember {
     GroupMember {
         // Protocol types other than `consumer` have their own assignment format, which is reported as empty.
-        assignment: decode_assignment(&member.member_assignment).unwrap_or_default(),
+        assignment: decode_within(budget, &member.member_assignment).unwrap_or_default(),
         id: member.member_id,
         instance_id: member.group_instance_id,
         client_id: member.client_id,
@@ -337,14 +341,17 @@ fn classic_member(member: describe_groups_response::DescribedGroupMember) -> Gro
 /// Decodes a consumer protocol assignment: a version followed by the message. Newer versions only append
 /// fields.
 pub(crate) fn decode_assignment(bytes: &Bytes) -> Option<Vec<TopicPartition>> {
+    let mut budget = usize::MAX;
+    decode_within(&mut budget, bytes)
+}
+
+fn decode_within(budget: &mut usize, bytes: &Bytes) -> Option<Vec<TopicPartition>> {
     if bytes.is_empty() {
         return Some(Vec::new());
     }
     let mut reader = Reader::new(bytes);
     let version = reader.i16().ok()?.min(*ConsumerProtocolAssignment::VERSIONS.end());
     let assignment = ConsumerProtocolAssignment::decode(&mut reader, version).ok()?;
-    let partitions = assignment.assigned_partitions.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|&partition| TopicPartition::new(topic.topic.as_str(), partition))
-    });
-    Some(partitions.collect())
+    let topics = assignment.assigned_partitions.iter();
+    Some(collect_within(budget, topics.flat_map(|it| partitions_of(&it.topic, &it.partitions))))
 }

@@ -12,6 +12,7 @@ use ottla_protocol::messages::share_group_describe_request::ShareGroupDescribeRe
 use ottla_protocol::messages::share_group_describe_response::Member;
 use ottla_protocol::types::{BrokerId, Offset};
 
+use super::assignment::partitions_of;
 use super::by_leader::by_topic;
 use super::group_offsets::partition_results;
 use super::groups::{GroupDescription, GroupMember};
@@ -121,11 +122,9 @@ impl Admin {
 }
 
 fn member(member: Member) -> GroupMember {
-    let partitions = member.assignment.topic_partitions.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|&partition| TopicPartition::new(topic.topic_name.as_str(), partition))
-    });
+    let topics = member.assignment.topic_partitions.iter();
     GroupMember {
-        assignment: partitions.collect(),
+        assignment: topics.flat_map(|it| partitions_of(&it.topic_name, &it.partitions)).collect(),
         id: member.member_id,
         instance_id: None,
         client_id: member.client_id,

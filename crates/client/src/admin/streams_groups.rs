@@ -7,9 +7,9 @@ use ottla_protocol::messages::streams_group_describe_response::{Member, Subtopol
 use ottla_protocol::types::BrokerId;
 
 use super::Admin;
+use super::assignment::{ASSIGNED_MAX, collect_within, partitions_of};
 use super::groups::{GroupDescription, GroupMember};
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 
 impl Admin {
     pub(super) async fn describe_streams_group(
@@ -25,6 +25,7 @@ impl Admin {
         let subtopologies =
             described.topology.and_then(|topology| topology.subtopologies).unwrap_or_default();
         let sources = subtopologies.into_iter().map(|it| (it.subtopology_id.clone(), sources(it))).collect();
+        let mut budget = ASSIGNED_MAX;
         Ok(GroupDescription {
             id: described.group_id,
             state: described.group_state,
@@ -32,7 +33,7 @@ impl Admin {
             group_type: "streams".to_owned(),
             assignor: described.assignor_name.unwrap_or_default(),
             coordinator,
-            members: described.members.into_iter().map(|it| member(it, &sources)).collect(),
+            members: described.members.into_iter().map(|it| member(it, &sources, &mut budget)).collect(),
         })
     }
 }
@@ -43,17 +44,14 @@ fn sources(subtopology: Subtopology) -> Vec<String> {
     subtopology.source_topics.into_iter().chain(repartitioned).collect()
 }
 
-fn member(member: Member, sources: &BTreeMap<String, Vec<String>>) -> GroupMember {
-    let mut assignment = Vec::new();
-    for tasks in member.assignment.active_tasks {
-        for topic in sources.get(&tasks.subtopology_id).into_iter().flatten() {
-            // Task N reads partition N of each input topic.
-            assignment
-                .extend(tasks.partitions.iter().map(|&index| TopicPartition::new(topic.as_str(), index)));
-        }
-    }
+fn member(member: Member, sources: &BTreeMap<String, Vec<String>>, budget: &mut usize) -> GroupMember {
+    let partitions = member.assignment.active_tasks.iter().flat_map(|tasks| {
+        // Task N reads partition N of each input topic.
+        let topics = sources.get(&tasks.subtopology_id).into_iter().flatten();
+        topics.flat_map(|topic| partitions_of(topic, &tasks.partitions))
+    });
     GroupMember {
-        assignment,
+        assignment: collect_within(budget, partitions),
         id: member.member_id,
         instance_id: member.instance_id,
         client_id: member.client_id,
