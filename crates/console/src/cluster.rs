@@ -3,22 +3,28 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_client::{Admin, Client};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use ottla_client::{Admin, Client, QuorumDescription};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
-use crate::report::{AnyQuery, Query};
+use crate::report::{AnyQuery, InternalTopics, InternalTopicsQuery, Query};
 
 /// Maximum time to wait for one node, so that a frozen node delays a page only briefly.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum time to wait for the quorum's leader.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A cluster as one user sees it. Clones share their connections.
 #[derive(Clone)]
 pub struct Cluster {
     client: Client,
+    /// Separate connections for DescribeQuorum. Without a quorum it blocks all later requests on them.
+    quorum_client: Client,
 }
 
 /// The results of a query to all brokers.
@@ -75,7 +81,7 @@ impl Cluster {
     /// Wraps a connected client.
     #[must_use]
     pub fn new(client: Client) -> Self {
-        Self { client }
+        Self { quorum_client: client.with_own_connections(), client }
     }
 
     /// Returns the client, for Kafka's APIs.
@@ -88,6 +94,12 @@ impl Cluster {
     #[must_use]
     pub fn admin(&self) -> Admin {
         self.client.admin()
+    }
+
+    /// Returns the state of the quorum, or `None` if its leader does not respond in time or the user may not
+    /// describe it.
+    pub(crate) async fn quorum(&self) -> Option<QuorumDescription> {
+        tokio::time::timeout(QUORUM_TIMEOUT, self.quorum_client.admin().describe_quorum()).await.ok()?.ok()
     }
 
     /// Sends a query to one broker's monitor.
@@ -139,6 +151,24 @@ impl Cluster {
             Some(code) if all.results.is_empty() => Err(QueryError::Rejected(code)),
             _ => Ok(all),
         }
+    }
+
+    /// Returns `true` if a coordinator's topic is missing on all brokers that respond, and at least one does.
+    /// FindCoordinator would then create the topic, which a `GET` must not cause.
+    pub(crate) async fn lacks_internal_topic(&self, exists: fn(&InternalTopics) -> bool) -> bool {
+        let query = InternalTopicsQuery {};
+        let (mut results, mut is_missing) = (FuturesUnordered::new(), false);
+        for node in self.brokers().await.unwrap_or_default() {
+            results.push(self.query(node, &query));
+        }
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(topics) if exists(&topics) => return false,
+                Ok(_) => is_missing = true,
+                Err(_) => {}
+            }
+        }
+        is_missing
     }
 
     /// Returns the ids of the unfenced brokers.

@@ -18,7 +18,7 @@ pub(crate) use list::{Groups, load, table};
 
 use crate::error::within;
 use crate::view::{Confirmation, ListParams};
-use crate::{HttpError, Session};
+use crate::{Cluster, HttpError, Session};
 
 /// Maximum time for the requests to a coordinator, including the retries while it moves.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,6 +53,15 @@ async fn delete(
         result?;
     }
     Ok(Json(json!({ "deleted": id })))
+}
+
+/// Rejects an id that cannot exist, because it is too long or the cluster has never had a group.
+async fn check_exists(cluster: &Cluster, id: &str) -> Result<(), HttpError> {
+    check_id(id)?;
+    match cluster.lacks_internal_topic(|topics| topics.has_consumer_offsets).await {
+        true => Err(HttpError::not_found("the cluster has no groups yet (GROUP_ID_NOT_FOUND)")),
+        false => Ok(()),
+    }
 }
 
 /// Rejects an id that does not fit into a string of Kafka's protocol.

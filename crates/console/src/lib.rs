@@ -8,6 +8,7 @@
 //! page renders it.
 
 mod access;
+mod blocking;
 mod clients;
 mod cluster;
 pub mod diagnosis;
@@ -22,6 +23,7 @@ pub mod view;
 
 use axum::Router;
 
+pub use blocking::BLOCKING_THREADS_MAX;
 pub use cluster::{Cluster, FanOut, QueryError, Unavailable};
 pub use error::HttpError;
 pub use session::Session;

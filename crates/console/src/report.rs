@@ -23,6 +23,9 @@ pub use health::*;
 pub use node::*;
 pub use topics::*;
 
+/// Maximum size in bytes of the filter of a list or a query.
+pub const FILTER_SIZE_MAX: usize = 1000;
+
 /// A query, with the type of its result.
 pub trait Query: Clone + Into<AnyQuery> + Sync {
     /// The result of one node.
@@ -61,6 +64,7 @@ queries! {
     Disks(DisksQuery) -> Vec<DiskReport>;
     Topics(TopicsQuery) -> Listing<TopicSummary>;
     TopicUsage(TopicUsageQuery) -> Vec<TopicUsage>;
+    InternalTopics(InternalTopicsQuery) -> InternalTopics;
     TopicLoad(TopicLoadQuery) -> Vec<TopicLoad>;
     SafeToStop(SafeToStopQuery) -> Health;
     Replicas(ReplicasQuery) -> Vec<ReplicaReport>;

@@ -11,6 +11,8 @@ pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod partitions;
 pub(crate) mod process;
+pub(crate) mod queue;
+mod result_size;
 pub(crate) mod route;
 pub(crate) mod sources;
 pub(crate) mod traffic;
@@ -19,13 +21,17 @@ pub(crate) mod viewer;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_broker::config::CONSUMER_OFFSETS;
 use ottla_broker::message::{NodeRequest, NodeResponse};
 use ottla_broker::request::response::encode_frame;
-use ottla_console::report::{AnyQuery, Query};
+use ottla_console::report::{
+    AnyQuery, ClientsQuery, EventsQuery, FILTER_SIZE_MAX, GroupsQuery, InternalTopics, Query, TopicsQuery,
+};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
-use tokio::sync::mpsc;
 
+use self::queue::QueryReceiver;
+use self::result_size::{RESULT_SIZE_MAX, to_json};
 use self::sources::Sources;
 use self::viewer::Viewer;
 use crate::http::metrics::{self, Writer};
@@ -51,7 +57,7 @@ impl Monitor {
     }
 
     /// Takes samples and responds to `queries`, until the future is dropped.
-    pub async fn run(self: Arc<Self>, queries: mpsc::UnboundedReceiver<NodeRequest>) {
+    pub async fn run(self: Arc<Self>, queries: QueryReceiver) {
         let interval = self.sources.config.monitor.interval;
         // Groups wait for other nodes, which must not delay the samples of this one.
         tokio::join!(
@@ -69,12 +75,13 @@ impl Monitor {
     /// thread.
     pub fn write_sampled_metrics(&self, out: &mut Writer) {
         self.partitions.write_metrics(self, out);
-        self.groups.write_metrics(self, out);
         self.clients.write_metrics(self, out);
+        // Any client can add series of groups, so they are the first that a full scrape omits.
+        self.groups.write_metrics(self, out);
     }
 
     /// Responds to one query at a time, on another thread, so that a flood of them delays only queries.
-    async fn serve(self: &Arc<Self>, mut queries: mpsc::UnboundedReceiver<NodeRequest>) {
+    async fn serve(self: &Arc<Self>, mut queries: QueryReceiver) {
         while let Some(NodeRequest { shard, request, context, body, .. }) = queries.recv().await {
             let monitor = Arc::clone(self);
             let responding = tokio::task::spawn_blocking(move || {
@@ -91,15 +98,27 @@ impl Monitor {
         }
     }
 
-    fn result_of(&self, viewer: &Viewer<'_>, query: &AnyQuery) -> Result<Vec<u8>, ErrorCode> {
+    fn result_of(self: &Arc<Self>, viewer: &Viewer<'_>, query: &AnyQuery) -> Result<Vec<u8>, ErrorCode> {
         fn json<Q: Query>(_: &Q, result: &Q::Result) -> Result<Vec<u8>, ErrorCode> {
-            serde_json::to_vec(result).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)
+            to_json(result, RESULT_SIZE_MAX)
         }
-        let Self { traffic, partitions, groups, clients, .. } = self;
+        let Self { traffic, partitions, groups, clients, .. } = &**self;
         match query {
+            AnyQuery::Events(EventsQuery { filter, .. })
+            | AnyQuery::Topics(TopicsQuery { filter, .. })
+            | AnyQuery::Groups(GroupsQuery { filter, .. })
+            | AnyQuery::Clients(ClientsQuery { filter, .. })
+                if filter.len() > FILTER_SIZE_MAX =>
+            {
+                Err(ErrorCode::INVALID_REQUEST)
+            }
+
             AnyQuery::Node(query) => json(query, &traffic.node(self, viewer)?),
             AnyQuery::History(query) => json(query, &traffic.history(viewer, query)?),
-            AnyQuery::Metrics(query) => json(query, &metrics::cluster::own_lines(self, viewer)?),
+            // Only nodes may send this query. JSON escapes the quotes of each line.
+            AnyQuery::Metrics(_) => {
+                to_json(&metrics::cluster::own_lines(self, viewer)?, 2 * metrics::SCRAPE_SIZE_MAX)
+            }
 
             AnyQuery::Events(query) => json(query, &events::recent(viewer, query)?),
 
@@ -107,13 +126,19 @@ impl Monitor {
             AnyQuery::Disks(query) => json(query, &partitions.disks(self, viewer)?),
             AnyQuery::Topics(query) => json(query, &partitions.topics(self, viewer, query)?),
             AnyQuery::TopicUsage(query) => json(query, &partitions.usage(self, viewer, query)?),
+            AnyQuery::InternalTopics(query) => {
+                let exists = |name| viewer.image.topics.by_name(name).is_some();
+                let (has_consumer_offsets, has_transaction_state) =
+                    (exists(CONSUMER_OFFSETS), exists("__transaction_state"));
+                json(query, &InternalTopics { has_consumer_offsets, has_transaction_state })
+            }
             AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),
             AnyQuery::SafeToStop(query) => json(query, &health::query_safe_to_stop(self, viewer, query)?),
             AnyQuery::Replicas(query) => json(query, &partitions.replicas(self, viewer, query)?),
 
             AnyQuery::Groups(query) => json(query, &groups.list(viewer, query)),
             AnyQuery::Group(query) => json(query, &groups.describe(viewer, query)),
-            AnyQuery::LogRanges(query) => json(query, &groups.log_ranges(&self.sources, viewer, query)?),
+            AnyQuery::LogRanges(query) => json(query, &groups::Groups::log_ranges(self, viewer, query)?),
 
             AnyQuery::Clients(query) => json(query, &clients.list(viewer, query)?),
             AnyQuery::Client(query) => json(query, &clients.describe(viewer, query)?),

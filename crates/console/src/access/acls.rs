@@ -2,7 +2,6 @@
 
 use axum::Json;
 use axum::extract::Query;
-use axum::http::StatusCode;
 use maud::{Markup, html};
 use ottla_client::{Acl, AclFilter, PatternType};
 use ottla_protocol::error::ErrorCode;
@@ -133,7 +132,7 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         result => result?,
     };
     let params = params.clone();
-    let selecting = tokio::task::spawn_blocking(move || {
+    let selecting = crate::blocking::run(move || {
         acls.retain(|acl| {
             [&acl.principal, &acl.resource_name, &acl.host].iter().any(|it| params.matches(it))
         });
@@ -141,12 +140,7 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         let Paged { items, total, page, limit } = params.select(acls, total);
         Paged { items: items.into_iter().map(Entry::from).collect(), total, page, limit }
     });
-    Ok(Acls {
-        list: selecting
-            .await
-            .map_err(|_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping"))?,
-        has_authorizer: true,
-    })
+    Ok(Acls { list: selecting.await?, has_authorizer: true })
 }
 
 impl From<Acl> for Entry {

@@ -5,13 +5,17 @@ use std::collections::BTreeMap;
 use ottla_client::{GroupDescription, GroupMember};
 use serde::Serialize;
 
-use super::{COORDINATOR_TIMEOUT, check_id};
+use super::{COORDINATOR_TIMEOUT, check_exists};
 use crate::error::within;
 use crate::report::{
     Finding, FindingsQuery, GroupQuery, GroupSummary, LagSample, PartitionLag, Rebalance, Subject,
 };
 use crate::view::{ListParams, Paged};
-use crate::{Cluster, HttpError, Unavailable};
+use crate::{Cluster, HttpError, Unavailable, blocking};
+
+/// Maximum number of members that a partition names, and the maximum size in bytes of their ids there.
+const OWNERS_MAX: usize = 10;
+const OWNER_ID_SIZE_MAX: usize = 255;
 
 /// One group. The filter and the page apply to each of its lists.
 #[derive(Serialize)]
@@ -34,7 +38,9 @@ pub(super) struct Group {
 pub(super) struct Partition {
     #[serde(flatten)]
     pub progress: PartitionLag,
+    /// The first members.
     pub member_ids: Vec<String>,
+    pub member_count: usize,
 }
 
 #[derive(Serialize)]
@@ -50,8 +56,8 @@ pub(super) struct Member {
 }
 
 pub(super) async fn load(cluster: &Cluster, id: &str, params: &ListParams) -> Result<Group, HttpError> {
-    check_id(id)?;
-    let described = within(COORDINATOR_TIMEOUT, cluster.admin().describe_group(id)).await?;
+    check_exists(cluster, id).await?;
+    let mut described = within(COORDINATOR_TIMEOUT, cluster.admin().describe_group(id)).await?;
     let (coordinator, query) = (described.coordinator, GroupQuery { id: id.to_owned() });
     let (report, findings) =
         tokio::join!(cluster.query(coordinator, &query), cluster.query(coordinator, &FindingsQuery {}));
@@ -67,24 +73,33 @@ pub(super) async fn load(cluster: &Cluster, id: &str, params: &ListParams) -> Re
         params.matches(&rebalance.cause) || names.into_iter().flatten().any(|name| params.matches(name))
     });
     let rebalance_count = report.rebalances.len();
-    Ok(Group {
-        members: members(&described, &report.partitions, params),
-        partitions: partitions(&described, report.partitions, params),
-        rebalances: params.select(report.rebalances, rebalance_count),
-        summary: GroupSummary {
-            id: described.id,
-            kind: described.group_type,
-            state: described.state,
-            member_count: described.members.len(),
-            ..report.summary
-        },
-        protocol_type: described.protocol_type,
-        assignor: described.assignor,
-        coordinator: coordinator.0,
-        findings,
-        history: report.history,
-        unavailable: unavailable.into_iter().collect(),
+    let params = params.clone();
+    blocking::run(move || {
+        // The leader of a classic group can assign a partition any number of times.
+        for member in &mut described.members {
+            member.assignment.sort_unstable();
+            member.assignment.dedup();
+        }
+        Group {
+            members: members(&described, &report.partitions, &params),
+            partitions: partitions(&described, report.partitions, &params),
+            rebalances: params.select(report.rebalances, rebalance_count),
+            summary: GroupSummary {
+                id: described.id,
+                kind: described.group_type,
+                state: described.state,
+                member_count: described.members.len(),
+                ..report.summary
+            },
+            protocol_type: described.protocol_type,
+            assignor: described.assignor,
+            coordinator: coordinator.0,
+            findings,
+            history: report.history,
+            unavailable: unavailable.into_iter().collect(),
+        }
     })
+    .await
 }
 
 fn partitions(
@@ -94,17 +109,28 @@ fn partitions(
 ) -> Paged<Partition> {
     lags.retain(|lag| params.matches(&format!("{}-{}", lag.topic, lag.partition)));
     let total = lags.len();
-    let rows = lags.into_iter().map(|progress| Partition { progress, member_ids: Vec::new() });
+    let rows =
+        lags.into_iter().map(|progress| Partition { progress, member_ids: Vec::new(), member_count: 0 });
     let mut page = params.select(rows, total);
     let mut owners: BTreeMap<_, _> = page
         .items
         .iter_mut()
-        .map(|row| ((row.progress.topic.as_str(), row.progress.partition), &mut row.member_ids))
+        .map(|row| {
+            (
+                (row.progress.topic.as_str(), row.progress.partition),
+                (&mut row.member_ids, &mut row.member_count),
+            )
+        })
         .collect();
     for member in &group.members {
         for assigned in &member.assignment {
-            if let Some(ids) = owners.get_mut(&(&*assigned.topic, assigned.partition)) {
-                ids.push(member.id.clone());
+            let Some((ids, count)) = owners.get_mut(&(&*assigned.topic, assigned.partition)) else {
+                continue;
+            };
+            **count += 1;
+            if ids.len() < OWNERS_MAX {
+                let is_kept = |(at, _): &(usize, char)| *at < OWNER_ID_SIZE_MAX;
+                ids.push(member.id.char_indices().take_while(is_kept).map(|(_, it)| it).collect());
             }
         }
     }
@@ -117,11 +143,12 @@ fn members(group: &GroupDescription, lags: &[PartitionLag], params: &ListParams)
     let mut members: Vec<_> = group.members.iter().filter(is_match).collect();
     members.sort_by_key(|member| (&member.client_id, &member.id));
     let describe = |member: &&GroupMember| {
-        let mut assignment = BTreeMap::<String, Vec<i32>>::new();
-        for assigned in &member.assignment {
-            assignment.entry(assigned.topic.to_string()).or_default().push(assigned.partition);
-        }
-        assignment.values_mut().for_each(|indexes| indexes.sort_unstable());
+        let topics = member.assignment.chunk_by(|a, b| a.topic == b.topic);
+        let assignment = topics
+            .filter_map(|all| {
+                Some((all.first()?.topic.to_string(), all.iter().map(|it| it.partition).collect()))
+            })
+            .collect();
         let known = member.assignment.iter().filter_map(|it| *lags.get(&(&*it.topic, it.partition))?);
         Member {
             id: member.id.clone(),

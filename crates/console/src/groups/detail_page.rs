@@ -127,7 +127,7 @@ fn partitions(partitions: &[Partition]) -> Markup {
     ];
     let lag_max = partitions.iter().filter_map(|row| row.progress.lag).max().unwrap_or(0);
     let rows = html! {
-        @for Partition { progress, member_ids } in partitions {
+        @for Partition { progress, member_ids, member_count } in partitions {
             tr {
                 td { (view::link(&view::topic_url(&progress.topic), &progress.topic)) }
                 td.num { (progress.partition) }
@@ -147,7 +147,7 @@ fn partitions(partitions: &[Partition]) -> Markup {
                     @match member_ids.as_slice() {
                         [] => "Unassigned",
                         [id] => (view::name(id)),
-                        ids => (format::plural(ids.len(), "member")),
+                        _ => (format::plural(*member_count, "member")),
                     }
                 }
             }

@@ -8,7 +8,7 @@ use ottla_client::{Offset, ResetError, ResetTo, Timestamp, TopicPartition};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{COORDINATOR_TIMEOUT, GroupId, check_id};
+use super::{COORDINATOR_TIMEOUT, GroupId, check_exists, check_id};
 use crate::error::within;
 use crate::view::Confirmation;
 use crate::view::format::plural;
@@ -106,13 +106,13 @@ fn check_size<'a>(mut topics: impl ExactSizeIterator<Item = &'a str>) -> Result<
 
 /// Computes the new offsets, and changes nothing.
 pub(super) async fn preview(cluster: &Cluster, options: &Options) -> Result<Plan, HttpError> {
-    check_id(&options.id)?;
     let target = options.target()?;
     let indexes: Vec<i32> = match options.partition.as_str() {
         "" => Vec::new(),
         _ if options.topic.is_empty() => return Err(HttpError::bad_request("a partition needs a topic")),
         text => vec![integer("partition", text)?],
     };
+    check_exists(cluster, &options.id).await?;
     let plan = async {
         let reset = cluster.admin().begin_reset(&options.id).await?;
         let partitions = if options.topic.is_empty() {

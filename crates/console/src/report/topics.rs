@@ -117,8 +117,24 @@ pub struct TopicUsage {
     pub record_count: u64,
     /// Records that are appended to those.
     pub records_in_rate: f64,
-    /// The groups of this coordinator that have offsets or assignments for the topic.
+    /// Number of groups of this coordinator that have offsets or assignments for the topic.
+    #[serde(default)]
+    pub group_count: usize,
+    /// The first ten of them whose ids have at most 255 bytes.
     pub groups: Vec<String>,
+}
+
+/// A query for the existence of the coordinators' topics. It needs no rights.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct InternalTopicsQuery {}
+
+/// The existence of the coordinators' topics.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct InternalTopics {
+    /// `true` if `__consumer_offsets` exists.
+    pub has_consumer_offsets: bool,
+    /// `true` if `__transaction_state` exists.
+    pub has_transaction_state: bool,
 }
 
 /// A query for the node's replicas of a range of partitions.

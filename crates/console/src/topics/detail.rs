@@ -88,7 +88,7 @@ pub(super) async fn load_usage(
         usage.replica_bytes = usage.replica_bytes.saturating_add(share.replica_bytes);
         usage.record_count = usage.record_count.saturating_add(share.record_count);
         usage.records_in_rate += share.records_in_rate;
-        usage.group_count += share.groups.len();
+        usage.group_count = usage.group_count.saturating_add(share.group_count);
         usage.groups.extend(share.groups.into_iter().take(GROUP_COUNT_MAX));
         while usage.groups.len() > GROUP_COUNT_MAX {
             usage.groups.pop_last();

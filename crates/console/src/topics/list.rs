@@ -113,7 +113,9 @@ fn table(topics: &[TopicRow]) -> Markup {
                     @for group in usage.groups.iter().take(GROUPS_SHOWN) {
                         (view::link(&view::group_url(group), group))
                     }
-                    @if usage.group_count > GROUPS_SHOWN {
+                    @if usage.groups.is_empty() && usage.group_count > 0 {
+                        a href={ (url) "/groups" } { (format::plural(usage.group_count, "group")) }
+                    } @else if usage.group_count > GROUPS_SHOWN {
                         " " a.muted href={ (url) "/groups" } {
                             "and " (format::count(usage.group_count - GROUPS_SHOWN)) " more"
                         }

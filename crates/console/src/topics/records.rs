@@ -35,7 +35,6 @@ use self::browse::{RecordPath, browse, find};
 use self::budget::Admission;
 use self::params::ScanParams;
 use self::record::Truncation;
-use self::scan::blocking;
 use crate::{HttpError, Session};
 
 #[derive(Clone, Copy, Deserialize)]
@@ -64,7 +63,7 @@ async fn scan_as_json(
     Query(params): Query<ScanParams>,
 ) -> Result<Response, HttpError> {
     let page = browse(session.cluster.client(), &admission, &name, &params, Truncation::PREVIEW).await?;
-    blocking(move || Json(page).into_response()).await
+    crate::blocking::run(move || Json(page).into_response()).await
 }
 
 async fn scan_as_rows(
@@ -74,7 +73,7 @@ async fn scan_as_rows(
     Query(params): Query<ScanParams>,
 ) -> Result<Markup, HttpError> {
     let page = browse(session.cluster.client(), &admission, &name, &params, Truncation::PREVIEW).await?;
-    blocking(move || rows::render(&name, &params, &page)).await
+    crate::blocking::run(move || rows::render(&name, &params, &page)).await
 }
 
 async fn record_as_json(
@@ -83,7 +82,7 @@ async fn record_as_json(
     Path(path): Path<RecordPath>,
 ) -> Result<Response, HttpError> {
     let record = find(session.cluster.client(), &admission, &path, Truncation::DETAIL).await?;
-    blocking(move || Json(record).into_response()).await
+    crate::blocking::run(move || Json(record).into_response()).await
 }
 
 /// Returns the bytes of a key or a value. A browser saves them, and never renders them.

@@ -79,6 +79,9 @@ pub(super) async fn page(session: Session, Query(selection): Query<Selection>) -
 }
 
 async fn load(session: &Session, id: &str) -> Result<Transaction, HttpError> {
+    if session.cluster.lacks_internal_topic(|topics| topics.has_transaction_state).await {
+        return Err(HttpError::not_found("the cluster has no transactions yet (TRANSACTIONAL_ID_NOT_FOUND)"));
+    }
     let described = session.cluster.admin().describe_transaction(id).await?;
     let mut partitions = BTreeMap::<String, Vec<i32>>::new();
     for partition in described.partitions {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Query;
-use axum::http::StatusCode;
 use futures_util::future::join_all;
 use maud::{Markup, html};
 use ottla_protocol::error::ErrorCode;
@@ -110,7 +109,7 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         }
     }
     let params = params.clone();
-    let selecting = tokio::task::spawn_blocking(move || {
+    let selecting = crate::blocking::run(move || {
         let states =
             listed.into_iter().flat_map(|(node, states)| states.into_iter().map(move |it| (node, it)));
         let matching = states.filter(|(_, it)| params.matches(&it.transactional_id));
@@ -128,9 +127,7 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         let total = all.len();
         params.select(all, total)
     });
-    let mut list = selecting
-        .await
-        .map_err(|_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping"))?;
+    let mut list = selecting.await?;
     describe(session, &mut list.items).await;
     Ok(Transactions { list, unavailable })
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::{Icon, format};
 use crate::HttpError;
+use crate::report::FILTER_SIZE_MAX;
 
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;
@@ -26,6 +27,7 @@ pub struct ListParams {
     pub page: usize,
     /// Maximum number of items on a page, from 1 to 1,000.
     pub limit: usize,
+    lowercase_filter: String,
     path: String,
     pairs: Vec<(String, String)>,
 }
@@ -46,7 +48,7 @@ pub struct Paged<T> {
 impl ListParams {
     /// Reads the parameters of a URL.
     ///
-    /// Errors: status 400 if `page` or `limit` is out of range.
+    /// Errors: status 400 if `page` or `limit` is out of range, or `filter` is too long.
     pub fn parse(uri: &Uri) -> Result<Self, HttpError> {
         let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
             .map_err(|error| HttpError::bad_request(error.body_text()))?;
@@ -61,13 +63,30 @@ impl ListParams {
         };
         let (page, limit) = (number("page", 1, PAGE_MAX)?, number("limit", LIMIT_DEFAULT, LIMIT_MAX)?);
         let filter = get("filter").unwrap_or_default().to_owned();
-        Ok(Self { filter, page, limit, path: uri.path().to_owned(), pairs })
+        if filter.len() > FILTER_SIZE_MAX {
+            return Err(HttpError::bad_request(format!("`filter` has at most {FILTER_SIZE_MAX} bytes")));
+        }
+        Ok(Self {
+            lowercase_filter: filter.to_lowercase(),
+            filter,
+            page,
+            limit,
+            path: uri.path().to_owned(),
+            pairs,
+        })
     }
 
     /// Selects the first `limit` items of a list that has no [`pager`].
     #[must_use]
     pub fn first(limit: usize) -> Self {
-        Self { filter: String::new(), page: 1, limit, path: String::new(), pairs: Vec::new() }
+        Self {
+            filter: String::new(),
+            lowercase_filter: String::new(),
+            page: 1,
+            limit,
+            path: String::new(),
+            pairs: Vec::new(),
+        }
     }
 
     /// Returns the number of items before the page.
@@ -85,7 +104,7 @@ impl ListParams {
     /// Returns `true` if `text` contains the filter, in any case.
     #[must_use]
     pub fn matches(&self, text: &str) -> bool {
-        self.filter.is_empty() || text.to_lowercase().contains(&self.filter.to_lowercase())
+        self.filter.is_empty() || text.to_lowercase().contains(&self.lowercase_filter)
     }
 
     /// Selects the page from a sorted list that starts at the first item. The whole list has `total` items.

@@ -4,6 +4,7 @@ mod clients;
 mod console;
 mod groups;
 mod health;
+mod hostile;
 mod http;
 mod login;
 mod logs;

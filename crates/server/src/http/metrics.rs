@@ -25,11 +25,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 pub(crate) use self::table::Metric;
-pub(crate) use self::writer::Writer;
+pub(crate) use self::writer::{SCRAPE_SIZE_MAX, Writer, shorten_label};
 use crate::monitor::Monitor;
 
 /// Maximum number of scrapes whose text is in memory. Two let a pair of Prometheus servers scrape at once.
-const SCRAPES_MAX: usize = 2;
+pub(crate) const SCRAPES_MAX: usize = 2;
 /// Maximum wait for another scrape to end.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time for a client to read a response, so that a stalled one does not block other scrapes for long.
@@ -88,7 +88,8 @@ impl Scrapes {
 /// Renders the series on a blocking thread, and sends them.
 async fn respond(permit: OwnedSemaphorePermit, render: impl FnOnce() -> Writer + Send + 'static) -> Response {
     // The thread holds the permit, because it keeps running if the client disconnects.
-    let rendered = tokio::task::spawn_blocking(move || (render().finish(), permit)).await;
+    let rendered =
+        tokio::task::spawn_blocking(move || (render().with_omitted_count().finish(), permit)).await;
     let Ok((chunks, permit)) = rendered else { return StatusCode::INTERNAL_SERVER_ERROR.into_response() };
     let size: usize = chunks.iter().map(String::len).sum();
     let body = if size <= SMALL_RESPONSE_SIZE { chunks.concat().into() } else { stream(chunks, permit) };

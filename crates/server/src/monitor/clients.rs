@@ -84,7 +84,8 @@ impl Clients {
             (query.includes_internal || !client.is_internal())
                 && (filter.is_empty() || client.contains(&filter))
         });
-        let items: Vec<_> = matching.by_ref().take(query.limit).map(|client| client.report(viewer)).collect();
+        let reports = matching.by_ref().take(query.limit).map(|client| client.report(viewer));
+        let items = super::result_size::collect(reports, |report| report.client_id.len());
         Ok(Listing { total: items.len() + matching.count(), items })
     }
 

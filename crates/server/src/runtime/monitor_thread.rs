@@ -7,23 +7,31 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use anyhow::Context;
-use ottla_broker::message::NodeRequest;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
 use super::node_thread::NodeEvent;
 use super::threads::watched;
+use crate::http::metrics::SCRAPES_MAX;
 use crate::http::{HttpListener, HttpServer};
 use crate::monitor::Monitor;
+use crate::monitor::queue::QueryReceiver;
 
-/// Maximum number of threads for queries, large responses and logins, started on demand.
-const BLOCKING_THREADS: usize = 4;
+/// Number of users of one blocking thread each: queries, logins, `/safe-to-stop`, lookups of records, the
+/// three samplers, and the release of the previous sample.
+const SINGLE_THREAD_USERS: usize = 8;
+/// Number of blocking threads for the short tasks of clients, such as name lookups and SCRAM.
+const SPARE_THREADS: usize = 16;
+/// Maximum number of blocking threads, which start on demand. It exceeds the sum of the limits of their
+/// users, so that none of those can starve another.
+const BLOCKING_THREADS: usize =
+    ottla_console::BLOCKING_THREADS_MAX + SCRAPES_MAX + SINGLE_THREAD_USERS + SPARE_THREADS;
 const NAME: &str = "monitor";
 
 /// The state that the thread receives once the node has booted.
 pub(crate) struct MonitorSetup {
     pub monitor: Arc<Monitor>,
-    pub queries: mpsc::UnboundedReceiver<NodeRequest>,
+    pub queries: QueryReceiver,
     /// Maximum number of HTTP connections.
     pub connection_count_max: usize,
     /// The channel on which the thread reports its failure.

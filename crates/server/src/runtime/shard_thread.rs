@@ -9,7 +9,6 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::message::NodeRequest;
 use ottla_broker::node::NodeInput;
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::response::{Dispatch, ResponseSink};
@@ -26,6 +25,7 @@ use super::clock::Clock;
 use super::job_pools::JobPools;
 use super::watchdog::Progress;
 use crate::inter_broker::peers::{PeerOptions, Peers, ResponseHandler};
+use crate::monitor::queue::QuerySender;
 use crate::network::acceptor::ListenerEvent;
 use crate::network::admission::Admitted;
 use crate::network::buffer_pool::BufferPool;
@@ -99,7 +99,7 @@ pub(crate) struct HostSetup {
     /// All shards of the broker, by id.
     pub to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     pub to_node: std::sync::mpsc::Sender<NodeInput>,
-    pub to_monitor: mpsc::UnboundedSender<NodeRequest>,
+    pub to_monitor: QuerySender,
 }
 
 /// Opens a shard's logs, and runs it until it has stopped. Returns when its logs are closed.
@@ -305,7 +305,7 @@ struct ShardHost {
     peers: RefCell<Peers>,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_node: std::sync::mpsc::Sender<NodeInput>,
-    to_monitor: mpsc::UnboundedSender<NodeRequest>,
+    to_monitor: QuerySender,
     /// Notified when `armed` moves to an earlier time, and when the shard has stopped.
     timer: Notify,
     /// The deadline that the thread's timer waits for.
@@ -474,7 +474,12 @@ impl ShardHost {
             // The node outlives the shards. If it has exited, the broker is ending and the message is not
             // needed.
             ShardEffect::ToNode(message) => drop(self.to_node.send(NodeInput::FromShard(message))),
-            ShardEffect::ToMonitor(query) => drop(self.to_monitor.send(*query)),
+            ShardEffect::ToMonitor(query) => {
+                if let Some(rejection) = self.to_monitor.send(*query) {
+                    let shard = self.to_shard(rejection.shard);
+                    let _ = shard.send(ShardMessage::Input(ShardInput::NodeResponse(rejection)));
+                }
+            }
             // If the other shard has exited, the broker is shutting down or has failed.
             ShardEffect::ToShard { shard, message } => {
                 let _ = self.to_shard(shard).send(ShardMessage::Input(ShardInput::FromShard(message)));

@@ -11,7 +11,6 @@ use ottla_broker::budget::{BrokerBudgets, ProcessMemory};
 use ottla_broker::config::log_levels::LogLevels;
 use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::config::{BrokerConfig, StaticConfig};
-use ottla_broker::message::NodeRequest;
 use ottla_broker::node::{Booted, BrokerStart, NodeInput};
 use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
@@ -29,6 +28,7 @@ use super::shard_thread::{self, ShardMessage};
 use super::watchdog::Watchdog;
 use crate::inter_broker::peers::PeerOptions;
 use crate::monitor::Monitor;
+use crate::monitor::queue::{self, QuerySender};
 use crate::monitor::sources::Sources;
 use crate::network::acceptor::ShardSender;
 use crate::network::admission::Admission;
@@ -55,7 +55,7 @@ pub(crate) struct Threads {
     pub(crate) peers: PeerOptions,
     pub(crate) watchdog: Watchdog,
     pub(crate) monitor: Arc<Monitor>,
-    to_monitor: mpsc::UnboundedSender<NodeRequest>,
+    to_monitor: QuerySender,
     /// Dropping it stops the monitor's thread.
     stop_monitor: oneshot::Sender<()>,
     pools: Arc<JobPools>,
@@ -118,7 +118,7 @@ impl Threads {
         admission.set_ip_quotas(&booted.image.client_quotas);
         to_supervisor.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs)?);
-        let (to_monitor, queries) = mpsc::unbounded_channel();
+        let (to_monitor, queries) = queue::channel();
         let (stop_monitor, stop) = oneshot::channel();
         let images = watch::Sender::new(Arc::clone(&booted.image));
         let control_plane = watch::Sender::default();

@@ -13,9 +13,8 @@ use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::HttpError;
+use crate::blocking::SCAN_COUNT_MAX;
 
-/// Maximum number of scans that run at once on one node, for all users.
-const SCAN_COUNT_MAX: usize = 4;
 /// Maximum time that a scan waits for another one to end.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Size above which a response counts as a running scan until it has been sent.

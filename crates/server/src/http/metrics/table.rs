@@ -480,6 +480,12 @@ metrics! {
             "Age of the first unread record in milliseconds, under the name that Grafana's dashboards read.";
     }
 
+    Node "Scrapes" {
+        ScrapeOmittedSeries: Gauge "ottla_scrape_omitted_series" []
+            ""
+            "Number of series that are missing from this response, because it has reached 256 MiB.";
+    }
+
     Cluster "Only in /metrics/cluster" {
         ClusterScrapeMissingBrokers: Gauge "ottla_cluster_scrape_missing_brokers" []
             ""

@@ -1,13 +1,23 @@
 //! The writer of Prometheus' text format.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::{self, Display, Write as _};
 use std::time::Duration;
 
 use ottla_broker::metrics::Histogram;
+use sha2::{Digest, Sha256};
 
 use super::definition::{Definition, Kind};
 use super::table::{DEFINITIONS, Metric};
+
+/// Size in bytes from which a scrape omits further gauges and counters with labels. An ordinary series has
+/// about 100 bytes.
+pub(crate) const SCRAPE_SIZE_MAX: usize = 256 << 20;
+/// Maximum size in bytes of a label value, before it is escaped.
+const LABEL_SIZE_MAX: usize = 255;
+/// Size in bytes of the suffix of a shortened label value: `~` and 16 hexadecimal digits.
+const HASH_SUFFIX_SIZE: usize = 17;
 
 /// The quantiles that Kafka reports, with their labels.
 const QUANTILES: [(f64, &str); 6] =
@@ -36,6 +46,10 @@ pub(crate) struct Writer {
     /// `/metrics` that is the active controller. For `/metrics/cluster` it is the scraped node, because the
     /// active controller may not be a broker, and then takes no queries.
     pub has_controller_series: bool,
+    /// Number of bytes that remain of [`SCRAPE_SIZE_MAX`].
+    room: usize,
+    /// Number of series for which there was no room.
+    omitted_count: usize,
 }
 
 #[derive(Default)]
@@ -49,7 +63,7 @@ impl Writer {
     /// Returns a writer that keeps the metrics for which `is_wanted` returns `true`, and ignores the others.
     pub fn new(is_wanted: impl Fn(&Definition) -> bool) -> Self {
         let families = DEFINITIONS.iter().map(|row| is_wanted(row).then(Family::default)).collect();
-        Self { families, has_controller_series: false }
+        Self { families, has_controller_series: false, room: SCRAPE_SIZE_MAX, omitted_count: 0 }
     }
 
     /// Returns `false` if the scrape omits `metric`, so that the caller can skip a long loop.
@@ -57,11 +71,19 @@ impl Writer {
         self.families[metric as usize].is_some()
     }
 
-    /// Adds a series of a gauge or counter. `value` must be a number. Label values are escaped.
+    /// Adds a series of a gauge or counter. `value` must be a number. Label values are shortened and
+    /// escaped.
     pub fn add(&mut self, metric: Metric, labels: Labels<'_>, value: impl Display) {
+        if self.room == 0 && !labels.is_empty() {
+            self.omitted_count += usize::from(self.wants(metric));
+            return;
+        }
         let (row, Some(family)) = self.family(metric, labels) else { return };
         debug_assert!(matches!(row.kind, Kind::Gauge | Kind::Counter), "{metric:?} is a distribution");
+        let start = family.lines.len();
         write_line(&mut family.lines, row, "", labels, None, &value);
+        let size = family.lines.len() - start;
+        self.room = self.room.saturating_sub(size);
     }
 
     /// Adds the series without labels of a metric that Kafka reports both by topic and in total.
@@ -101,25 +123,41 @@ impl Writer {
         write_line(lines, row, "_count", labels, None, &histogram.count());
     }
 
-    /// Returns the lines of each metric by name, for [`Self::merge`] on another node.
+    /// Returns the lines of each metric by name, for [`Self::merge`] on another node. The entry of
+    /// [`Metric::ScrapeOmittedSeries`] is only a number.
     pub fn into_lines(self) -> BTreeMap<String, String> {
         let families = DEFINITIONS.iter().zip(self.families);
-        families.filter_map(|(row, family)| Some((row.name.to_owned(), family?.lines))).collect()
+        let lines = families.filter_map(|(row, family)| Some((row.name.to_owned(), family?.lines)));
+        lines.chain([(omitted_name().to_owned(), self.omitted_count.to_string())]).collect()
     }
 
     /// Adds the series from other nodes' [`Self::into_lines`]. While a leadership moves, two nodes may have
     /// the same series, and only the first is kept.
     pub fn merge(&mut self, others: &[BTreeMap<String, String>]) {
+        let omitted = others.iter().filter_map(|lines| lines.get(omitted_name())?.parse::<usize>().ok());
+        self.omitted_count = omitted.fold(self.omitted_count, usize::saturating_add);
         for (row, family) in DEFINITIONS.iter().zip(&mut self.families) {
             let Some(family) = family else { continue };
-            let (own, mut seen) = (std::mem::take(&mut family.lines), HashSet::new());
-            let texts = [&own].into_iter().chain(others.iter().filter_map(|lines| lines.get(row.name)));
+            let mut added = String::new();
+            let mut seen: HashSet<_> = family.lines.split_inclusive('\n').filter_map(series_of).collect();
+            let texts = others.iter().filter_map(|lines| lines.get(row.name));
             for line in texts.flat_map(|text| text.split_inclusive('\n')) {
-                if line.rsplit_once(' ').is_some_and(|(series, _)| seen.insert(series)) {
-                    family.lines.push_str(line);
+                if self.room == 0 {
+                    self.omitted_count = self.omitted_count.saturating_add(1);
+                } else if series_of(line).is_some_and(|series| seen.insert(series)) {
+                    added.push_str(line);
+                    self.room = self.room.saturating_sub(line.len());
                 }
             }
+            family.lines.push_str(&added);
         }
+    }
+
+    /// Adds the number of omitted series, which every scrape has. It must follow all other series.
+    pub fn with_omitted_count(mut self) -> Self {
+        self.families[Metric::ScrapeOmittedSeries as usize] = Some(Family::default());
+        self.add(Metric::ScrapeOmittedSeries, &[], self.omitted_count);
+        self
     }
 
     /// Returns the text in chunks, so that large metrics are not copied. Metrics without series are omitted.
@@ -151,6 +189,27 @@ impl Writer {
     }
 }
 
+/// Returns a label value of at most 255 bytes. A longer one is cut, and ends with its hash to stay distinct.
+///
+/// The writer does this for each series, so a caller with many series for one value should do it first.
+pub(crate) fn shorten_label(value: &str) -> Cow<'_, str> {
+    if value.len() <= LABEL_SIZE_MAX {
+        return value.into();
+    }
+    let start = (0..=LABEL_SIZE_MAX - HASH_SUFFIX_SIZE).rev().find_map(|end| value.get(..end));
+    let hash = Sha256::digest(value).iter().take(8).fold(0, |hash, byte| (hash << 8) | u64::from(*byte));
+    format!("{}~{hash:016x}", start.unwrap_or_default()).into()
+}
+
+fn omitted_name() -> &'static str {
+    DEFINITIONS[Metric::ScrapeOmittedSeries as usize].name
+}
+
+/// Returns a line without its value.
+fn series_of(line: &str) -> Option<&str> {
+    line.rsplit_once(' ').map(|(series, _)| series)
+}
+
 fn header(name: &str, kind: &str, help: &str) -> String {
     format!("# HELP {name} {help}\n# TYPE {name} {kind}\n")
 }
@@ -168,7 +227,12 @@ fn write_line(
     for (name, value) in row.labels.iter().copied().zip(labels.iter().copied()).chain(last_label) {
         text.extend([separator, name, "=\""]);
         // Writing to a string cannot fail.
+        let start = text.len();
         let _ = write!(Escaped(text), "{value}");
+        if text.len() - start > LABEL_SIZE_MAX {
+            text.truncate(start);
+            let _ = Escaped(text).write_str(&shorten_label(&value.to_string()));
+        }
         text.push('"');
         separator = ",";
     }
@@ -212,6 +276,30 @@ mod tests {
             r#"kafka_consumergroup_members{consumergroup="é"} 0"#,
         ];
         assert_eq!(series(out), expected);
+    }
+
+    #[test]
+    fn long_label_values_are_shortened_and_stay_distinct() {
+        let mut out = Writer::new(|_| true);
+        for end in ["a", "b"] {
+            out.add(Metric::ConsumerGroupMembers, &[&("€".repeat(9000) + end)], 1);
+        }
+        let lines = series(out);
+        assert!(lines[0] != lines[1] && lines.iter().all(|line| line.len() < 310), "{lines:?}");
+    }
+
+    #[test]
+    fn series_beyond_the_size_limit_are_counted_on_all_nodes() {
+        let node = |groups: [&str; 2]| {
+            let mut out = Writer { room: 1, ..Writer::new(|row| row.name.starts_with("kafka_")) };
+            groups.iter().for_each(|group| out.add(Metric::ConsumerGroupMembers, &[group], 1));
+            out
+        };
+        let mut out = node(["a", "b"]);
+        out.merge(&[node(["c", "d"]).into_lines()]);
+        let expected =
+            [r#"kafka_consumergroup_members{consumergroup="a"} 1"#, "ottla_scrape_omitted_series 3"];
+        assert_eq!(series(out.with_omitted_count()), expected);
     }
 
     #[test]

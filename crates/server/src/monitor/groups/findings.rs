@@ -7,6 +7,7 @@ mod retention;
 mod tests;
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_broker::group::MemberLabel;
@@ -38,26 +39,29 @@ struct GroupView<'a> {
 impl Groups {
     pub fn findings(&self, _: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
         let Some(sample) = self.latest() else { return Vec::new() };
-        let mut found = Vec::new();
+        // The number of findings of each kind, and the first ones with their lag. Each has a copy of an id.
+        let mut by_kind = BTreeMap::<String, (usize, Vec<(Finding, Option<u64>)>)>::new();
         for group in
             sample.coordinated(&viewer.image).filter(|it| !it.is_outdated && viewer.sees_group(&it.id))
         {
             let partitions = visible_partitions(group, viewer);
             let view =
                 GroupView { group, partitions, shows_reasons: viewer.sees_all(), interval: sample.interval };
-            found.extend(
-                view.findings()
-                    .map(|it| (it, TotalLag::of(view.partitions.iter().copied(), group.at).records)),
-            );
+            for finding in view.findings() {
+                let lag = TotalLag::of(view.partitions.iter().copied(), group.at).records;
+                let (count, first) = by_kind.entry(finding.kind.clone()).or_default();
+                let rank =
+                    first.partition_point(|(it, it_lag)| (it.severity, *it_lag) >= (finding.severity, lag));
+                first.insert(rank, (finding, lag));
+                first.truncate(FINDINGS_MAX);
+                *count += 1;
+            }
         }
-        found.sort_by(|(a, a_lag), (b, b_lag)| {
-            (&a.kind, b.severity, b_lag).cmp(&(&b.kind, a.severity, a_lag))
-        });
         let mut findings = Vec::new();
-        for of_kind in found.chunk_by(|a, b| a.0.kind == b.0.kind) {
-            findings.extend(of_kind.iter().take(FINDINGS_MAX).map(|(finding, _)| finding.clone()));
-            if let Some(last) = findings.last_mut().filter(|_| of_kind.len() > FINDINGS_MAX) {
-                let others = format::plural(of_kind.len() - FINDINGS_MAX, "more group");
+        for (count, first) in by_kind.into_values() {
+            findings.extend(first.into_iter().map(|(finding, _)| finding));
+            if let Some(last) = findings.last_mut().filter(|_| count > FINDINGS_MAX) {
+                let others = format::plural(count - FINDINGS_MAX, "more group");
                 last.evidence.push(format!("The same applies to {others} of this coordinator."));
             }
         }

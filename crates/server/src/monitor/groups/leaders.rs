@@ -19,11 +19,12 @@ use ottla_protocol::messages::list_offsets_request::{
 use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
 use ottla_protocol::types::{BrokerId, Offset, PartitionId, TopicId};
 use ottla_storage::log::{self, NextRecordLookup};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::peers::Peers;
 use super::{Groups, SHARD_TIMEOUT, blocking};
+use crate::monitor::Monitor;
 use crate::monitor::sources::Sources;
 use crate::monitor::viewer::Viewer;
 
@@ -56,10 +57,10 @@ impl Default for Leaders {
 impl Groups {
     /// Responds to the query of another node's monitor. It must run on a blocking thread of the runtime.
     ///
-    /// Errors: `CLUSTER_AUTHORIZATION_FAILED`; `INVALID_REQUEST` for a malformed id or too many partitions.
+    /// Errors: `CLUSTER_AUTHORIZATION_FAILED`; `INVALID_REQUEST` for a malformed id or too many partitions;
+    /// `BROKER_NOT_AVAILABLE` if the node is stopping.
     pub fn log_ranges(
-        &self,
-        sources: &Sources,
+        monitor: &Arc<Monitor>,
         viewer: &Viewer<'_>,
         query: &LogRangesQuery,
     ) -> Result<Vec<Option<LogRange>>, ErrorCode> {
@@ -74,8 +75,13 @@ impl Groups {
             requests
                 .extend(partitions.map(|&(partition, offset)| (PartitionId { topic_id, partition }, offset)));
         }
-        // The monitor's thread drives the timers of this wait.
-        Ok(tokio::runtime::Handle::current().block_on(self.leaders.local(sources, &viewer.image, &requests)))
+        // `Handle::block_on` would panic if the runtime shuts down meanwhile.
+        let (monitor, image) = (Arc::clone(monitor), Arc::clone(&viewer.image));
+        let (sender, result) = oneshot::channel();
+        tokio::spawn(async move {
+            drop(sender.send(monitor.groups.leaders.local(&monitor.sources, &image, &requests).await));
+        });
+        result.blocking_recv().map_err(|_| ErrorCode::BROKER_NOT_AVAILABLE)
     }
 }
 
@@ -134,8 +140,11 @@ impl Leaders {
                 requests.push((index, id, offset.map(Offset)));
             }
         }
-        let shards =
-            by_shard.iter().enumerate().map(|(shard, requests)| read_shard(sources, shard, requests));
+        let shards: Vec<_> = by_shard
+            .iter()
+            .enumerate()
+            .map(|(shard, requests)| read_shard(sources, shard, requests))
+            .collect();
         let (mut results, mut lookups) = (vec![None; requests.len()], Vec::new());
         for (index, range) in join_all(shards).await.into_iter().flatten() {
             lookups.extend(range.next_record.map(|lookup| (index, lookup)));
@@ -184,7 +193,8 @@ async fn read_shard(
     requests: &[(usize, PartitionId, Option<Offset>)],
 ) -> Vec<(usize, ReadableRange)> {
     let mut ranges = Vec::new();
-    for page in requests.chunks(PAGE_PARTITIONS_MAX).map(<[_]>::to_vec) {
+    for page in requests.chunks(PAGE_PARTITIONS_MAX) {
+        let page = page.to_vec();
         let reading = sources.on_shard(shard, move |shard, now| {
             let read = |(index, id, offset)| Some((index, shard.readable_range(id, offset, now)?));
             page.into_iter().filter_map(read).collect::<Vec<_>>()

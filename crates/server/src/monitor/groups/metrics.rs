@@ -3,7 +3,7 @@
 use super::Groups;
 use super::group::{Group, TotalLag};
 use super::partition::{Partition, Position};
-use crate::http::metrics::{Metric, Writer};
+use crate::http::metrics::{Metric, Writer, shorten_label};
 use crate::monitor::Monitor;
 
 impl Groups {
@@ -30,7 +30,7 @@ impl Groups {
 }
 
 fn write_group(group: &Group, out: &mut Writer) {
-    let id = &group.id;
+    let id = &shorten_label(&group.id);
     out.add(Metric::ConsumerGroupMembers, &[id], group.members.len());
     out.add(Metric::GroupRebalances, &[id], group.rebalances.as_ref().map_or(0, |history| history.count));
     if let Some(seconds) = TotalLag::of(&group.partitions, group.at).seconds() {
@@ -53,13 +53,13 @@ fn write_group(group: &Group, out: &mut Writer) {
             );
         }
         if out.wants(Metric::ConsumerGroupLag) {
-            partitions.iter().for_each(|partition| write_partition(group, partition, out));
+            partitions.iter().for_each(|partition| write_partition(group, id, partition, out));
         }
     }
 }
 
-fn write_partition(group: &Group, partition: &Partition, out: &mut Writer) {
-    let labels: &[&dyn std::fmt::Display] = &[&group.id, &partition.topic.name, &partition.index];
+fn write_partition(group: &Group, id: &str, partition: &Partition, out: &mut Writer) {
+    let labels: &[&dyn std::fmt::Display] = &[&id, &partition.topic.name, &partition.index];
     match partition.position {
         Position::Unknown => {}
         Position::None => {

@@ -1,6 +1,7 @@
 //! The responses to the queries for groups. Totals count only the topics that the requester may describe.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use ottla_broker::group::RebalanceEvent;
 use ottla_console::report::{
@@ -10,12 +11,16 @@ use ottla_console::report::{
 use super::Groups;
 use super::group::{Group, TotalLag};
 use super::partition::Partition;
+use crate::monitor::result_size;
 use crate::monitor::viewer::Viewer;
 
 /// Maximum number of groups in a listing, of topics in a summary, and of partitions in a report.
 const GROUPS_MAX: usize = 100_000;
 const TOPICS_MAX: usize = 10;
 const PARTITIONS_MAX: usize = 10_000;
+/// Maximum number of ids in the usage of a topic, and their maximum size in bytes. Other groups are counted.
+const READERS_MAX: usize = 10;
+const READER_ID_SIZE_MAX: usize = 255;
 
 impl Groups {
     pub fn list(&self, viewer: &Viewer<'_>, query: &GroupsQuery) -> Listing<GroupSummary> {
@@ -39,7 +44,7 @@ impl Groups {
         }
         let first = matches.iter().take(query.limit.min(GROUPS_MAX));
         Listing {
-            items: first.map(|(group, partitions)| summary(group, partitions)).collect(),
+            items: result_size::collect(first.map(|(group, it)| summary(group, it)), |it| it.id.len()),
             total: matches.len(),
         }
     }
@@ -69,13 +74,30 @@ impl Groups {
         })
     }
 
-    /// Returns the ids of the visible groups that have offsets or assignments for `topic`, in order.
-    pub fn groups_of_topic(&self, viewer: &Viewer<'_>, topic: &str) -> Vec<String> {
-        let Some(sample) = self.latest().filter(|_| viewer.sees_topic(topic)) else { return Vec::new() };
-        let readers = sample.groups.iter().filter(|group| !of_topic(group, topic).is_empty());
-        let visible =
-            readers.filter(|it| sample.is_coordinator(&viewer.image, it) && viewer.sees_group(&it.id));
-        visible.map(|group| group.id.to_string()).collect()
+    /// Returns the number of visible groups that have offsets or assignments for each of `topics`, and the
+    /// first of their ids. The viewer must see the topics.
+    pub fn readers<'a>(
+        &self,
+        viewer: &Viewer<'_>,
+        topics: impl Iterator<Item = &'a str>,
+    ) -> BTreeMap<&'a str, (usize, Vec<String>)> {
+        let mut readers: BTreeMap<_, _> = topics.map(|topic| (topic, (0, Vec::new()))).collect();
+        let Some(sample) = self.latest() else { return readers };
+        for group in &sample.groups {
+            let is_visible = || sample.is_coordinator(&viewer.image, group) && viewer.sees_group(&group.id);
+            let mut known = None;
+            for (topic, _) in group.topics() {
+                let Some((count, ids)) = readers.get_mut(topic) else { continue };
+                if !*known.get_or_insert_with(is_visible) {
+                    break;
+                }
+                *count += 1;
+                if ids.len() < READERS_MAX && group.id.len() <= READER_ID_SIZE_MAX {
+                    ids.push(group.id.to_string());
+                }
+            }
+        }
+        readers
     }
 }
 

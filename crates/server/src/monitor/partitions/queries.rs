@@ -89,9 +89,12 @@ impl Partitions {
         query: &TopicUsageQuery,
     ) -> Result<Vec<TopicUsage>, ErrorCode> {
         let replicas = self.latest();
+        let topics: Vec<_> = named_topics(viewer, &query.topics).collect();
+        let mut readers = monitor.groups.readers(viewer, topics.iter().map(|topic| &*topic.name));
         let usage = |topic: &TopicImage| {
-            let groups = monitor.groups.groups_of_topic(viewer, &topic.name);
-            let mut usage = TopicUsage { topic: topic.name.to_string(), groups, ..TopicUsage::default() };
+            let (group_count, groups) = readers.remove(&*topic.name).unwrap_or_default();
+            let mut usage =
+                TopicUsage { topic: topic.name.to_string(), group_count, groups, ..TopicUsage::default() };
             for (_, replica) in replicas.of_topic(topic) {
                 let log = &replica.log;
                 usage.replica_bytes = usage.replica_bytes.saturating_add(log.size);
@@ -104,7 +107,7 @@ impl Partitions {
             }
             usage
         };
-        Ok(named_topics(viewer, &query.topics).map(usage).collect())
+        Ok(topics.iter().copied().map(usage).collect())
     }
 
     /// Returns the open replicas in the range. The result is empty for an unknown topic.

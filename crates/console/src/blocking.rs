@@ -1,0 +1,31 @@
+//! The console's share of the runtime's blocking threads.
+
+use axum::http::StatusCode;
+use tokio::sync::Semaphore;
+
+use crate::HttpError;
+
+/// Maximum number of scans of records that run at once on one node, for all users.
+pub(crate) const SCAN_COUNT_MAX: usize = 4;
+/// Maximum number of other tasks that run at once.
+const TASK_COUNT_MAX: usize = 2;
+
+/// Maximum number of blocking threads that the console's handlers use. The runtime needs more than these.
+pub const BLOCKING_THREADS_MAX: usize = SCAN_COUNT_MAX + TASK_COUNT_MAX;
+
+static TASKS: Semaphore = Semaphore::const_new(TASK_COUNT_MAX);
+
+/// Runs work that grows with the cluster on another thread, because the probes share this one.
+///
+/// Errors: status 503 if the runtime is shutting down.
+pub(crate) async fn run<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, HttpError> {
+    // The thread holds the permit, because it keeps running if the client disconnects.
+    let permit = TASKS.acquire().await;
+    let running = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    running.await.map_err(|_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping"))
+}
