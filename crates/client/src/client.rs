@@ -22,6 +22,7 @@ use crate::cluster::{Broker, Cluster, Topic};
 use crate::connection::Connection;
 use crate::dial::first_success;
 use crate::error::{ApiError, AuthenticationError, ConnectError, Error};
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::Request;
 
 /// A handle to a cluster. Cheap to clone; all clones share connections and metadata.
@@ -227,8 +228,8 @@ impl Client {
     }
 
     /// Sends `request` to any broker, preferring open connections, then other known brokers, then the
-    /// bootstrap list. Each address receives the request at most once. An address that does not respond
-    /// delays the next only briefly.
+    /// bootstrap list. Each address receives the request at most once. An address that does not accept a
+    /// connection delays the next only briefly. So does one that does not respond to a lookup.
     async fn try_send_to_any<R: Request>(
         &self,
         request: &R,
@@ -243,19 +244,24 @@ impl Client {
                 .filter(|&address| !cluster.brokers.values().any(|broker| broker.address == *address)),
         );
         let mut last = Error::Closed;
-        let connect = |address: Address| async move {
-            let connection = self.connections.get(&address, &self.shared.options.connection).await;
-            connection.map(|connection| (address, connection))
+        // A frozen broker keeps its connections open. These requests are safe to send to several brokers.
+        let is_lookup =
+            matches!(R::API_KEY, ApiKey::Metadata | ApiKey::FindCoordinator | ApiKey::DescribeCluster);
+        let attempt = |address: Address| async move {
+            let connection = self.connections.get(&address, &self.shared.options.connection).await?;
+            let response = if is_lookup { Some(connection.send(request).await?) } else { None };
+            Ok::<_, Error>((address, connection, response))
         };
         while !addresses.is_empty() {
             let candidates = addresses.iter().copied().cloned().collect();
-            let (address, connection) = match first_success(candidates, connect).await {
-                Ok(connected) => connected,
+            let (address, connection) = match first_success(candidates, attempt).await {
+                Ok((_, connection, Some(response))) => return Ok((connection, response)),
+                Ok((address, connection, None)) => (address, connection),
                 Err(mut failures) => {
-                    if let Some(fatal) = failures.iter().find(|error| !error.failure.is_retriable()) {
-                        return Err(fatal.clone().into());
+                    if let Some(fatal) = failures.iter().position(|error| !error.is_retriable()) {
+                        return Err(failures.swap_remove(fatal));
                     }
-                    last = failures.pop().map_or(last, Error::from);
+                    last = failures.pop().unwrap_or(last);
                     break;
                 }
             };
@@ -372,6 +378,21 @@ mod tests {
         let started = tokio::time::Instant::now();
         Client::builder("dead:1,b:1").options(options).connect().await.unwrap();
         assert!(started.elapsed() < std::time::Duration::from_secs(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn frozen_broker_with_open_connection_delays_metadata_only_briefly() {
+        let mut count = 0;
+        let broker = crate::test_broker::TestBroker::new(move |request| {
+            count += u32::from(request.key == ApiKey::Metadata);
+            (request.key == ApiKey::Metadata && count == 2).then_some(crate::test_broker::Reply::Silence)
+        });
+        let mut options = ClientOptions::default();
+        options.connection.transport = Some(Arc::new(broker));
+        let client = Client::builder("a:1,b:1").options(options).connect().await.unwrap();
+        let started = tokio::time::Instant::now();
+        client.refresh(&["t"], AutoCreate::Forbidden).await.unwrap();
+        assert!((1..1000).contains(&started.elapsed().as_millis()));
     }
 
     fn is_send(_: impl Send) {}
