@@ -363,8 +363,10 @@ impl Channel {
         let allowed = throttle.allow(Monotonic(0) + origin.elapsed());
         drop(throttles);
         if let Some(suppressed) = allowed {
-            let (address, channel) = (&self.address, self.kind);
-            tracing::warn!(%address, ?channel, %cause, suppressed, "connection to another node failed");
+            // The number of a fetcher would be mistaken for a node id.
+            let (address, channel) = (&self.address, format!("{:?}", self.kind));
+            let channel = channel.split('(').next();
+            tracing::warn!(%address, channel, %cause, suppressed, "connection to another node failed");
         }
     }
 

@@ -179,7 +179,9 @@ impl Node {
         if !self.failure_detector.on_probe_result(id, result, self.now.mono) {
             return;
         }
-        tracing::info!(broker = %id, "broker process is gone (connection refused); ending its session");
+        if self.control().controller.image().cluster.is_active(id) {
+            tracing::info!(broker = %id, "broker process is gone (connection refused); ending its session");
+        }
         self.control().controller.end_session(id);
         self.run_periodic_tasks();
     }

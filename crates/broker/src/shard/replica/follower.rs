@@ -277,13 +277,16 @@ impl ReplicaManager {
             let own = log.end_offset_for_epoch(leader.epoch);
             let own = own.map(|own| EpochEnd { epoch: own.epoch, end_offset: own.end_offset });
             let truncation_offset = follower::truncation(leader, own, position.offset);
-            tracing::info!(
-                partition = name(),
-                from = %position.offset,
-                to = %truncation_offset,
-                %high_watermark,
-                "truncating the log: it diverges from the leader"
-            );
+            // If only an empty leader epoch diverges, no record is removed.
+            if truncation_offset < position.offset {
+                tracing::info!(
+                    partition = name(),
+                    from = %position.offset,
+                    to = %truncation_offset,
+                    %high_watermark,
+                    "truncating the log: it diverges from the leader"
+                );
+            }
             return if self.truncate(cx, id, truncation_offset, now).is_some() {
                 Next::Fetch
             } else {

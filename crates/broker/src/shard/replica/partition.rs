@@ -201,7 +201,7 @@ impl Partition {
                     // Scanned segments are normal after a crash; log only truncations and rebuilt files.
                     if (RecoveryReport { segments_scanned: 0, ..report.clone() }) != RecoveryReport::default()
                     {
-                        tracing::info!(partition = self.name(), ?report, "log recovered");
+                        tracing::info!(partition = self.name(), %report, "log recovered after an unclean shutdown");
                     }
                     if let Some(check) = self.log_check.take() {
                         self.log_check =
