@@ -12,7 +12,7 @@
     if (response.ok) return result;
     if (response.status === 401) throw new Error("Your session has ended. Reload the page to log in.");
     const message = result?.error ?? `HTTP status ${response.status}`;
-    throw new Error(message.charAt(0).toUpperCase() + message.slice(1));
+    throw new Error(message.charAt(0).toUpperCase() + message.slice(1).replaceAll("`", '"'));
   };
 
   const split = (text, separator) => text.split(separator).map((part) => part.trim()).filter(Boolean);

@@ -5,17 +5,22 @@ mod skew;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::routing::get;
 use axum::{Json, Router};
+use ottla_client::QuorumDescription;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
 use crate::report::{Finding, FindingsQuery, NodeQuery, Severity, Subject};
-use crate::view::format::plural;
+use crate::view::format::{duration, plural};
 use crate::view::{ListParams, Paged};
 use crate::{Cluster, HttpError, QueryError, Session, Unavailable};
+
+/// Time without a fetch after which a voter is missing. A healthy one fetches twice a second.
+const VOTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The findings about a cluster.
 #[derive(Clone, Debug, Serialize)]
@@ -50,10 +55,11 @@ impl Health {
 ///
 /// Errors: [`QueryError::Unsupported`] if all brokers run Apache Kafka; the brokers are unknown.
 pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
-    let (all, node, skewed) = tokio::join!(
+    let (all, node, skewed, quorum) = tokio::join!(
         cluster.query_all(&FindingsQuery {}),
         cluster.query_any(&NodeQuery {}),
         skew::findings(cluster),
+        cluster.quorum(),
     );
     let all = all?;
     if all.results.is_empty() && all.unavailable.iter().all(is_apache_kafka) {
@@ -64,6 +70,7 @@ pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
     let mut findings = deduplicate(all.results);
     findings.extend(skewed);
     findings.extend(all.unavailable.iter().map(missing_node));
+    findings.extend(quorum.and_then(|quorum| missing_voters(&quorum, &findings)));
     findings.sort_by_cached_key(|it| (Reverse(it.severity), it.subject.clone(), it.kind.clone()));
     Ok(Diagnosis { health: health(&findings, all.unavailable.len(), is_restricted), findings })
 }
@@ -128,6 +135,31 @@ fn missing_node(missing: &Unavailable) -> Finding {
         evidence: vec![format!("The query for its findings failed: {}.", reason.trim_end_matches('.'))],
         remedy: remedy.into(),
     }
+}
+
+/// Finds voters that do not fetch from the leader, except brokers that are reported already.
+fn missing_voters(quorum: &QuorumDescription, findings: &[Finding]) -> Option<Finding> {
+    let is_reported = |id: BrokerId| findings.iter().any(|it| it.subject == Subject::Broker(id.0));
+    let followers = quorum.voters.iter().filter(|it| Some(it.id) != quorum.leader && !is_reported(it.id));
+    let missing = followers.filter(|voter| voter.since_fetch.is_none_or(|since| since > VOTER_TIMEOUT));
+    let evidence: Vec<_> = missing
+        .map(|voter| match voter.since_fetch.map(|since| duration(since.as_secs_f64())) {
+            Some(since) => format!("Controller {} has not fetched for {since}.", voter.id),
+            None => format!("Controller {} has not fetched since the last election.", voter.id),
+        })
+        .collect();
+    (!evidence.is_empty()).then(|| Finding {
+        kind: "missing_voter".into(),
+        severity: Severity::Warning,
+        subject: Subject::Cluster,
+        summary: format!(
+            "The quorum lacks {} of its {}, so it survives fewer failures.",
+            evidence.len(),
+            plural(quorum.voters.len(), "voter")
+        ),
+        evidence,
+        remedy: "Start the controller, or check its connection to the quorum's leader.".into(),
+    })
 }
 
 fn health(findings: &[Finding], missing_count: usize, is_restricted: bool) -> Health {

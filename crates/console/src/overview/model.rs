@@ -1,7 +1,6 @@
 //! The model of the overview. Only the cluster's totals are required; any other part may be missing.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use ottla_client::{QuorumDescription, QuorumReplica};
 use ottla_protocol::error::ErrorCode;
@@ -10,7 +9,6 @@ use serde::Serialize;
 use super::events::{self, ClusterEvent};
 use super::traffic;
 use crate::diagnosis::{Health, diagnose};
-use crate::error::within;
 use crate::report::{
     ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary, HistoryQuery,
     NodeQuery, NodeReport, Sample,
@@ -18,8 +16,6 @@ use crate::report::{
 use crate::view::ListParams;
 use crate::{Cluster, FanOut, HttpError, QueryError, Unavailable, groups};
 
-/// Maximum time to wait for the quorum's leader.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 const FINDING_COUNT: usize = 3;
 const GROUP_COUNT: usize = 5;
 const EVENT_COUNT: usize = 8;
@@ -65,7 +61,7 @@ pub(super) struct Replica {
 }
 
 pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
-    let (admin, first_groups) = (cluster.admin(), ListParams::first(GROUP_COUNT));
+    let first_groups = ListParams::first(GROUP_COUNT);
     let latest_events = EventsQuery { filter: String::new(), limit: EVENT_COUNT };
     let (report, diagnosis, groups, nodes, disks, history, events, quorum) = tokio::join!(
         cluster.query_any(&ClusterQuery {}),
@@ -75,7 +71,7 @@ pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
         cluster.query_all(&DisksQuery {}),
         cluster.query_all(&HistoryQuery { after: 0 }),
         cluster.query_all(&latest_events),
-        within(QUORUM_TIMEOUT, admin.describe_quorum()),
+        cluster.quorum(),
     );
     let (report, mut diagnosis, groups) = (report?, diagnosis?, groups?);
     diagnosis.findings.truncate(FINDING_COUNT);
@@ -104,7 +100,7 @@ pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
         groups: groups.groups.items,
         nodes,
         disks,
-        quorum: quorum.ok().as_ref().map(Quorum::from),
+        quorum: quorum.as_ref().map(Quorum::from),
         history: traffic::merge(history),
         events,
         unavailable,

@@ -170,7 +170,9 @@ fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
     let assignor = Some(group.assignor.as_str()).filter(|name| !name.is_empty());
     let details =
         [Some(group.group_type.as_str()), assignor].into_iter().flatten().collect::<Vec<_>>().join(", ");
-    let records: i64 = lags.values().filter_map(Lag::records).sum();
+    let records = lags.values().filter_map(Lag::records).reduce(|a, b| a + b);
+    let records = if lags.is_empty() { Some(0) } else { records };
+    let records = records.map_or("an unknown number of".to_owned(), |count| count.to_string());
     let time_lag =
         max_time_lag(lags).map(|time_lag| format!(", {}", format_duration(time_lag))).unwrap_or_default();
     writeln!(

@@ -370,6 +370,46 @@ async fn quorum_of_two_is_found_until_a_third_node_joins() {
 }
 
 #[tokio::test]
+async fn offsets_topic_that_needs_more_brokers_is_found() {
+    let (_node, cluster) = start(node().set("offsets.topic.replication.factor", "3")).await;
+    wait_for_kinds(&cluster, &["no_offsets_topic", "single_node"]).await;
+}
+
+#[tokio::test]
+async fn lost_voters_and_lost_quorum_are_found_and_the_overview_still_loads() {
+    let mut nodes = [node(), node(), node(), node()];
+    let voters = (1..).zip(&nodes[..3]).map(|(id, it)| format!("{id}@127.0.0.1:{}", it.port));
+    let voters = voters.collect::<Vec<_>>().join(",");
+    for (id, node) in (1..).zip(&mut nodes) {
+        let (role, listener) = if id < 4 { ("controller", "CONTROLLER") } else { ("broker", "PLAINTEXT") };
+        let config = format!(
+            "node.id={id}\nprocess.roles={role}\nlisteners={listener}://{}\nlog.dirs={}\n\
+             controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\
+             offsets.topic.replication.factor=1",
+            node.address(),
+            node.path("data").display()
+        );
+        let path = node.path("server.properties").display().to_string();
+        std::fs::write(&path, config).unwrap();
+        let format = format!("storage format --config {path} --cluster-id MkU3OEVBNTcwNTJENDM2Qg");
+        Shell::default().run(&format, "").unwrap();
+        node.arguments = vec!["--config".into(), path];
+        node.spawn();
+    }
+    nodes[3].wait_until_ready().await;
+    let cluster = Cluster::new(nodes[3].client().await);
+    wait_for_kinds(&cluster, &[]).await;
+    nodes[0].stop(Signal::KILL).await;
+    assert!(wait_for_finding(&cluster, "missing_voter").await.evidence[0].contains("Controller"));
+    nodes[1].stop(Signal::KILL).await;
+    assert_eq!(wait_for_finding(&cluster, "no_controller").await.severity, Severity::Critical);
+    let overview = nodes[3].http().get("/api/v1/overview").await.body;
+    assert!(overview.contains("no_controller") && overview.contains(r#""unavailable":[]"#), "{overview}");
+    nodes[..2].iter_mut().for_each(Server::spawn);
+    wait_for_kinds(&cluster, &[]).await;
+}
+
+#[tokio::test]
 async fn healthy_cluster_under_load_has_no_findings() {
     let mut nodes = [node(), node(), node()];
     let client = form_cluster(&mut nodes).await;

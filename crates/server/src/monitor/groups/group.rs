@@ -48,13 +48,21 @@ pub(super) struct TotalLag {
 impl TotalLag {
     /// Returns the total at the time `now`. A partition without an offset does not count unless it is empty.
     pub fn of<'a>(partitions: impl IntoIterator<Item = &'a Partition>, now: i64) -> Self {
-        let counted = partitions.into_iter().filter(|it| it.position != Position::None || it.lag().is_some());
+        let (mut has_offset, mut has_uncounted) = (false, false);
+        let counted = partitions.into_iter().filter(|it| {
+            let is_counted = it.position != Position::None || it.lag().is_some();
+            has_offset |= it.position != Position::None;
+            has_uncounted |= !is_counted;
+            is_counted
+        });
         let each = counted.map(|partition| Self { records: partition.lag(), age_ms: partition.age_ms(now) });
         let add = |a: Self, b: Self| Self {
             records: a.records.zip(b.records).map(|(a, b)| a.saturating_add(b)),
             age_ms: a.age_ms.zip(b.age_ms).map(|(a, b)| a.max(b)),
         };
-        each.reduce(add).unwrap_or_default()
+        let total = each.reduce(add);
+        // Empty partitions alone must not make a group that has never committed look caught up.
+        total.filter(|_| has_offset || !has_uncounted).unwrap_or_default()
     }
 
     pub fn seconds(self) -> Option<f64> {

@@ -1,6 +1,6 @@
 //! The decision whether a node is safe to stop: a pure function of the metadata image and the quorum's state.
 
-use ottla_broker::image::LeaderRecoveryState;
+use ottla_broker::image::{LeaderRecoveryState, MetadataImage};
 use ottla_console::report::Reason;
 use ottla_console::view::format::plural;
 use ottla_protocol::types::BrokerId;
@@ -27,7 +27,7 @@ pub(super) fn obstacles(
                 let message = format!("this node's metadata is {} behind", plural(lag, "record"));
                 reasons.push(Reason::new("stale_metadata", message));
             }
-            reasons.extend(lost_majority(node, quorum));
+            reasons.extend(lost_majority(node, quorum, replication.image));
         }
         Err(error) => reasons.push(Reason::new("no_controller", format!("no active controller: {error}"))),
     }
@@ -39,9 +39,12 @@ pub(super) fn obstacles(
     reasons
 }
 
-fn lost_majority(node: BrokerId, quorum: &QuorumState) -> Option<Reason> {
+fn lost_majority(node: BrokerId, quorum: &QuorumState, image: &MetadataImage) -> Option<Reason> {
     let (count, majority) = (quorum.voters.len(), quorum.voters.len() / 2 + 1);
-    let remaining = quorum.voters.iter().filter(|id| **id != node && quorum.caught_up.contains(id)).count();
+    // A voter that has just stopped still counts as caught up, but its broker is fenced at once.
+    let has_stopped = |id: BrokerId| image.cluster.broker(id).is_some_and(|broker| !broker.is_active());
+    let others = quorum.voters.iter().filter(|id| **id != node && quorum.caught_up.contains(id));
+    let remaining = others.filter(|id| !has_stopped(**id)).count();
     (quorum.voters.contains(&node) && remaining < majority).then(|| {
         let voters = plural(count, "voter");
         Reason::new(
@@ -94,7 +97,6 @@ fn harmed_partitions(
 
 #[cfg(test)]
 mod tests {
-    use ottla_broker::image::MetadataImage;
     use ottla_protocol::types::Offset;
 
     use super::*;

@@ -1,6 +1,7 @@
 //! The diagnosis rules for replicas, disks and transactions. Each is a pure function of a sample or an image,
 //! and returns a bounded number of findings.
 
+mod control_plane;
 mod disks;
 mod redundancy;
 mod replication;
@@ -34,7 +35,11 @@ impl Partitions {
         let now = sources.clock.monotonic();
         findings.extend(transactions::hung(&viewer.image, &replicas, aborted_after, now, &is_readable));
 
-        let voter_count = sources.node_status().quorum.voters.len();
+        let status = sources.node_status();
+        findings.extend(control_plane::no_controller(config.node.id, &status, now));
+        findings.extend(control_plane::no_offsets_topic(config, &viewer.image));
+
+        let voter_count = status.quorum.voters.len();
         let is_single_node = viewer.image.cluster.brokers.len() <= 1 && voter_count <= 1;
         if !is_single_node {
             findings.extend(redundancy::of_partitions(replication, &is_visible));

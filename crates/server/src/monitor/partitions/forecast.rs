@@ -5,7 +5,7 @@
 //!
 //! * The minimum must have fallen in each of the last buckets, and the smallest fall gives the rate. A burst
 //!   lowers only one or two of them.
-//! * It must also be lower than every earlier minimum, so that a tooth longer than those buckets does not
+//! * It must also be lower than every earlier trough, so that a tooth longer than those buckets does not
 //!   count once the history has a complete one.
 
 use std::collections::VecDeque;
@@ -56,8 +56,9 @@ impl Forecast {
     pub fn shrink_rate(&self) -> Option<f64> {
         let first = self.buckets.len().checked_sub(TREND_FALLS + 1)?;
         let &(_, latest) = self.buckets.back()?;
-        let mut earlier = self.buckets.range(..first).map(|(_, minimum)| *minimum);
-        if earlier.any(|minimum| (self.total / EMERGENCY_DIVISOR..=latest).contains(&minimum)) {
+        let earlier = self.buckets.range(..first).zip(self.buckets.iter().skip(1));
+        let mut troughs = earlier.filter(|(it, next)| it.1 <= next.1).map(|(it, _)| it.1);
+        if troughs.any(|minimum| (self.total / EMERGENCY_DIVISOR..=latest).contains(&minimum)) {
             return None;
         }
         let pairs = self.buckets.range(first..).zip(self.buckets.range(first + 1..));

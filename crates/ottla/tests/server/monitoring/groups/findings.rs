@@ -41,6 +41,20 @@ async fn stalled_consumer_and_group_without_members_are_found_and_cleared() {
 }
 
 #[tokio::test]
+async fn group_whose_stalled_member_leaves_stays_a_warning() {
+    let (_server, fixture) = Fixture::start(node(), 1).await;
+    fixture.produce("orders", 0, 10).await;
+    fixture.commit("billing", "orders", &[(0, 4)]).await;
+    let member = fixture.join("billing", "invoicer", "m1").await;
+    fixture.finding("stalled_consumer", "billing").await;
+    fixture.leave(member).await;
+    fixture.produce("orders", 0, 1).await;
+    let finding = fixture.finding("inactive_group", "billing").await;
+    assert_eq!(finding.severity, Severity::Warning);
+    assert_mentions(&finding, &["invoicer"]);
+}
+
+#[tokio::test]
 async fn slow_consumer_is_found_and_cleared_while_a_healthy_group_under_the_same_load_yields_nothing() {
     let (_server, fixture) = Fixture::start(node(), 4).await;
     for group in ["slow", "healthy"] {

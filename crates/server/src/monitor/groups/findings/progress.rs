@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_broker::group::RebalanceCause;
 use ottla_console::report::{Finding, Severity};
 use ottla_console::view::format;
 
@@ -61,16 +62,36 @@ pub(super) fn inactive(view: &GroupView<'_>) -> Option<Finding> {
     let is_growing =
         |it: &Partition| it.progress.quiet_samples.is_some_and(|samples| samples < GROWTH_SAMPLES);
     let growing = view.select(|partition| is_unread(partition) && is_growing(partition))?;
-    let evidence = list(&growing, |partition| unread(partition, view.group.at));
-    let remedy =
-        "Start its consumers. If the group is no longer needed, remove it with `ottla group delete`.";
-    Some(view.finding(
-        "inactive_group",
-        Severity::Notice,
-        "has no members, and its lag grows",
-        evidence,
-        remedy.to_owned(),
-    ))
+    let mut evidence = list(&growing, |partition| unread(partition, view.group.at));
+    let failure = failure_of_last_member(view, &growing);
+    let (severity, remedy) = match failure {
+        Some(_) => (Severity::Warning, "Check why that client has stopped or hangs, and restart it."),
+        None => (
+            Severity::Notice,
+            "Start its consumers. If the group is no longer needed, remove it with `ottla group delete`.",
+        ),
+    };
+    evidence.extend(failure);
+    let problem = "has no members, and its lag grows";
+    Some(view.finding("inactive_group", severity, problem, evidence, remedy.to_owned()))
+}
+
+/// Returns a sentence about the last member if it timed out, or left while it was stalled, as a client does
+/// after `max.poll.interval.ms`.
+fn failure_of_last_member(view: &GroupView<'_>, unread: &[&Partition]) -> Option<String> {
+    let (now, last) = (view.group.at, view.group.rebalances.as_ref()?.events.iter().next_back()?);
+    let absent_ms = now.saturating_sub(last.at.0);
+    let stall_ms = i64::try_from((view.interval * STALL_SAMPLES).as_millis()).unwrap_or(i64::MAX);
+    let was_stalled = |it: &&Partition| {
+        let unmoved_ms = stall_ms / i64::from(STALL_SAMPLES) * i64::from(it.progress.unmoved_samples);
+        it.age_ms(now).is_some_and(|age_ms| age_ms.min(unmoved_ms).saturating_sub(absent_ms) >= stall_ms / 2)
+    };
+    let has_failed = match last.cause {
+        RebalanceCause::MemberLeft => unread.iter().any(was_stalled),
+        cause => matches!(cause, RebalanceCause::PollTimeout | RebalanceCause::SessionTimeout),
+    };
+    let (client, ago) = (client_of(last.member.as_ref()?), duration_ms(absent_ms));
+    has_failed.then(|| format!("Its last member, {client}, was removed {ago} ago: {}.", last.cause.text()))
 }
 
 /// Finds a group that makes progress, but falls further behind and needs more than a block of samples to

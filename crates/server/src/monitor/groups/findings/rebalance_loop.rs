@@ -30,7 +30,10 @@ pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
     if events.len() < REPLACEMENTS_MIN {
         return None;
     }
-    let loops = [departures(&events), replacements(&events), requests(&events)].into_iter().flatten();
+    let is_falling_behind = view.group.trend.falling_behind_since().is_some();
+    let loops = [departures(&events, is_falling_behind), replacements(&events), requests(&events)]
+        .into_iter()
+        .flatten();
     let is_ongoing = |repetitions: &Vec<&RebalanceEvent>| {
         let [.., first, _, last] = repetitions.as_slice() else { return false };
         // A loop has ended when three of its latest periods have passed.
@@ -59,7 +62,7 @@ fn client_key(member: &MemberLabel) -> (&str, &str) {
 }
 
 /// Returns for each client the ends of memberships that began after the previous one had ended.
-fn departures<'a>(events: &[&'a RebalanceEvent]) -> Vec<Vec<&'a RebalanceEvent>> {
+fn departures<'a>(events: &[&'a RebalanceEvent], is_falling_behind: bool) -> Vec<Vec<&'a RebalanceEvent>> {
     let mut joins = BTreeMap::new();
     // The index of each client's last departure, and its departures.
     let mut clients = BTreeMap::<_, (usize, Vec<_>)>::new();
@@ -70,12 +73,12 @@ fn departures<'a>(events: &[&'a RebalanceEvent]) -> Vec<Vec<&'a RebalanceEvent>>
                 joins.insert(&member.id, index);
                 false
             }
-            // A job that runs alone and closes its consumer disturbs no other member. A consumer that keeps
-            // its member id did not close: in the consumer protocol that is `max.poll.interval.ms`.
+            // A job that runs alone and closes its consumer is harmless while it keeps up. A consumer that
+            // keeps its member id did not close: in the consumer protocol that is `max.poll.interval.ms`.
             RebalanceCause::MemberLeft => {
                 let has_same_id =
                     |it: &&&RebalanceEvent| it.member.as_ref().is_some_and(|it| it.id == member.id);
-                event.member_count > 1 || events.iter().filter(has_same_id).count() > 3
+                event.member_count > 1 || is_falling_behind || events.iter().filter(has_same_id).count() > 3
             }
             RebalanceCause::PollTimeout
             | RebalanceCause::SessionTimeout

@@ -158,6 +158,15 @@ fn group_without_members_is_a_notice_only_while_its_lag_grows() {
 }
 
 #[test]
+fn lag_is_unknown_if_only_partitions_without_an_offset_have_records() {
+    let mut simulation = Simulation::new(2, 1);
+    simulation.run(1, |_, index| (-1, 70 * i64::from(index)));
+    assert_eq!(TotalLag::of(&simulation.group.partitions, 0).records, None);
+    simulation.run(1, |_, _| (-1, 0));
+    assert_eq!(TotalLag::of(&simulation.group.partitions, 0).records, Some(0));
+}
+
+#[test]
 fn remedy_for_a_slow_group_depends_on_its_members_and_partitions() {
     let remedy = |partition_count, member_count, slow_count| {
         let mut simulation = Simulation::new(partition_count, member_count);

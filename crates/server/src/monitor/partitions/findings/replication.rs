@@ -91,7 +91,10 @@ fn under_replicated(image: &MetadataImage, id: BrokerId, affected: &Affected) ->
                  and the replication throttle `follower.replication.throttled.rate`."
                 .to_owned()
         }
-        false => format!("Start broker {id}. If it is gone for good, run `ottla cluster drain {id} --run`."),
+        false => format!(
+            "Start broker {id}. If it is gone for good, start a replacement with `ottla serve --join`, and \
+             run `ottla cluster drain {id} --run`."
+        ),
     };
     Finding {
         kind: "under_replicated".to_owned(),
@@ -121,7 +124,8 @@ pub(super) fn fenced_brokers(image: &MetadataImage) -> impl Iterator<Item = Find
             evidence: vec![cause.to_owned(), format!("It holds {}.", plural(replica_count, "replica"))],
             remedy: format!(
                 "Start the broker, or check its log and its connection to the controllers. If it is gone for \
-                 good, run `ottla cluster drain {id} --run` and then `ottla cluster remove {id}`."
+                 good, start a replacement with `ottla serve --join`, and then run \
+                 `ottla cluster drain {id} --run` and `ottla cluster remove {id}`."
             ),
         }
     })
