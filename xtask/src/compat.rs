@@ -94,7 +94,7 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "monitoring",
         15,
-        "Prometheus with the dashboard and the alerts; the console in a browser",
+        "Prometheus with the dashboard and the alerts; client telemetry",
         &["pytest compat/ottla_compat/monitoring -m compat"],
     ),
     Suite::new(

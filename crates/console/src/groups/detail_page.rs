@@ -83,7 +83,7 @@ fn summary(group: &Group) -> Markup {
         None => "Age of the oldest unread record".into(),
     };
     let topics = html! {
-        @if let Some(topic) = summary.topics.first() { "Of " (view::link(&view::topic_url(topic), topic)) }
+        @if let Some(topic) = summary.topics.first() { "Reading " (view::link(&view::topic_url(topic), topic)) }
         @if summary.topics.len() > 1 { " and more" }
     };
     let records = history.iter().map(|sample| (sample.at, sample.lag as f64));
