@@ -1,0 +1,117 @@
+//! The command-line definition of `ottla consume`.
+
+use clap::{Args, ValueEnum};
+use ottla_client::{AcknowledgeType, IsolationLevel};
+
+use super::{ClusterOptions, OutputOptions, Start};
+
+/// Options of `ottla consume`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Without --follow, prints the existing records and exits. With --follow, waits for new records, and starts at
+the end unless --from is given.
+
+With --share-group, the topics are a queue: each record goes to one member of the group, and is acknowledged
+after it was written to standard output. A pipe buffers what its reader has not read, so take a few records
+with --count, not with `head`. A new share group starts at the end unless --from beginning is given.
+`ottla group alter` sets its delivery limit, lock duration and isolation level.
+
+Fields of --format: {topic} {partition} {offset} {timestamp} {time} {key} {value} {headers} {key_size}
+{value_size}; escapes: \\n \\r \\t \\0 \\\\ \\{
+
+Examples:
+  ottla consume orders
+  ottla consume orders --follow --print key,offset
+  ottla consume orders --from -10                       the last 10 records of each partition
+  ottla consume orders --from @2026-11-24T08:00:00Z --count 100 --json
+  ottla consume orders --group billing --json
+  ottla consume jobs --share-group workers --from beginning
+  ottla consume jobs --share-group workers --count 1 --release --json     shows the delivery_count
+  ottla consume jobs --share-group workers --count 1 --reject
+  ottla consume orders --partition 0,2 --format '{offset}\\t{key}={value}\\n'")]
+pub struct ConsumeOptions {
+    /// Topics to read
+    #[arg(required = true, value_name = "TOPIC")]
+    pub topics: Vec<String>,
+    /// Comma-separated list of partitions to read [default: all]
+    #[arg(long, short, value_delimiter = ',', value_name = "N,..")]
+    pub partition: Vec<i32>,
+    /// Start position: beginning, end, an offset, -N for the last N records, or @TIME (milliseconds or RFC
+    /// 3339)
+    #[arg(long, short = 'o', value_name = "WHERE", allow_hyphen_values = true)]
+    pub from: Option<Start>,
+    /// Wait for new records instead of exiting at the end of the log
+    #[arg(long, short)]
+    pub follow: bool,
+    /// Exit after this number of records
+    #[arg(long, short = 'n', value_name = "N")]
+    pub count: Option<u64>,
+    /// Comma-separated list of fields to print before the value
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "FIELD,..", conflicts_with = "format")]
+    pub print: Vec<Field>,
+    /// Output template for each record
+    #[arg(long, value_name = "TEXT", conflicts_with = "json")]
+    pub format: Option<String>,
+    /// Text to print for a null key or value
+    #[arg(long, default_value = "", value_name = "TEXT")]
+    pub null: String,
+    /// Skip records of open and aborted transactions
+    #[arg(long)]
+    pub read_committed: bool,
+    /// Consume as a member of this consumer group, starting at its committed offsets, and commit. Runs until
+    /// Ctrl-C or --count
+    #[arg(long, short, value_name = "GROUP", conflicts_with_all = ["partition", "from", "follow"])]
+    pub group: Option<String>,
+    /// Consume as a member of this share group, and accept each printed record. Runs until Ctrl-C or --count
+    #[arg(long, value_name = "GROUP", conflicts_with = "group")]
+    pub share_group: Option<String>,
+    /// Release each printed record, so that the share group delivers it again, up to its delivery limit
+    #[arg(long, requires = "share_group", conflicts_with_all = ["group", "reject"])]
+    pub release: bool,
+    /// Reject each printed record as unprocessable, so that the share group does not deliver it again
+    #[arg(long, requires = "share_group", conflicts_with = "group")]
+    pub reject: bool,
+    /// Connection options.
+    #[command(flatten)]
+    pub cluster: ClusterOptions,
+    /// Output options for the records.
+    #[command(flatten)]
+    pub output: OutputOptions,
+}
+
+impl ConsumeOptions {
+    /// Returns the acknowledgement that `--release` or `--reject` selects for printed records.
+    #[must_use]
+    pub fn acknowledge_type(&self) -> AcknowledgeType {
+        match (self.release, self.reject) {
+            (true, _) => AcknowledgeType::Release,
+            (_, true) => AcknowledgeType::Reject,
+            _ => AcknowledgeType::Accept,
+        }
+    }
+
+    /// Returns the isolation level that `--read-committed` selects.
+    #[must_use]
+    pub fn isolation_level(&self) -> IsolationLevel {
+        if self.read_committed { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted }
+    }
+}
+
+/// A field that `ottla consume --print` prints before the value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Field {
+    /// The topic.
+    Topic,
+    /// The partition.
+    Partition,
+    /// The offset.
+    Offset,
+    /// The timestamp in milliseconds.
+    Timestamp,
+    /// The timestamp as RFC 3339.
+    Time,
+    /// The headers.
+    Headers,
+    /// The key.
+    Key,
+}

@@ -1,0 +1,164 @@
+//! The command-line definition of `ottla perf`.
+
+use clap::{Args, Subcommand};
+
+use super::{AcksOption, ClusterOptions, Codec, OutputOptions, Seconds};
+
+/// Arguments of `ottla perf`.
+#[derive(Debug, Args)]
+pub struct PerfArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: PerfCommand,
+    /// Connection options.
+    #[command(flatten)]
+    pub cluster: ClusterOptions,
+    /// Output options.
+    #[command(flatten)]
+    pub output: OutputOptions,
+    /// Do not print progress
+    #[arg(long, short, global = true)]
+    pub quiet: bool,
+    /// Process ID of a local broker whose CPU time and memory to report
+    #[arg(long, global = true, value_name = "PID")]
+    pub pid: Option<u32>,
+}
+
+/// Subcommands of `ottla perf`.
+#[derive(Debug, Subcommand)]
+pub enum PerfCommand {
+    /// Send pre-encoded batches, as fast as the broker responds or at a constant rate.
+    #[command(after_help = "\
+Latency is measured from the scheduled send time of a request, which avoids coordinated omission.
+
+Examples:
+  ottla perf produce load --create --partitions 4 --connections 4 --batch-records 600 --record-size 100
+  ottla perf produce load --connections 10 --batch-records 1 --depth 1 --rate 5000 --duration 10")]
+    Produce(PerfProduceOptions),
+    /// Fetch a topic from beginning to end. Records are counted but not decoded.
+    #[command(after_help = "\
+Examples:
+  ottla perf consume load
+  ottla perf consume load --max-bytes 65536 --connections 4 --json")]
+    Consume(PerfConsumeOptions),
+    /// Run many consumer groups and one large group, and measure the impact on other clients.
+    ///
+    /// Creates the topics perf-groups-*. The members heartbeat and commit like consumers, but do not fetch.
+    /// In each phase, the latency of a separate producer and consumer is measured.
+    #[command(after_help = "\
+Examples:
+  ottla perf groups
+  ottla perf groups --members 1000 --groups 0 --duration 20 --pid $(pidof ottla)")]
+    Groups(PerfGroupsOptions),
+    /// Send ApiVersions requests, the cheapest possible round trip.
+    Ping(PerfPingOptions),
+}
+
+/// Options for the intensity and duration of the load.
+#[derive(Clone, Debug, Args)]
+pub struct LoadOptions {
+    /// Number of TCP connections
+    #[arg(long, short, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub connections: u32,
+    /// Maximum number of in-flight requests per connection
+    #[arg(long, short, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub depth: u32,
+    /// Total number of requests [default: limited only by --duration]
+    #[arg(long, short = 'n', value_name = "N")]
+    pub requests: Option<u64>,
+    /// Duration in seconds [default: 10, or until --requests is reached]
+    #[arg(long, short = 't', value_name = "SECONDS")]
+    pub duration: Option<Seconds>,
+    /// Requests per second over all connections [default: unlimited]
+    #[arg(long, value_name = "N")]
+    pub rate: Option<f64>,
+    /// Warm-up time in seconds, which is excluded from the results
+    #[arg(long, default_value = "0", value_name = "SECONDS")]
+    pub warmup: Seconds,
+}
+
+/// Options of `ottla perf groups`.
+#[derive(Clone, Debug, Args)]
+pub struct PerfGroupsOptions {
+    /// Number of members in the large group
+    #[arg(long, default_value_t = 5_000, value_name = "N")]
+    pub members: usize,
+    /// Number of partitions of the large group's topic
+    #[arg(long, default_value_t = 1_000, value_name = "N")]
+    pub partitions: i32,
+    /// Number of single-member groups
+    #[arg(long, default_value_t = 10_000, value_name = "N")]
+    pub groups: usize,
+    /// Number of connections, shared by all members
+    #[arg(long, default_value_t = 500, value_name = "N")]
+    pub connections: usize,
+    /// Duration of each steady-state phase, in seconds
+    #[arg(long, default_value = "15", value_name = "SECONDS")]
+    pub duration: Seconds,
+}
+
+/// Options of `ottla perf produce`.
+#[derive(Clone, Debug, Args)]
+pub struct PerfProduceOptions {
+    /// Topic to send to
+    #[arg(value_name = "TOPIC")]
+    pub topic: String,
+    /// Load options.
+    #[command(flatten)]
+    pub load: LoadOptions,
+    /// Create the topic if it does not exist
+    #[arg(long)]
+    pub create: bool,
+    /// Number of partitions for --create [default: one per connection]
+    #[arg(long, short, value_name = "N", requires = "create")]
+    pub partitions: Option<i32>,
+    /// Replication factor for --create
+    #[arg(long, value_name = "N", requires = "create")]
+    pub replication_factor: Option<i16>,
+    /// Number of partitions per request, with one batch each
+    #[arg(long, default_value_t = 1, value_name = "N")]
+    pub partitions_per_request: usize,
+    /// Number of records per batch
+    #[arg(long, short = 'r', default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    pub batch_records: u32,
+    /// Size of a record's value in bytes
+    #[arg(long, short = 's', default_value_t = 100, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(0..=1 << 30))]
+    pub record_size: u32,
+    /// Compression codec
+    #[arg(long, short = 'z', value_enum, default_value = "none")]
+    pub compression: Codec,
+    /// Required acknowledgements: 0, 1 or all
+    #[arg(long, short, value_enum, default_value = "all")]
+    pub acks: AcksOption,
+}
+
+/// Options of `ottla perf consume`.
+#[derive(Clone, Debug, Args)]
+pub struct PerfConsumeOptions {
+    /// Topic to fetch
+    #[arg(value_name = "TOPIC")]
+    pub topic: String,
+    /// Number of TCP connections, over which the partitions are spread [default: one per partition]
+    #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub connections: Option<u32>,
+    /// Maximum number of bytes per fetch
+    #[arg(long, short, default_value_t = 1 << 20, value_name = "BYTES")]
+    pub max_bytes: i32,
+    /// Minimum number of bytes that the broker waits for
+    #[arg(long, default_value_t = 1, value_name = "BYTES")]
+    pub min_bytes: i32,
+    /// Number of times to read the topic
+    #[arg(long, default_value_t = 1, value_name = "N")]
+    pub passes: u32,
+    /// Maximum duration in seconds
+    #[arg(long, short = 't', value_name = "SECONDS")]
+    pub duration: Option<Seconds>,
+}
+
+/// Options of `ottla perf ping`.
+#[derive(Clone, Debug, Args)]
+pub struct PerfPingOptions {
+    /// Load options.
+    #[command(flatten)]
+    pub load: LoadOptions,
+}

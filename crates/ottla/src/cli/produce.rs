@@ -1,0 +1,135 @@
+//! The command-line definition of `ottla produce`.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum, ValueHint};
+use ottla_client::{Acks, Compression};
+
+use super::{ClusterOptions, Escaped, KeyValue, OutputOptions};
+
+/// Options of `ottla produce`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Each line is a record. Unless --acks is 0 or 1, the producer is idempotent: no duplicates, no reordering.
+
+Examples:
+  echo hello | ottla produce greetings
+  ottla produce orders --file orders.txt --key-separator : --compression zstd
+  ottla produce orders --header source=import --partition 0 < orders.txt
+  ottla consume orders --json | ottla produce copy --input json")]
+pub struct ProduceOptions {
+    /// Topic to send to
+    #[arg(value_name = "TOPIC")]
+    pub topic: String,
+    /// Read from a file instead of standard input; repeatable
+    #[arg(long, short, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub file: Vec<PathBuf>,
+    /// Input format
+    #[arg(long, short, value_enum, default_value = "lines")]
+    pub input: InputFormat,
+    /// Delimiter between records (escapes: \n \r \t \0 \\)
+    #[arg(long, short = 'D', default_value = "\\n", value_name = "TEXT")]
+    pub delimiter: Escaped,
+    /// Separator between key and value; a record without it has no key
+    #[arg(long, short = 'K', value_name = "TEXT")]
+    pub key_separator: Option<Escaped>,
+    /// Separator after the headers, which start a record as `name=value,name=value`
+    #[arg(long, value_name = "TEXT")]
+    pub header_separator: Option<Escaped>,
+    /// Key of every record
+    #[arg(long, short, value_name = "TEXT", conflicts_with = "key_separator")]
+    pub key: Option<String>,
+    /// Header to add to every record; repeatable
+    #[arg(long, short = 'H', value_name = "NAME=VALUE")]
+    pub header: Vec<KeyValue>,
+    /// Text that represents a null key or value
+    #[arg(long, value_name = "TEXT")]
+    pub null: Option<String>,
+    /// Partition to send to [default: by key hash, or each partition in rotation]
+    #[arg(long, short, value_name = "N")]
+    pub partition: Option<i32>,
+    /// Compression codec
+    #[arg(long, short = 'z', value_enum, default_value = "none")]
+    pub compression: Codec,
+    /// Required acknowledgements: 0, 1 or all
+    #[arg(long, short, value_enum, default_value = "all")]
+    pub acks: AcksOption,
+    /// Maximum batch size in bytes
+    #[arg(long, default_value_t = 64 << 10, value_name = "BYTES")]
+    pub batch_size: usize,
+    /// Maximum time to wait for a batch to fill, in milliseconds
+    #[arg(long, default_value_t = 5, value_name = "MS")]
+    pub linger_ms: u64,
+    /// Maximum request size in bytes, which also limits the record size
+    #[arg(long, default_value_t = 1 << 20, value_name = "BYTES")]
+    pub request_size_max: usize,
+    /// Print only errors to standard error
+    #[arg(long, short)]
+    pub quiet: bool,
+    /// Connection options.
+    #[command(flatten)]
+    pub cluster: ClusterOptions,
+    /// Output options for the summary.
+    #[command(flatten)]
+    pub output: OutputOptions,
+}
+
+/// The input format of `ottla produce`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum InputFormat {
+    /// Records separated by a delimiter.
+    Lines,
+    /// JSON objects, as printed by `ottla consume --json`.
+    Json,
+}
+
+/// A compression codec.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Codec {
+    /// No compression.
+    None,
+    /// gzip.
+    Gzip,
+    /// Snappy.
+    Snappy,
+    /// LZ4.
+    Lz4,
+    /// Zstandard.
+    Zstd,
+}
+
+impl From<Codec> for Compression {
+    fn from(codec: Codec) -> Self {
+        match codec {
+            Codec::None => Self::None,
+            Codec::Gzip => Self::Gzip,
+            Codec::Snappy => Self::Snappy,
+            Codec::Lz4 => Self::Lz4,
+            Codec::Zstd => Self::Zstd,
+        }
+    }
+}
+
+/// The acknowledgements that a producer requires (`acks`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum AcksOption {
+    /// No acknowledgement: the broker does not respond.
+    #[value(name = "0")]
+    None,
+    /// The leader.
+    #[value(name = "1")]
+    Leader,
+    /// All in-sync replicas.
+    #[value(name = "all", alias = "-1")]
+    All,
+}
+
+impl From<AcksOption> for Acks {
+    fn from(acks: AcksOption) -> Self {
+        match acks {
+            AcksOption::None => Self::None,
+            AcksOption::Leader => Self::Leader,
+            AcksOption::All => Self::All,
+        }
+    }
+}

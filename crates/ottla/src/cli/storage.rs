@@ -1,0 +1,86 @@
+//! The command-line definition of `ottla storage`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueHint};
+
+use super::{InitialController, KeyValue, OutputOptions};
+
+/// Arguments of `ottla storage`.
+#[derive(Debug, Args)]
+pub struct StorageArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: StorageCommand,
+}
+
+/// Subcommands of `ottla storage`.
+#[derive(Debug, Subcommand)]
+pub enum StorageCommand {
+    /// Format the data directories of a new node.
+    #[command(after_help = "\
+Examples:
+  ottla storage format --cluster-id $(ottla storage random-uuid) --standalone --data-dir /var/lib/ottla
+  ottla storage format -t MkU3OEVBNTcwNTJENDM2Qg -c server.properties --standalone")]
+    Format(FormatOptions),
+    /// Show the metadata of the data directories.
+    Info(StorageInfoOptions),
+    /// Print a random UUID for use as --cluster-id.
+    RandomUuid,
+}
+
+/// Options of `ottla storage format`, which match those of `kafka-storage format`.
+#[derive(Clone, Debug, Args)]
+pub struct FormatOptions {
+    /// Cluster ID, the same on all nodes
+    #[arg(long, short = 't', value_name = "UUID")]
+    pub cluster_id: String,
+    /// A server.properties file with Kafka's config keys
+    #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub config: Option<PathBuf>,
+    /// Directory to format; overrides log.dirs
+    #[arg(long, short = 'd', value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub data_dir: Option<PathBuf>,
+    /// ID of this node; overrides node.id
+    #[arg(long, value_name = "N")]
+    pub node_id: Option<i32>,
+    /// Release that determines the initial feature levels, such as 4.4 or 4.4-IV0 [default: 4.3]
+    #[arg(long, short = 'r', value_name = "VERSION")]
+    pub release_version: Option<String>,
+    /// Level of one feature, such as transaction.version=2; repeatable
+    #[arg(long, short = 'f', value_name = "NAME=LEVEL")]
+    pub feature: Vec<KeyValue>,
+    /// An initial SCRAM credential, such as 'SCRAM-SHA-256=[name=alice]'; repeatable. Without `password=`,
+    /// the password is read from the terminal or from standard input
+    #[arg(long, short = 'S', value_name = "CREDENTIAL")]
+    pub add_scram: Vec<String>,
+    /// Make this node the only voter of a new dynamic quorum
+    #[arg(long, short = 's', conflicts_with_all = ["no_initial_controllers", "initial_controllers"])]
+    pub standalone: bool,
+    /// Make this node a controller or broker that joins an existing quorum
+    #[arg(long, short = 'N', conflicts_with = "initial_controllers")]
+    pub no_initial_controllers: bool,
+    /// Comma-separated list of the initial controllers as ID@HOST:PORT:DIRECTORY-ID, the same on all of them
+    #[arg(long, short = 'I', value_name = "LIST", value_delimiter = ',')]
+    pub initial_controllers: Vec<InitialController>,
+    /// Skip directories that are already formatted
+    #[arg(long, short = 'g')]
+    pub ignore_formatted: bool,
+    /// Set a config; repeatable
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    pub set: Vec<String>,
+}
+
+/// Options of `ottla storage info`.
+#[derive(Clone, Debug, Args)]
+pub struct StorageInfoOptions {
+    /// A server.properties file with Kafka's config keys
+    #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub config: Option<PathBuf>,
+    /// Directory to inspect; overrides log.dirs
+    #[arg(long, short = 'd', value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub data_dir: Option<PathBuf>,
+    /// Output options.
+    #[command(flatten)]
+    pub output: OutputOptions,
+}
