@@ -26,6 +26,7 @@ HINTS = {
     "promtool": "Prometheus (Debian: apt-get install prometheus)",
     "chromium": "the Chromium browser (Debian: apt-get install chromium)",
     "cargo": "the Rust toolchain (https://rustup.rs)",
+    "micromamba": "micromamba, which installs programs from conda-forge (https://mamba.readthedocs.io)",
 }
 
 
