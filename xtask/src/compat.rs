@@ -98,6 +98,12 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/monitoring -m compat"],
     ),
     Suite::new(
+        "guide",
+        15,
+        "the commands of the README and the cluster guide (needs root)",
+        &["pytest compat/ottla_compat/guide -m compat"],
+    ),
+    Suite::new(
         "limits",
         10,
         "connection and memory limits",

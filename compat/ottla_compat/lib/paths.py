@@ -25,6 +25,9 @@ HINTS = {
     "prometheus": "Prometheus (Debian: apt-get install prometheus)",
     "promtool": "Prometheus (Debian: apt-get install prometheus)",
     "chromium": "the Chromium browser (Debian: apt-get install chromium)",
+    "ip": "iproute2 (Debian: apt-get install iproute2)",
+    "sudo": "sudo (Debian: apt-get install sudo)",
+    "systemctl": "systemd (Debian: apt-get install systemd)",
     "cargo": "the Rust toolchain (https://rustup.rs)",
     "micromamba": "micromamba, which installs programs from conda-forge (https://mamba.readthedocs.io)",
 }
