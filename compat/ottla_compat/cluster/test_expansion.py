@@ -181,7 +181,7 @@ def grow(run, tools):
         run.spread().get(fourth.node_id, 0) == 0,
         run.spread(),
     )
-    code, plan = run.ottla("rebalance")
+    code, plan = run.ottla("rebalance", "--dry-run")
     run.check(
         "the plan moves a fair share to it",
         code == 0 and sum(4 in step["target_replicas"] for step in plan) >= PARTITIONS // 2,
@@ -191,7 +191,6 @@ def grow(run, tools):
         paths.ottla_binary(),
         "cluster",
         "rebalance",
-        "--run",
         "--at-a-time",
         "1",
         "--bandwidth",
@@ -206,7 +205,7 @@ def grow(run, tools):
     run.check(
         "Ctrl-C stops it between two moves", "run it again" in output and run.status()["moving"] == 0, output
     )
-    code, moved = run.ottla("rebalance", "--run", "--bandwidth", "50MB")
+    code, moved = run.ottla("rebalance", "--bandwidth", "50MB")
     run.check("the rebalance resumes", code == 0 and moved["left"] == 0 and moved["moved"] > 0, moved)
     counts = run.spread().values()
     run.check(
@@ -235,7 +234,7 @@ def grow(run, tools):
 
 def shrink(run):
     fourth = run.members[-1]
-    code, moved = run.ottla("drain", str(fourth.node_id), "--run")
+    code, moved = run.ottla("drain", str(fourth.node_id))
     run.check(
         "a node is drained",
         code == 0 and moved["left"] == 0 and fourth.node_id not in run.spread(),
@@ -250,16 +249,14 @@ def shrink(run):
 def drain_voter(run, node):
     """Drains a voter. Returns the node that joined to take its replicas."""
     leaving = node.node_id
-    run.expect_output("a node with replicas is not removed", ["remove", leaving], 1, f"drain {leaving} --run")
-    run.expect_output(
-        "a node that is needed is not drained", ["drain", leaving, "--run"], 1, "only 2 other brokers"
-    )
+    run.expect_output("a node with replicas is not removed", ["remove", leaving], 1, f"drain {leaving}")
+    run.expect_output("a node that is needed is not drained", ["drain", leaving], 1, "only 2 other brokers")
     run.check("a failed drain does not cordon the node", run.states()[leaving] == "up", run.states())
     spare = run.add("spare")[0]
     cluster.wait(lambda: run.states().get(spare.node_id) == "up")
     run.expect_output(
         "a voter is drained, and the next step is named",
-        ["drain", leaving, "--run", "--at-a-time", PARTITIONS],
+        ["drain", leaving, "--at-a-time", PARTITIONS],
         0,
         f"stop it, then `ottla cluster remove {leaving}`",
     )
@@ -274,14 +271,12 @@ def drain_voter(run, node):
     )
 
     def is_planned_for():
-        return any(leaving in step["target_replicas"] for step in run.ottla("rebalance")[1])
+        return any(leaving in step["target_replicas"] for step in run.ottla("rebalance", "--dry-run")[1])
 
     run.check("the plan moves no replica to a cordoned node", not is_planned_for())
     run.command("cluster", "uncordon", leaving)
     run.check("the plan uses the node again after uncordon", cluster.wait(is_planned_for), run.states())
-    run.expect_output(
-        "an empty node is cordoned too", ["drain", leaving, "--run"], 0, f"broker {leaving} is cordoned"
-    )
+    run.expect_output("an empty node is cordoned too", ["drain", leaving], 0, f"broker {leaving} is cordoned")
     return spare
 
 

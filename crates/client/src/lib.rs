@@ -67,11 +67,11 @@ pub use address::{Address, ParseAddressError};
 pub use admin::{
     Acl, AclFilter, AclOperation, AclPermission, Admin, BrokerDescription, ClusterDescription,
     CommittedOffset, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, CreatedTopic, DelegationToken,
-    EachResult, FeatureDescription, GroupDescription, GroupListing, GroupMember, GroupReset,
+    EachResult, ElectionType, FeatureDescription, GroupDescription, GroupListing, GroupMember, GroupReset,
     HangingTransaction, IsolationLevel, ListedOffset, LogDir, LogDirReplica, NewDelegationToken, NewTopic,
     OffsetSpec, PatternType, PlannedOffset, ProducerState, QuorumDescription, QuorumReplica, QuotaEntity,
     Reassignment, ResetError, ResetTo, ResourceType, ScramCredential, ShareGroupOffset,
-    TransactionDescription, TransactionFilter, TransactionListing,
+    TransactionDescription, TransactionFilter, TransactionListing, UpgradeType,
 };
 pub use client::{AutoCreate, Client, ClientBuilder, ClientOptions};
 pub use cluster::{Broker, Cluster, Partition, Topic};

@@ -1,6 +1,7 @@
 //! The command-line definition: every command and option, with its help text.
 
 mod acl;
+mod change;
 mod cluster;
 mod connection;
 mod consume;
@@ -22,6 +23,7 @@ mod values;
 use clap::{Args, Parser, Subcommand};
 
 pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
+pub use self::change::{Confirmation, Mode};
 pub use self::cluster::{ClusterArgs, ClusterCommand, MoveOptions};
 pub use self::connection::ClusterOptions;
 pub use self::consume::{ConsumeOptions, Field};

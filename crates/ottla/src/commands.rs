@@ -2,6 +2,7 @@
 
 pub mod acl;
 pub mod base64;
+pub mod change;
 pub mod cluster;
 pub mod connection;
 pub mod consume;

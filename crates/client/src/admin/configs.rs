@@ -1,5 +1,6 @@
 //! Admin operations on the configs of topics, brokers, groups and client metrics.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -233,16 +234,52 @@ impl Admin {
             .await
     }
 
+    /// Returns the effective value of `key` for each of `topics`, with one request. Omits the topics that do
+    /// not exist, or whose configs the client may not describe.
+    pub async fn describe_topic_config(
+        &self,
+        topics: &[&str],
+        key: &str,
+    ) -> Result<BTreeMap<String, String>, Error> {
+        let resource = |&topic: &&str| DescribeConfigsResource {
+            resource_type: ConfigResource::Topic(String::new()).wire_type(),
+            resource_name: topic.to_owned(),
+            configuration_keys: Some(vec![key.to_owned()]),
+        };
+        let request =
+            DescribeConfigsRequest { resources: topics.iter().map(resource).collect(), ..Default::default() };
+        let results = self.client.send_to_any(&request).await?.results.into_iter();
+        Ok(results.filter_map(|it| Some((it.resource_name, it.configs.into_iter().next()?.value?))).collect())
+    }
+
     /// Applies `changes` to `resource` atomically. Other configs keep their values.
     pub async fn alter_configs(
         &self,
         resource: &ConfigResource,
         changes: &[ConfigChange],
     ) -> Result<(), Error> {
-        let request = alter_request(resource, changes);
+        self.send_alter_request(resource, &alter_request(resource, changes)).await
+    }
+
+    /// Returns the result that [`Admin::alter_configs`] would return, without changing anything.
+    pub async fn validate_configs(
+        &self,
+        resource: &ConfigResource,
+        changes: &[ConfigChange],
+    ) -> Result<(), Error> {
+        let request =
+            IncrementalAlterConfigsRequest { validate_only: true, ..alter_request(resource, changes) };
+        self.send_alter_request(resource, &request).await
+    }
+
+    async fn send_alter_request(
+        &self,
+        resource: &ConfigResource,
+        request: &IncrementalAlterConfigsRequest,
+    ) -> Result<(), Error> {
         let what = format!("alter the configs of {resource}");
         self.client
-            .retry(&what, || async { check_alter_response(&what, self.send_for(resource, &request).await?) })
+            .retry(&what, || async { check_alter_response(&what, self.send_for(resource, request).await?) })
             .await
     }
 

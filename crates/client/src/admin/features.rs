@@ -8,8 +8,14 @@ use super::Admin;
 use crate::error::{ApiError, Error};
 use crate::versions::Negotiation;
 
-/// The `UpgradeType` that allows no downgrade.
-const UPGRADE: i8 = 1;
+/// The direction in which feature levels change. Source: Kafka `FeatureUpdate.UpgradeType`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpgradeType {
+    /// To a higher level.
+    Upgrade = 1,
+    /// To a lower level, if that loses no metadata.
+    SafeDowngrade = 2,
+}
 
 /// One feature of a cluster, such as `metadata.version`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,21 +47,45 @@ impl Admin {
         Ok(features)
     }
 
-    /// Raises features to the given levels.
+    /// Changes features to the given levels.
     ///
-    /// Errors: `INVALID_UPDATE_VERSION` if a level is below the current one, or a node does not support it.
-    pub async fn upgrade_features(&self, levels: &[(&str, i16)]) -> Result<(), Error> {
+    /// Errors: `INVALID_UPDATE_VERSION` if a level is in the other direction, a node does not support it, or
+    /// a downgrade would lose metadata.
+    pub async fn update_features(
+        &self,
+        levels: &[(&str, i16)],
+        upgrade_type: UpgradeType,
+    ) -> Result<(), Error> {
+        self.send_feature_updates(levels, upgrade_type, false).await
+    }
+
+    /// Returns the result that [`Admin::update_features`] would return, without changing anything.
+    pub async fn validate_features(
+        &self,
+        levels: &[(&str, i16)],
+        upgrade_type: UpgradeType,
+    ) -> Result<(), Error> {
+        self.send_feature_updates(levels, upgrade_type, true).await
+    }
+
+    async fn send_feature_updates(
+        &self,
+        levels: &[(&str, i16)],
+        upgrade_type: UpgradeType,
+        validate_only: bool,
+    ) -> Result<(), Error> {
         let update = |&(name, max_version_level): &(&str, i16)| FeatureUpdateKey {
             feature: name.to_owned(),
             max_version_level,
-            upgrade_type: UPGRADE,
+            upgrade_type: upgrade_type as i8,
             ..Default::default()
         };
         let request = UpdateFeaturesRequest {
             feature_updates: levels.iter().map(update).collect(),
+            validate_only,
             ..Default::default()
         };
-        let what = "upgrade the features";
+        let what = "update the features";
         self.client
             .retry(what, || async {
                 let response = self.client.send_to_any(&request).await?;

@@ -27,6 +27,15 @@ pub struct Reassignment {
     pub removing: Vec<BrokerId>,
 }
 
+/// The kind of a leader election. Source: Kafka `ElectionType`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ElectionType {
+    /// Elects the first replica, if it is in sync.
+    Preferred = 0,
+    /// Elects any live replica of a partition without a leader, which can lose records.
+    Unclean = 1,
+}
+
 impl Admin {
     /// Reassigns partitions to the given replicas, with the preferred leader first. `None` cancels a
     /// reassignment in progress. Success means that the reassignment has started; use
@@ -89,10 +98,10 @@ impl Admin {
         Ok(ongoing)
     }
 
-    /// Runs a preferred leader election. It is not an error if the preferred replica already leads a
-    /// partition.
-    pub async fn elect_preferred_leaders(
+    /// Elects the leaders of partitions. It is not an error if a partition needs no election.
+    pub async fn elect_leaders(
         &self,
+        election_type: ElectionType,
         partitions: &[TopicPartition],
     ) -> Result<EachResult<TopicPartition, ()>, Error> {
         let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
@@ -101,7 +110,7 @@ impl Admin {
         }
         let topic = |(name, partitions): (&str, _)| TopicPartitions { topic: name.to_owned(), partitions };
         let request = ElectLeadersRequest {
-            election_type: 0,
+            election_type: election_type as i8,
             topic_partitions: Some(topics.into_iter().map(topic).collect()),
             timeout_ms: self.timeout_ms(),
         };

@@ -1,8 +1,11 @@
 //! Admin operations on the KRaft controller quorum.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
+use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
 use ottla_protocol::messages::describe_quorum_response::ReplicaState;
 use ottla_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
@@ -10,6 +13,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, Offset, Uuid};
 
 use super::Admin;
 use crate::address::Address;
+use crate::connection::Connection;
 use crate::error::{ApiError, Error};
 
 /// The state of the controller quorum.
@@ -19,6 +23,8 @@ pub struct QuorumDescription {
     pub leader: Option<BrokerId>,
     /// The leader's controller listener, if reported.
     pub leader_address: Option<Address>,
+    /// The name of that listener, if reported.
+    pub listener_name: Option<String>,
     /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The high watermark of the metadata log. All earlier offsets are committed.
@@ -50,6 +56,50 @@ impl Admin {
     /// Errors: [`Error::TimedOut`] if the quorum has no leader until the API timeout expires.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, Error> {
         self.client.retry("describe the quorum", || self.describe_quorum_once()).await
+    }
+
+    /// Returns the address of each registered controller. Sends the request once, directly to the active
+    /// controller's listener (KIP-919).
+    pub async fn describe_controllers(&self) -> Result<BTreeMap<BrokerId, Address>, Error> {
+        const CONTROLLER_ENDPOINTS: i8 = 2;
+        let address = self.describe_quorum().await?.leader_address.ok_or(Error::MissingResult)?;
+        let connection = Connection::connect(&address, self.client.options().connection.clone()).await?;
+        let request = DescribeClusterRequest { endpoint_type: CONTROLLER_ENDPOINTS, ..Default::default() };
+        let response = connection.send(&request).await?;
+        ApiError::check(response.error_code, response.error_message)
+            .map_err(|error| Error::api("describe the controllers", error))?;
+        let controllers = response.brokers.into_iter().filter_map(|node| {
+            Some((BrokerId(node.broker_id), Address::new(node.host, u16::try_from(node.port).ok()?)))
+        });
+        Ok(controllers.collect())
+    }
+
+    /// Makes a controller that observes the quorum a voter (KIP-853). `address` is that of its listener
+    /// `listener_name`. It is not an error if the node is already a voter.
+    pub async fn add_voter(
+        &self,
+        id: BrokerId,
+        directory_id: DirectoryId,
+        listener_name: &str,
+        address: &Address,
+    ) -> Result<(), Error> {
+        let listener =
+            Listener { name: listener_name.to_owned(), host: address.host.clone(), port: address.port };
+        let request = AddRaftVoterRequest {
+            cluster_id: None,
+            timeout_ms: self.timeout_ms(),
+            voter_id: id.0,
+            voter_directory_id: directory_id.0,
+            listeners: vec![listener],
+            ack_when_committed: true,
+        };
+        self.call(&format!("add voter {id}"), &request, |response| {
+            match ApiError::check(response.error_code, response.error_message) {
+                Err(error) if error.code != ErrorCode::DUPLICATE_VOTER => Err(error),
+                _ => Ok(()),
+            }
+        })
+        .await
     }
 
     /// Removes a voter from the quorum (KIP-853). It is not an error if the node is not a voter.
@@ -94,6 +144,7 @@ impl Admin {
         let listener = leader.and_then(|node| node.listeners.first());
         Ok(QuorumDescription {
             leader_address: listener.map(|listener| Address::new(listener.host.clone(), listener.port)),
+            listener_name: listener.map(|listener| listener.name.clone()),
             leader: Some(BrokerId(partition.leader_id)).filter(|id| *id != BrokerId::NONE),
             leader_epoch: LeaderEpoch(partition.leader_epoch),
             high_watermark: Offset(partition.high_watermark),

@@ -39,6 +39,24 @@ impl Admin {
         entity: &QuotaEntity,
         changes: &[(&str, Option<f64>)],
     ) -> Result<(), Error> {
+        self.send_quota_changes(entity, changes, false).await
+    }
+
+    /// Returns the result that [`Admin::alter_client_quotas`] would return, without changing anything.
+    pub async fn validate_client_quotas(
+        &self,
+        entity: &QuotaEntity,
+        changes: &[(&str, Option<f64>)],
+    ) -> Result<(), Error> {
+        self.send_quota_changes(entity, changes, true).await
+    }
+
+    async fn send_quota_changes(
+        &self,
+        entity: &QuotaEntity,
+        changes: &[(&str, Option<f64>)],
+        validate_only: bool,
+    ) -> Result<(), Error> {
         let parts = entity.clone().into_iter();
         let ops = changes.iter().map(|&(key, value)| OpData {
             key: key.to_owned(),
@@ -49,7 +67,7 @@ impl Admin {
             entity: parts.map(|(entity_type, entity_name)| EntityData { entity_type, entity_name }).collect(),
             ops: ops.collect(),
         };
-        let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
+        let request = AlterClientQuotasRequest { entries: vec![entry], validate_only };
         self.call("alter the quotas", &request, |response| {
             response.entries.into_iter().try_for_each(|it| ApiError::check(it.error_code, it.error_message))
         })

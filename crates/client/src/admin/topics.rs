@@ -155,10 +155,19 @@ impl Admin {
 
     /// Increases the partition count of `topic` to `total`. Keys may map to different partitions afterwards.
     pub async fn create_partitions(&self, topic: &str, total: i32) -> Result<(), Error> {
+        self.grow(topic, total, false).await
+    }
+
+    /// Returns the result that [`Admin::create_partitions`] would return, without creating anything.
+    pub async fn validate_partitions(&self, topic: &str, total: i32) -> Result<(), Error> {
+        self.grow(topic, total, true).await
+    }
+
+    async fn grow(&self, topic: &str, total: i32, validate_only: bool) -> Result<(), Error> {
         let request = CreatePartitionsRequest {
             topics: vec![CreatePartitionsTopic { name: topic.to_owned(), count: total, assignments: None }],
             timeout_ms: self.timeout_ms(),
-            ..Default::default()
+            validate_only,
         };
         self.client
             .retry("create partitions", || async {

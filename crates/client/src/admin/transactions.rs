@@ -265,24 +265,34 @@ impl Admin {
         Ok(known)
     }
 
+    /// Returns the producer of the open transaction that starts at `start_offset` in `partition`.
+    ///
+    /// Errors: [`Error::Api`] with `INVALID_TXN_STATE` if no open transaction starts at that offset.
+    pub async fn find_open_transaction(
+        &self,
+        partition: &TopicPartition,
+        start_offset: Offset,
+    ) -> Result<ProducerState, Error> {
+        let mut described = self.describe_producers(std::slice::from_ref(partition)).await;
+        let (_, producers) = described.pop().ok_or(Error::MissingResult)?;
+        let producer = producers?.into_iter().find(|it| it.transaction_start == Some(start_offset));
+        producer.ok_or_else(|| {
+            let what = format!("find the transaction on {partition} since offset {start_offset}");
+            let message = Some("no open transaction starts at this offset".to_owned());
+            Error::api(what, ApiError { code: ErrorCode::INVALID_TXN_STATE, message })
+        })
+    }
+
     /// Aborts the hanging transaction that starts at `start_offset` in `partition`. The marker is written
     /// only to this partition, even if the transaction spans others.
     ///
-    /// Errors: [`Error::Api`] with `INVALID_TXN_STATE` if no open transaction starts at that offset.
+    /// Errors: those of [`Admin::find_open_transaction`].
     pub async fn abort_transaction(
         &self,
         partition: &TopicPartition,
         start_offset: Offset,
     ) -> Result<ProducerState, Error> {
-        let what = format!("abort the transaction on {partition} since offset {start_offset}");
-        let mut described = self.describe_producers(std::slice::from_ref(partition)).await;
-        let (_, producers) = described.pop().ok_or(Error::MissingResult)?;
-        let mut producers = producers?.into_iter();
-        let producer = producers.find(|producer| producer.transaction_start == Some(start_offset));
-        let producer = producer.ok_or_else(|| {
-            let message = Some("no open transaction starts at this offset".to_owned());
-            Error::api(what.clone(), ApiError { code: ErrorCode::INVALID_TXN_STATE, message })
-        })?;
+        let producer = self.find_open_transaction(partition, start_offset).await?;
         let marker = WritableTxnMarker {
             producer_id: producer.producer_id.0,
             producer_epoch: producer.producer_epoch.0,

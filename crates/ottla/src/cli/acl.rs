@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use clap::{Args, Subcommand};
 use ottla_client::AclOperation;
 
-use super::{ClusterOptions, OutputOptions};
+use super::{ClusterOptions, Confirmation, Mode, OutputOptions};
 
 /// Arguments of `ottla acl`.
 #[derive(Debug, Args)]
@@ -31,19 +31,30 @@ Examples:
   ottla acl add billing --consumer --topic orders --group billing
   ottla acl add etl --operation all --topic etl- --group etl- --transactional-id etl- --prefixed
   ottla acl add '*' --deny --operation write --topic audit --host 10.0.0.7")]
-    Add(AclOptions),
+    Add {
+        /// The ACLs.
+        #[command(flatten)]
+        acls: AclOptions,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
+    },
     /// Remove the ACLs that `add` creates with the same options.
     #[command(after_help = "\
 Examples:
   ottla acl remove alice --producer --topic orders
-  ottla acl remove alice --all")]
+  ottla acl remove alice --all --dry-run")]
     Remove {
         /// The ACLs.
         #[command(flatten)]
         acls: AclOptions,
-        /// Remove every ACL of the principals, including those that deny
+        /// Remove every ACL of the principals, including those that deny. On a terminal, this requests a
+        /// confirmation
         #[arg(long, conflicts_with_all = ["ResourceOptions", "AccessOptions", "prefixed", "deny", "host"])]
         all: bool,
+        /// The mode and the confirmation.
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// List ACLs. With resources, lists those that apply to them, including prefixes and wildcards.
     #[command(after_help = "\

@@ -3,18 +3,18 @@
 use clap::{Args, Subcommand};
 use ottla_broker::node::format::MetadataVersion;
 
-use super::{ByteCount, ClusterOptions, OutputOptions};
+use super::{ByteCount, ClusterOptions, Mode, OutputOptions};
 
 /// Arguments of `ottla cluster`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ottla cluster                    show brokers, leaders and problems
-  ottla cluster rebalance          show which replicas would move
-  ottla cluster rebalance --run    move them
-  ottla cluster rebalance --run --bandwidth 50MB    limit each broker to 50 MB per second
-  ottla cluster rebalance --run --replicas 3        also give every partition three replicas
-  ottla cluster drain 3 --run      move everything off broker 3, and keep it empty
+  ottla cluster rebalance --dry-run   show which replicas would move
+  ottla cluster rebalance          move them
+  ottla cluster rebalance --bandwidth 50MB    limit each broker to 50 MB per second
+  ottla cluster rebalance --replicas 3        also give every partition three replicas
+  ottla cluster drain 3      move everything off broker 3, and keep it empty
   ottla cluster uncordon 3         allow new replicas on it again
   ottla cluster remove 3           or, once it is stopped, remove it from the cluster
   ottla cluster features           show the feature levels
@@ -80,10 +80,9 @@ pub enum ClusterCommand {
 /// Options for executing a reassignment plan.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct MoveOptions {
-    /// Execute the plan instead of only printing it. Ctrl-C stops after the reassignments in progress, and a
-    /// second Ctrl-C cancels those. Run the command again to resume
-    #[arg(long)]
-    pub run: bool,
+    /// The mode.
+    #[command(flatten)]
+    pub mode: Mode,
     /// Maximum number of concurrent partition reassignments
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub at_a_time: u16,

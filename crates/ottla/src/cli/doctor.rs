@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
 
-use super::OutputOptions;
+use super::{Mode, OutputOptions};
 
 /// Options of `ottla doctor`.
 #[derive(Clone, Debug, Args)]
@@ -28,6 +28,9 @@ pub struct DoctorOptions {
     /// Delete the stray partition directories that earlier startups set aside, including their records
     #[arg(long)]
     pub remove_strays: bool,
+    /// The mode.
+    #[command(flatten)]
+    pub mode: Mode,
     /// Output options.
     #[command(flatten)]
     pub output: OutputOptions,

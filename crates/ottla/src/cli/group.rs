@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand, ValueHint};
 
-use super::{ClusterOptions, KeyValue, OutputOptions};
+use super::{ClusterOptions, Confirmation, KeyValue, Mode, OutputOptions};
 
 /// Arguments of `ottla group`.
 #[derive(Debug, Args)]
@@ -75,17 +75,22 @@ Send rejected records, with their keys and values, to a topic whose name starts 
         /// Reset a config to its default; repeatable
         #[arg(long, short, value_name = "KEY")]
         delete: Vec<String>,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
-    /// Reset the offsets of a group. Without --execute, this is a dry run.
+    /// Reset the offsets of a group.
     ///
-    /// The group must have no members. Offsets outside the log are clamped to its start or end.
+    /// The group must have no members. Offsets outside the log are clamped to its start or end. Unlike
+    /// kafka-consumer-groups.sh, the command acts without --execute; on a terminal, it shows the offsets and
+    /// requests a confirmation first. The output includes the old offsets.
     #[command(after_help = "\
 Examples:
-  ottla group reset billing --all-topics --to-earliest
-  ottla group reset billing --topic orders --to-datetime 2026-11-24T08:00:00Z --execute
-  ottla group reset billing --topic orders:0,2 --shift-by -100 --execute
+  ottla group reset billing --all-topics --to-earliest --dry-run
+  ottla group reset billing --topic orders --to-datetime 2026-11-24T08:00:00Z
+  ottla group reset billing --topic orders:0,2 --shift-by -100 --yes
   ottla group reset billing --all-topics --to-current --export > offsets.csv
-  ottla group reset billing --from-file offsets.csv --execute")]
+  ottla group reset billing --from-file offsets.csv")]
     Reset(Box<ResetOptions>),
     /// Delete groups and their offsets. The groups must have no members.
     #[command(after_help = "\
@@ -95,6 +100,9 @@ Examples:
         /// IDs of the groups
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
     /// Delete a group's committed offsets for topics that it is not subscribed to.
     #[command(after_help = "\
@@ -108,6 +116,9 @@ Examples:
         /// A topic, or some of its partitions; repeatable
         #[arg(long, short, required = true, value_name = "TOPIC[:N,..]")]
         topic: Vec<TopicPartitions>,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
 }
 
@@ -123,11 +134,11 @@ pub struct ResetOptions {
     /// The target position.
     #[command(flatten)]
     pub target: ResetTarget,
-    /// Commit the new offsets
-    #[arg(long, conflicts_with = "export")]
-    pub execute: bool,
-    /// Print the offsets in the format of --from-file: topic,partition,offset
-    #[arg(long)]
+    /// The mode and the confirmation.
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+    /// Change nothing, and print the offsets in the format of --from-file: topic,partition,offset
+    #[arg(long, conflicts_with = "is_confirmed")]
     pub export: bool,
 }
 

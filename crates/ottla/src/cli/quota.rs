@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{ByteCount, ClusterOptions, OutputOptions};
+use super::{ByteCount, ClusterOptions, Mode, OutputOptions};
 
 /// Arguments of `ottla quota`.
 #[derive(Debug, Args)]
@@ -37,6 +37,9 @@ Examples:
         /// The limits.
         #[command(flatten)]
         limits: LimitOptions,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
     /// List the quotas.
     List,
@@ -52,6 +55,9 @@ Examples:
         /// The quotas to delete [default: all]
         #[arg(value_enum, value_name = "QUOTA")]
         kinds: Vec<QuotaKind>,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
 }
 

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{ClusterOptions, KeyValue, OutputOptions, ReplicaAssignment};
+use super::{ClusterOptions, KeyValue, Mode, OutputOptions, ReplicaAssignment};
 
 /// Arguments of `ottla topic`.
 #[derive(Debug, Args)]
@@ -47,9 +47,9 @@ Examples:
         /// Succeed without changes if the topic already exists
         #[arg(long)]
         if_not_exists: bool,
-        /// Validate the request without creating the topics
-        #[arg(long)]
-        validate_only: bool,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
     /// List the topics.
     List {
@@ -88,6 +88,9 @@ Examples:
         /// Reset a config to its default; repeatable
         #[arg(long, short, value_name = "KEY")]
         delete: Vec<String>,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
     /// Delete topics with all their records.
     Delete {
@@ -97,5 +100,8 @@ Examples:
         /// Succeed without changes if a topic does not exist
         #[arg(long)]
         if_exists: bool,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
 }

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{ClusterOptions, OutputOptions, Seconds};
+use super::{ClusterOptions, Mode, OutputOptions, Seconds};
 
 /// Arguments of `ottla txn`.
 #[derive(Debug, Args)]
@@ -83,5 +83,8 @@ Examples:
         /// First offset of the transaction, as shown by `find-hanging`
         #[arg(long, value_name = "OFFSET")]
         start_offset: i64,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueHint};
 use ottla_client::ScramMechanism;
 
-use super::{ClusterOptions, OutputOptions};
+use super::{ClusterOptions, Mode, OutputOptions};
 
 /// Arguments of `ottla user`.
 #[derive(Debug, Args)]
@@ -46,6 +46,9 @@ Examples:
         /// Names of the users
         #[arg(required = true, value_name = "USER")]
         users: Vec<String>,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
 }
 
@@ -68,6 +71,9 @@ pub struct PasswordOptions {
     #[arg(long, default_value_t = 8192, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(4096..=16384))]
     pub iterations: u32,
+    /// The mode.
+    #[command(flatten)]
+    pub mode: Mode,
 }
 
 fn mechanism(text: &str) -> Result<ScramMechanism, &'static str> {

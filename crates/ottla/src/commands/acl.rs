@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::process::ExitCode;
 
 use anyhow::{anyhow, ensure};
+use comfy_table::Table;
 use ottla_broker::authorizer;
 use ottla_client::{Acl, AclFilter, AclOperation, AclPermission, Admin, Error, PatternType, ResourceType};
 use ottla_protocol::error::ErrorCode;
@@ -38,21 +39,40 @@ struct Acls {
 impl Acls {
     async fn run(&self, command: AclCommand) -> anyhow::Result<ExitCode> {
         match command {
-            AclCommand::Add(options) => {
-                let acls = to_acls(&options)?;
-                self.admin.create_acls(&acls).await?;
-                self.print("Added:\n", &acls)?;
+            AclCommand::Add { acls, mode } => {
+                let acls = to_acls(&acls)?;
+                if mode.is_dry_run {
+                    // CreateAcls has no dry run. This request fails as well if the cluster has no authorizer.
+                    self.find(&[AclFilter::from(acls[0].clone())]).await?;
+                } else {
+                    self.admin.create_acls(&acls).await?;
+                }
+                self.print(mode.select("Added:\n", "Would add:\n"), &acls)?;
+                mode.finish();
             }
-            AclCommand::Remove { acls, all } => {
+            AclCommand::Remove { acls, all, confirmation } => {
                 let filters: Vec<_> = if all {
                     let of = |principal| AclFilter { principal: Some(principal), ..AclFilter::default() };
                     acls.principals.into_iter().map(of).collect()
                 } else {
                     to_acls(&acls)?.into_iter().map(AclFilter::from).collect()
                 };
-                let removed = self.admin.delete_acls(&filters).await?;
+                if all && confirmation.is_needed() {
+                    let found = self.find(&filters).await?;
+                    if !found.is_empty() {
+                        eprintln!("{}", acl_table(&found));
+                        confirmation.confirm("Remove these ACLs?")?;
+                    }
+                }
+                let mode = confirmation.mode;
+                let removed = if mode.is_dry_run {
+                    self.find(&filters).await?
+                } else {
+                    self.admin.delete_acls(&filters).await?
+                };
                 ensure!(!removed.is_empty(), "no such ACL exists; `ottla acl list` shows the ACLs");
-                self.print("Removed:\n", &removed)?;
+                self.print(mode.select("Removed:\n", "Would remove:\n"), &removed)?;
+                mode.finish();
             }
             AclCommand::List { principal, resources } => {
                 let all = AclFilter { principal, ..AclFilter::default() };
@@ -75,25 +95,38 @@ impl Acls {
         Ok(ExitCode::SUCCESS)
     }
 
+    /// Returns the ACLs that any of `filters` selects, sorted.
+    async fn find(&self, filters: &[AclFilter]) -> Result<Vec<Acl>, Error> {
+        let mut acls = BTreeSet::new();
+        for filter in filters {
+            acls.extend(self.admin.describe_acls(filter).await?);
+        }
+        Ok(Vec::from_iter(acls))
+    }
+
     fn print(&self, heading: &str, acls: &[Acl]) -> std::io::Result<()> {
         if self.is_json {
             return print_json(&acls.iter().map(to_json).collect());
         }
-        let mut table = table(&["PRINCIPAL", "HOST", "PERMISSION", "OPERATION", "TYPE", "PATTERN", "NAME"]);
-        for acl in acls {
-            table.add_row([
-                acl.principal.clone(),
-                acl.host.clone(),
-                acl.permission.to_string(),
-                acl.operation.to_string(),
-                acl.resource_type.to_string(),
-                acl.pattern_type.to_string(),
-                acl.resource_name.clone(),
-            ]);
-        }
         print(&heading)?;
-        print_table(&table)
+        print_table(&acl_table(acls))
     }
+}
+
+fn acl_table(acls: &[Acl]) -> Table {
+    let mut table = table(&["PRINCIPAL", "HOST", "PERMISSION", "OPERATION", "TYPE", "PATTERN", "NAME"]);
+    for acl in acls {
+        table.add_row([
+            acl.principal.clone(),
+            acl.host.clone(),
+            acl.permission.to_string(),
+            acl.operation.to_string(),
+            acl.resource_type.to_string(),
+            acl.pattern_type.to_string(),
+            acl.resource_name.clone(),
+        ]);
+    }
+    table
 }
 
 fn to_json(acl: &Acl) -> Value {

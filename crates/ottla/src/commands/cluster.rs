@@ -141,7 +141,7 @@ impl ClusterAdmin {
         moves::wait_for_existing(&self.admin, options, Some(node)).await?;
         let cluster = self.admin.describe_cluster().await?;
         let (broker, brokers) = (broker(&cluster, node)?, self.brokers(&cluster).await?);
-        if options.run {
+        if !options.mode.is_dry_run {
             // Check the plan first, so that a broker that cannot be drained is not cordoned.
             plan::drain(node, &brokers, self.admin.list_topics().await?.iter().map(Arc::as_ref))?;
             let others = brokers.iter().filter(|info| info.id != node && !info.is_cordoned).count();
@@ -161,7 +161,7 @@ impl ClusterAdmin {
                 return Ok(ExitCode::SUCCESS);
             }
             let exit = self.apply_plan(plan, options, &empty).await?;
-            if !options.run || exit != ExitCode::SUCCESS {
+            if options.mode.is_dry_run || exit != ExitCode::SUCCESS {
                 return Ok(exit);
             }
             // Plan again, because new partitions may have been assigned to the broker meanwhile.
@@ -196,7 +196,7 @@ impl ClusterAdmin {
             writeln!(std::io::stdout(), "nothing to do: {empty}")?;
             return Ok(ExitCode::SUCCESS);
         }
-        if options.run {
+        if !options.mode.is_dry_run {
             return moves::run(&self.admin, plan, options, self.is_json).await;
         }
         if self.is_json {
@@ -209,7 +209,7 @@ impl ClusterAdmin {
         }
         print_table(&table)?;
         let copies: usize = plan.iter().map(Move::copies).sum();
-        writeln!(std::io::stdout(), "\n{copies} replicas to copy; add --run to execute")?;
+        writeln!(std::io::stdout(), "\n{copies} replicas to copy")?;
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -25,7 +25,8 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
     let disk: Arc<dyn Disk> = PosixDisk::shared();
     let mut diagnosis = diagnose(&disk, options);
     let mut repaired = Vec::new();
-    if options.repair || options.remove_strays {
+    // The report of a dry run is that of a check, which states what each option would do.
+    if (options.repair || options.remove_strays) && !options.mode.is_dry_run {
         let _locks = lock(&disk, &diagnosis)?;
         for finding in &diagnosis.findings {
             let Some(repair) = &finding.repair else { continue };
@@ -45,6 +46,7 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
     } else {
         std::io::stdout().write_all(to_text(&diagnosis, &repaired).as_bytes())?;
     }
+    options.mode.finish();
     Ok(if diagnosis.has_problems() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 

@@ -8,12 +8,14 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use ottla_client::{Admin, ConfigChange, ConfigResource, EachResult, Error, GroupListing, TopicPartition};
+use ottla_client::{
+    Admin, ApiError, ConfigChange, ConfigResource, EachResult, Error, GroupListing, TopicPartition,
+};
 use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
 use super::output::{or_broken_pipe, print_json, print_table, table};
-use crate::cli::{GroupArgs, GroupCommand, KeyValue, TopicPartitions};
+use crate::cli::{GroupArgs, GroupCommand, KeyValue, Mode, TopicPartitions};
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
@@ -36,10 +38,12 @@ impl Groups {
         match command {
             GroupCommand::List { state, group_type } => self.list(&state, &group_type).await,
             GroupCommand::Describe { groups, no_time } => self.describe(groups, !no_time).await,
-            GroupCommand::Alter { group, set, delete } => self.alter(&group, set, delete).await,
+            GroupCommand::Alter { group, set, delete, mode } => self.alter(&group, set, delete, mode).await,
             GroupCommand::Reset(options) => self.reset(&options).await,
-            GroupCommand::Delete { groups } => self.delete(&groups).await,
-            GroupCommand::DeleteOffsets { group, topic } => self.delete_offsets(&group, &topic).await,
+            GroupCommand::Delete { groups, mode } => self.delete(&groups, mode).await,
+            GroupCommand::DeleteOffsets { group, topic, mode } => {
+                self.delete_offsets(&group, &topic, mode).await
+            }
         }
     }
 
@@ -61,7 +65,13 @@ impl Groups {
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn alter(&self, group: &str, set: Vec<KeyValue>, delete: Vec<String>) -> anyhow::Result<ExitCode> {
+    async fn alter(
+        &self,
+        group: &str,
+        set: Vec<KeyValue>,
+        delete: Vec<String>,
+        mode: Mode,
+    ) -> anyhow::Result<ExitCode> {
         if set.iter().any(|config| config.key == DEAD_LETTER_TOPIC && !config.value.is_empty()) {
             let features = self.admin.describe_features().await?;
             anyhow::ensure!(
@@ -74,23 +84,51 @@ impl Groups {
             set.into_iter().map(|config| ConfigChange::set(config.key, config.value)).collect();
         changes.extend(delete.into_iter().map(ConfigChange::delete));
         anyhow::ensure!(!changes.is_empty(), "nothing to change: use --set KEY=VALUE or --delete KEY");
-        let altered = self.admin.alter_configs(&ConfigResource::Group(group.to_owned()), &changes).await;
+        let resource = ConfigResource::Group(group.to_owned());
+        let altered = if mode.is_dry_run {
+            self.admin.validate_configs(&resource, &changes).await
+        } else {
+            self.admin.alter_configs(&resource, &changes).await
+        };
         altered.map_err(|error| super::explain_timeout(error.into()))?;
         if self.is_json {
             print_json(&json!({ "group": group, "configs_changed": changes.len() }))?;
         } else {
-            writeln!(std::io::stdout(), "altered group {group}")?;
+            writeln!(std::io::stdout(), "{} group {group}", mode.select("altered", "would alter"))?;
         }
+        mode.finish();
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn delete(&self, groups: &[String]) -> anyhow::Result<ExitCode> {
+    async fn delete(&self, groups: &[String], mode: Mode) -> anyhow::Result<ExitCode> {
         let names: Vec<&str> = groups.iter().map(String::as_str).collect();
-        let results = self.admin.delete_groups(&names).await?;
-        self.report(results, |group| (format!("deleted group {group}"), json!({ "group": group })))
+        let mut results = Vec::new();
+        if mode.is_dry_run {
+            for group in groups {
+                results.push((group.clone(), self.check_deletable(group).await));
+            }
+        } else {
+            results = self.admin.delete_groups(&names).await?;
+        }
+        let done = mode.select("deleted", "would delete");
+        self.report(mode, results, |group| (format!("{done} group {group}"), json!({ "group": group })))
     }
 
-    async fn delete_offsets(&self, group: &str, topics: &[TopicPartitions]) -> anyhow::Result<ExitCode> {
+    /// Returns the error with which the coordinator would reject the deletion of `group`, if any.
+    async fn check_deletable(&self, group: &str) -> Result<(), Error> {
+        if self.admin.describe_group(group).await?.members.is_empty() {
+            return Ok(());
+        }
+        let error = ApiError { code: ErrorCode::NON_EMPTY_GROUP, message: None };
+        Err(Error::Api { what: format!("delete group `{group}`"), error })
+    }
+
+    async fn delete_offsets(
+        &self,
+        group: &str,
+        topics: &[TopicPartitions],
+        mode: Mode,
+    ) -> anyhow::Result<ExitCode> {
         // Use the committed offsets to find the partitions, because the topic may have been deleted.
         let committed = self.admin.list_group_offsets(group).await?;
         let mut partitions = Vec::new();
@@ -107,17 +145,23 @@ impl Groups {
             let topic: Arc<str> = topic.as_str().into();
             partitions.extend(indexes.iter().map(|&index| TopicPartition::new(Arc::clone(&topic), index)));
         }
-        let results = self.admin.delete_group_offsets(group, &partitions).await?;
-        self.report(results, |partition| {
+        let results = if mode.is_dry_run {
+            partitions.into_iter().map(|partition| (partition, Ok(()))).collect()
+        } else {
+            self.admin.delete_group_offsets(group, &partitions).await?
+        };
+        let done = mode.select("deleted", "would delete");
+        self.report(mode, results, |partition| {
             let json =
                 json!({ "group": group, "topic": &*partition.topic, "partition": partition.partition });
-            (format!("deleted the offset of group {group} for {partition}"), json)
+            (format!("{done} the offset of group {group} for {partition}"), json)
         })
     }
 
     /// Prints the result for each key: successes to standard output, and errors to standard error.
     fn report<K: std::fmt::Display>(
         &self,
+        mode: Mode,
         results: EachResult<K, ()>,
         describe: impl Fn(&K) -> (String, Value),
     ) -> anyhow::Result<ExitCode> {
@@ -139,6 +183,7 @@ impl Groups {
         if self.is_json {
             print_json(&list.into())?;
         }
+        mode.finish();
         Ok(exit)
     }
 }

@@ -8,7 +8,7 @@ use ottla_client::{Admin, QuotaEntity};
 use serde_json::{Map, Value, json};
 
 use super::output::{align_right, bytes, or_broken_pipe, print_json, print_table, table};
-use crate::cli::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
+use crate::cli::{EntityOptions, Mode, QuotaArgs, QuotaCommand, QuotaKind};
 
 /// Runs `ottla quota`.
 pub async fn run(args: QuotaArgs) -> anyhow::Result<ExitCode> {
@@ -27,7 +27,7 @@ struct Quotas {
 impl Quotas {
     async fn run(&self, command: QuotaCommand) -> anyhow::Result<()> {
         match command {
-            QuotaCommand::Set { entity, limits } => {
+            QuotaCommand::Set { entity, limits, mode } => {
                 let values = [
                     (QuotaKind::Produce, limits.produce.map(|count| count.0 as f64)),
                     (QuotaKind::Fetch, limits.fetch.map(|count| count.0 as f64)),
@@ -37,33 +37,54 @@ impl Quotas {
                 ];
                 let given = values.into_iter().filter(|(_, value)| value.is_some());
                 let changes: Vec<_> = given.map(|(kind, value)| (kind.key(), value)).collect();
-                self.alter(&to_entity(entity), &changes).await
+                self.alter(&to_entity(entity), &changes, mode).await
             }
             QuotaCommand::List => self.list().await,
-            QuotaCommand::Delete { entity, kinds } => {
+            QuotaCommand::Delete { entity, kinds, mode } => {
                 let entity = to_entity(entity);
                 let existing = self.admin.describe_client_quotas().await?.remove(&entity).unwrap_or_default();
                 let is_selected = |key: &&String| kinds.is_empty() || kinds.iter().any(|it| it.key() == *key);
                 let changes: Vec<_> =
                     existing.keys().filter(is_selected).map(|key| (key.as_str(), None)).collect();
                 ensure!(!changes.is_empty(), "{} has no such quota", describe(&entity));
-                self.alter(&entity, &changes).await
+                self.alter(&entity, &changes, mode).await
             }
         }
     }
 
-    async fn alter(&self, entity: &QuotaEntity, changes: &[(&str, Option<f64>)]) -> anyhow::Result<()> {
-        self.admin.alter_client_quotas(entity, changes).await?;
+    async fn alter(
+        &self,
+        entity: &QuotaEntity,
+        changes: &[(&str, Option<f64>)],
+        mode: Mode,
+    ) -> anyhow::Result<()> {
+        if mode.is_dry_run {
+            self.admin.validate_client_quotas(entity, changes).await?;
+        } else {
+            self.admin.alter_client_quotas(entity, changes).await?;
+        }
+        self.print_changes(entity, changes, mode)?;
+        mode.finish();
+        Ok(())
+    }
+
+    fn print_changes(
+        &self,
+        entity: &QuotaEntity,
+        changes: &[(&str, Option<f64>)],
+        mode: Mode,
+    ) -> std::io::Result<()> {
         if self.is_json {
             let quotas: Map<_, _> =
                 changes.iter().map(|&(key, value)| (key.to_owned(), json!(value))).collect();
-            return Ok(print_json(&json!({ "entity": entity, "quotas": quotas }))?);
+            return print_json(&json!({ "entity": entity, "quotas": quotas }));
         }
         let (mut out, entity) = (std::io::stdout(), describe(entity));
+        let (set, deleted) = mode.select(("Set", "Deleted"), ("Would set", "Would delete"));
         for &(key, value) in changes {
             match value {
-                Some(value) => writeln!(out, "Set {key} of {entity} to {}.", format_value(key, value))?,
-                None => writeln!(out, "Deleted {key} of {entity}.")?,
+                Some(value) => writeln!(out, "{set} {key} of {entity} to {}.", format_value(key, value))?,
+                None => writeln!(out, "{deleted} {key} of {entity}.")?,
             }
         }
         Ok(())

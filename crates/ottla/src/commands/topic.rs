@@ -14,7 +14,7 @@ use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
-use crate::cli::{KeyValue, TopicArgs, TopicCommand};
+use crate::cli::{KeyValue, Mode, TopicArgs, TopicCommand};
 
 /// Runs `ottla topic`.
 pub async fn run(args: TopicArgs) -> anyhow::Result<ExitCode> {
@@ -35,10 +35,10 @@ impl Topics {
             command @ TopicCommand::Create { .. } => self.create(command).await,
             TopicCommand::List { internal } => self.list(internal).await,
             TopicCommand::Describe { topics, all_configs } => self.describe(topics, all_configs).await,
-            TopicCommand::Alter { topic, partitions, set, delete } => {
-                self.alter(&topic, partitions, set, delete).await
+            TopicCommand::Alter { topic, partitions, set, delete, mode } => {
+                self.alter(&topic, partitions, set, delete, mode).await
             }
-            TopicCommand::Delete { topics, if_exists } => self.delete(&topics, if_exists).await,
+            TopicCommand::Delete { topics, if_exists, mode } => self.delete(&topics, if_exists, mode).await,
         }
     }
 
@@ -50,7 +50,7 @@ impl Topics {
             replica_assignment,
             config,
             if_not_exists,
-            validate_only,
+            mode,
         } = command
         else {
             bail!("not a create command");
@@ -71,29 +71,34 @@ impl Topics {
             config.iter().fold(topic, |topic, config| topic.config(&config.key, &config.value))
         };
         let new_topics: Vec<NewTopic> = topics.iter().map(new_topic).collect();
-        let results = if validate_only {
+        let results = if mode.is_dry_run {
             self.admin.validate_topics(&new_topics).await?
         } else {
             self.admin.create_topics(&new_topics).await?
         };
-        let done = if validate_only { "could create" } else { "created" };
-        self.report(results, if_not_exists.then_some(ErrorCode::TOPIC_ALREADY_EXISTS), |name, created| {
-            let mut text = format!("{done} topic {name}");
-            if let (Some(partitions), Some(factor)) = (created.partitions, created.replication_factor) {
-                text += &format!(
-                    " with {}, {}",
-                    count(partitions, "partition"),
-                    count(i32::from(factor), "replica")
-                );
-            }
-            let json = json!({
-                "topic": name,
-                "topic_id": created.id.to_string(),
-                "partitions": created.partitions,
-                "replication_factor": created.replication_factor,
-            });
-            (text, json)
-        })
+        let done = mode.select("created", "would create");
+        self.report(
+            mode,
+            results,
+            if_not_exists.then_some(ErrorCode::TOPIC_ALREADY_EXISTS),
+            |name, created| {
+                let mut text = format!("{done} topic {name}");
+                if let (Some(partitions), Some(factor)) = (created.partitions, created.replication_factor) {
+                    text += &format!(
+                        " with {}, {}",
+                        count(partitions, "partition"),
+                        count(i32::from(factor), "replica")
+                    );
+                }
+                let json = json!({
+                    "topic": name,
+                    "topic_id": created.id.to_string(),
+                    "partitions": created.partitions,
+                    "replication_factor": created.replication_factor,
+                });
+                (text, json)
+            },
+        )
     }
 
     async fn list(&self, internal: bool) -> anyhow::Result<ExitCode> {
@@ -188,6 +193,7 @@ impl Topics {
         partitions: Option<i32>,
         set: Vec<KeyValue>,
         delete: Vec<String>,
+        mode: Mode,
     ) -> anyhow::Result<ExitCode> {
         let mut changes: Vec<ConfigChange> =
             set.into_iter().map(|config| ConfigChange::set(config.key, config.value)).collect();
@@ -195,10 +201,17 @@ impl Topics {
         if changes.is_empty() && partitions.is_none() {
             bail!("nothing to change: use --partitions, --set KEY=VALUE or --delete KEY");
         }
+        let resource = ConfigResource::Topic(topic.to_owned());
         if !changes.is_empty() {
-            self.admin.alter_configs(&ConfigResource::Topic(topic.to_owned()), &changes).await?;
+            self.admin.validate_configs(&resource, &changes).await?;
         }
         if let Some(total) = partitions {
+            self.admin.validate_partitions(topic, total).await?;
+        }
+        if !changes.is_empty() && !mode.is_dry_run {
+            self.admin.alter_configs(&resource, &changes).await?;
+        }
+        if let Some(total) = partitions.filter(|_| !mode.is_dry_run) {
             self.admin.create_partitions(topic, total).await?;
         }
         if self.is_json {
@@ -206,16 +219,23 @@ impl Topics {
                 &json!({ "topic": topic, "configs_changed": changes.len(), "partitions": partitions }),
             )?;
         } else {
-            writeln!(std::io::stdout(), "altered topic {topic}")?;
+            writeln!(std::io::stdout(), "{} topic {topic}", mode.select("altered", "would alter"))?;
         }
+        mode.finish();
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn delete(&self, names: &[String], if_exists: bool) -> anyhow::Result<ExitCode> {
+    async fn delete(&self, names: &[String], if_exists: bool, mode: Mode) -> anyhow::Result<ExitCode> {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let results = self.admin.delete_topics(&names).await?;
-        self.report(results, if_exists.then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION), |name, ()| {
-            (format!("deleted topic {name}"), json!({ "topic": name }))
+        let results = if mode.is_dry_run {
+            let described = self.admin.describe_topics(&names).await?;
+            described.into_iter().map(|(name, topic)| (name, topic.map(drop))).collect()
+        } else {
+            self.admin.delete_topics(&names).await?
+        };
+        let done = mode.select("deleted", "would delete");
+        self.report(mode, results, if_exists.then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION), |name, ()| {
+            (format!("{done} topic {name}"), json!({ "topic": name }))
         })
     }
 
@@ -223,6 +243,7 @@ impl Topics {
     /// standard error.
     fn report<V>(
         &self,
+        mode: Mode,
         results: EachResult<String, V>,
         ignored: Option<ErrorCode>,
         describe: impl Fn(&str, V) -> (String, Value),
@@ -252,6 +273,7 @@ impl Topics {
         if self.is_json {
             print_json(&list.into())?;
         }
+        mode.finish();
         Ok(exit)
     }
 }

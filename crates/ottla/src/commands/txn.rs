@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
 use super::time::format_rfc3339;
-use crate::cli::{TxnArgs, TxnCommand};
+use crate::cli::{Mode, TxnArgs, TxnCommand};
 
 /// Runs `ottla txn`.
 pub async fn run(args: TxnArgs) -> anyhow::Result<ExitCode> {
@@ -46,8 +46,8 @@ impl Transactions {
             TxnCommand::FindHanging { topics, partition, older_than } => {
                 self.find_hanging(&topics, partition, older_than.0).await
             }
-            TxnCommand::Abort { topic, partition, start_offset } => {
-                self.abort(TopicPartition::new(topic.as_str(), partition), Offset(start_offset)).await
+            TxnCommand::Abort { topic, partition, start_offset, mode } => {
+                self.abort(TopicPartition::new(topic.as_str(), partition), Offset(start_offset), mode).await
             }
         }
     }
@@ -173,8 +173,17 @@ impl Transactions {
         Ok(all)
     }
 
-    async fn abort(&self, partition: TopicPartition, start_offset: Offset) -> anyhow::Result<ExitCode> {
-        let producer = self.admin.abort_transaction(&partition, start_offset).await?;
+    async fn abort(
+        &self,
+        partition: TopicPartition,
+        start_offset: Offset,
+        mode: Mode,
+    ) -> anyhow::Result<ExitCode> {
+        let producer = if mode.is_dry_run {
+            self.admin.find_open_transaction(&partition, start_offset).await?
+        } else {
+            self.admin.abort_transaction(&partition, start_offset).await?
+        };
         if self.is_json {
             print_json(&json!({
                 "topic": &*partition.topic,
@@ -184,12 +193,13 @@ impl Transactions {
                 "producer_epoch": producer.producer_epoch.0,
             }))?;
         } else {
-            let producer_id = producer.producer_id;
+            let (done, producer_id) = (mode.select("aborted", "would abort"), producer.producer_id);
             writeln!(
                 std::io::stdout(),
-                "aborted the transaction of producer {producer_id} on {partition} since offset {start_offset}"
+                "{done} the transaction of producer {producer_id} on {partition} since offset {start_offset}"
             )?;
         }
+        mode.finish();
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -40,13 +40,14 @@ impl Users {
                 if !mechanisms_of(user).is_empty() {
                     bail!("user `{user}` already exists; `ottla user alter` changes its password");
                 }
-                self.set_password(&options, &[ScramMechanism::Sha256, ScramMechanism::Sha512], "Created")
-                    .await
+                let verb = options.mode.select("Created", "Would create");
+                self.set_password(&options, &[ScramMechanism::Sha256, ScramMechanism::Sha512], verb).await
             }
             UserCommand::Alter(options) => {
                 let (user, existing) = (&options.user, mechanisms_of(&options.user));
                 ensure!(!existing.is_empty(), "user `{user}` does not exist; `ottla user create` creates it");
-                self.set_password(&options, &existing, "Changed the password of").await?;
+                let verb = options.mode.select("Changed the password of", "Would change the password of");
+                self.set_password(&options, &existing, verb).await?;
                 let is_kept =
                     |it: &&ScramMechanism| !options.mechanism.is_empty() && !options.mechanism.contains(it);
                 for kept in existing.iter().filter(is_kept) {
@@ -55,20 +56,25 @@ impl Users {
                 Ok(())
             }
             UserCommand::List => self.list(&credentials),
-            UserCommand::Delete { users } => {
+            UserCommand::Delete { users, mode } => {
                 if let Some(user) = users.iter().find(|user| mechanisms_of(user).is_empty()) {
                     bail!("user `{user}` does not exist");
                 }
-                for credential in credentials.iter().filter(|it| users.contains(&it.user)) {
+                for credential in credentials.iter().filter(|it| !mode.is_dry_run && users.contains(&it.user))
+                {
                     self.admin.delete_scram_credential(&credential.user, credential.mechanism).await?;
                 }
                 for user in &users {
                     self.warn_about_acls(user).await;
                 }
                 if self.is_json {
-                    return Ok(print_json(&json!({ "deleted": users }))?);
+                    print_json(&json!({ "deleted": users }))?;
+                } else {
+                    let done = mode.select("Deleted", "Would delete");
+                    users.iter().try_for_each(|user| writeln!(std::io::stdout(), "{done} user `{user}`."))?;
                 }
-                Ok(users.iter().try_for_each(|user| writeln!(std::io::stdout(), "Deleted user `{user}`."))?)
+                mode.finish();
+                Ok(())
             }
         }
     }
@@ -90,28 +96,34 @@ impl Users {
         verb: &str,
     ) -> anyhow::Result<()> {
         let user = &options.user;
-        let password = if options.generate_password {
-            let mut random = [0; 24];
-            getrandom::fill(&mut random)?;
-            URL_SAFE_NO_PAD.encode(random)
-        } else {
-            password::for_new_credential(user, options.password_file.as_deref())?
-        };
         let mechanisms = if options.mechanism.is_empty() { defaults } else { &options.mechanism };
-        // Brokers reject a request that changes one user twice.
-        for &mechanism in mechanisms {
-            let credential =
-                ScramCredential { user: user.clone(), mechanism, iterations: options.iterations };
-            self.admin.set_scram_credential(&credential, &password).await?;
+        let mut generated = None;
+        if !options.mode.is_dry_run {
+            let password = if options.generate_password {
+                let mut random = [0; 24];
+                getrandom::fill(&mut random)?;
+                URL_SAFE_NO_PAD.encode(random)
+            } else {
+                password::for_new_credential(user, options.password_file.as_deref())?
+            };
+            // Brokers reject a request that changes one user twice.
+            for &mechanism in mechanisms {
+                let credential =
+                    ScramCredential { user: user.clone(), mechanism, iterations: options.iterations };
+                self.admin.set_scram_credential(&credential, &password).await?;
+            }
+            generated = options.generate_password.then_some(password);
         }
         let names: Vec<_> = mechanisms.iter().map(|mechanism| mechanism.name()).collect();
-        let generated = options.generate_password.then_some(password);
         if self.is_json {
-            return Ok(print_json(&json!({ "user": user, "mechanisms": names, "password": generated }))?);
+            print_json(&json!({ "user": user, "mechanisms": names, "password": generated }))?;
+        } else {
+            let mut out = std::io::stdout();
+            writeln!(out, "{verb} user `{user}` ({}).", names.join(", "))?;
+            generated.map_or(Ok(()), |password| writeln!(out, "Password: {password}"))?;
         }
-        let mut out = std::io::stdout();
-        writeln!(out, "{verb} user `{user}` ({}).", names.join(", "))?;
-        Ok(generated.map_or(Ok(()), |password| writeln!(out, "Password: {password}"))?)
+        options.mode.finish();
+        Ok(())
     }
 
     fn list(&self, credentials: &[ScramCredential]) -> anyhow::Result<()> {

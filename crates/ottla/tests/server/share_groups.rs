@@ -278,7 +278,7 @@ async fn from_and_options_of_other_consumers_are_rejected() {
         assert!(error.contains(message), "{options}: {error}");
     }
     assert!(queue.fail("consume jobs --release").await.contains("--share-group"));
-    queue.run("group reset workers --topic jobs --to-earliest --execute").await;
+    queue.run("group reset workers --topic jobs --to-earliest").await;
     assert_eq!(queue.consume("--count 2").await, first_deliveries(0..2));
 }
 

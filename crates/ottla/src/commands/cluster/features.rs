@@ -45,7 +45,7 @@ impl ClusterAdmin {
         if raised.is_empty() {
             self.print_message(&format!("nothing to do: the cluster has the features of {release}"))?;
         } else {
-            self.admin.upgrade_features(&raised).await?;
+            self.admin.update_features(&raised, ottla_client::UpgradeType::Upgrade).await?;
         }
         for &(name, level) in &raised {
             let (from, to) = (level_name(name, current(name)), level_name(name, level));

@@ -29,7 +29,7 @@ pub async fn wait_for_existing(
     options: MoveOptions,
     leaving: Option<BrokerId>,
 ) -> anyhow::Result<()> {
-    if !options.run {
+    if options.mode.is_dry_run {
         return Ok(());
     }
     let mut is_first = true;
@@ -197,7 +197,7 @@ async fn execute(
     }
     if !completed.is_empty() {
         // Elect the new preferred leaders now, without waiting for the controller's next leader rebalance.
-        admin.elect_preferred_leaders(&completed).await?;
+        admin.elect_leaders(ottla_client::ElectionType::Preferred, &completed).await?;
     }
     Ok(interrupts > 0)
 }

@@ -69,10 +69,7 @@ impl ClusterAdmin {
             let quorum = self.admin.describe_quorum().await?;
             voters::check_voter_removable(&quorum, node)?;
             if let Some(load) = summarize(&self.admin.list_topics().await?).0.get(&node) {
-                bail!(
-                    "node {node} still has {} replicas: first `ottla cluster drain {node} --run`",
-                    load.replicas
-                );
+                bail!("node {node} still has {} replicas: first `ottla cluster drain {node}`", load.replicas);
             }
             let broker = self.admin.describe_cluster().await?.brokers.into_iter().find(|it| it.id == node);
             if broker.as_ref().is_none_or(|broker| broker.is_fenced) && !voters::is_fetching(&quorum, node) {

@@ -116,6 +116,7 @@ mod tests {
         QuorumDescription {
             leader: Some(BrokerId(1)),
             leader_address: None,
+            listener_name: None,
             leader_epoch: LeaderEpoch(1),
             high_watermark: Offset(0),
             voters: voters.split_whitespace().map(replica).collect(),

@@ -98,7 +98,7 @@ async fn prepare_start(client: &Client, group: &str, options: &ConsumeOptions) -
         (Some(_), Some(TopicPartition { topic, .. })) => bail!(
             "--from applies only to a new share group, and `{group}` already has a position in `{topic}`\n  \
              Omit --from to continue there, or start over with \
-             `ottla group reset {group} --topic {topic} --to-earliest --execute`."
+             `ottla group reset {group} --topic {topic} --to-earliest`."
         ),
         (Some(Start::Beginning), None) => OffsetSpec::Earliest,
         (Some(_), None) => OffsetSpec::Latest,

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail, ensure};
+use comfy_table::Table;
 use ottla_client::{EachResult, GroupReset, PlannedOffset, ResetTo, Timestamp, TopicPartition};
 use ottla_protocol::types::Offset;
 use serde_json::json;
@@ -32,8 +33,15 @@ impl Groups {
             return Ok(ExitCode::SUCCESS);
         }
         let offsets: Vec<_> = plan.iter().map(|planned| (planned.partition.clone(), planned.new)).collect();
-        let results = if options.execute { reset.commit(&offsets).await? } else { Vec::new() };
-        self.show(options, &plan, &results)
+        let (confirmation, mode) = (options.confirmation, options.confirmation.mode);
+        if confirmation.is_needed() {
+            eprintln!("{}", offsets_table(&plan));
+            confirmation.confirm(&format!("Reset these offsets of group {}?", options.group))?;
+        }
+        let results = if mode.is_dry_run { Vec::new() } else { reset.commit(&offsets).await? };
+        let exit = self.show(options, &plan, &results)?;
+        mode.finish();
+        Ok(exit)
     }
 
     fn show(
@@ -44,8 +52,8 @@ impl Groups {
     ) -> anyhow::Result<ExitCode> {
         let results: BTreeMap<_, _> = results.iter().map(|(partition, result)| (partition, result)).collect();
         let mut exit = ExitCode::SUCCESS;
-        let (mut list, mut table) = (Vec::new(), table(&["TOPIC", "PARTITION", "OLD OFFSET", "NEW OFFSET"]));
-        for PlannedOffset { partition, old, new: offset, .. } in plan {
+        let (mut list, mut done) = (Vec::new(), Vec::new());
+        for planned @ PlannedOffset { partition, old, new: offset, .. } in plan {
             let old = old.map(|offset| offset.0);
             let mut json = json!({
                 "group": options.group,
@@ -53,7 +61,7 @@ impl Groups {
                 "partition": partition.partition,
                 "old_offset": old,
                 "new_offset": offset.0,
-                "is_done": options.execute,
+                "is_done": !options.confirmation.mode.is_dry_run,
             });
             if let Some(Err(error)) = results.get(partition) {
                 exit = ExitCode::FAILURE;
@@ -61,12 +69,7 @@ impl Groups {
                 json["error"] = error_json(error);
                 json["is_done"] = false.into();
             } else {
-                table.add_row([
-                    partition.topic.to_string(),
-                    partition.partition.to_string(),
-                    old.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
-                    offset.to_string(),
-                ]);
+                done.push(planned);
             }
             list.push(json);
         }
@@ -74,13 +77,19 @@ impl Groups {
             print_json(&list.into())?;
             return Ok(exit);
         }
-        align_right(&mut table, &[1, 2, 3]);
-        print_table(&table)?;
-        if !options.execute {
-            eprintln!("nothing was changed: add --execute to commit the offsets");
-        }
+        print_table(&offsets_table(done))?;
         Ok(exit)
     }
+}
+
+fn offsets_table<'a>(plan: impl IntoIterator<Item = &'a PlannedOffset>) -> Table {
+    let mut table = table(&["TOPIC", "PARTITION", "OLD OFFSET", "NEW OFFSET"]);
+    for PlannedOffset { partition, old, new, .. } in plan {
+        let old = old.map_or_else(|| "-".to_owned(), |offset| offset.to_string());
+        table.add_row([partition.topic.to_string(), partition.partition.to_string(), old, new.to_string()]);
+    }
+    align_right(&mut table, &[1, 2, 3]);
+    table
 }
 
 /// Returns the selected partitions, each with its target.

@@ -239,7 +239,7 @@ async fn reset_commits_exactly_the_previewed_offsets() {
     assert_eq!(committed(&client, "billing").await, [10, 10]);
 
     let shell = Shell::default().with("OTTLA_BOOTSTRAP", server.address());
-    let output = shell.run("group reset billing --all-topics --shift-by 5 --execute", "").unwrap();
+    let output = shell.run("group reset billing --all-topics --shift-by 5", "").unwrap();
     assert!(output.contains("offset 15 of orders-0 is out of range: using 12"), "{output}");
     assert_eq!(committed(&client, "billing").await, [12, 12]);
 }

@@ -15,7 +15,7 @@ const WARNING_SAMPLES: u32 = 4_320;
 const CRITICAL_SAMPLES: u32 = 360;
 
 const FREE_SPACE: &str = "Enlarge the disk, lower `retention.ms` or `retention.bytes` of the largest topics, \
-                          or add a broker and run `ottla cluster rebalance --run`.";
+                          or add a broker and run `ottla cluster rebalance`.";
 
 /// Returns one finding for each kind of problem that the broker's directories have.
 pub(super) fn of_broker(id: BrokerId, disks: &[DiskState], interval: Duration) -> Vec<Finding> {

@@ -18,7 +18,7 @@ pub(super) fn single_node() -> Finding {
         summary: "The cluster has one node, so it cannot survive a failure.".to_owned(),
         evidence: vec!["One broker is registered, and the quorum has one voter.".to_owned()],
         remedy: "For production, start two more nodes with `ottla serve --join HOST:PORT`, and then run \
-                 `ottla cluster rebalance --run --replicas 3`."
+                 `ottla cluster rebalance --replicas 3`."
             .to_owned(),
     }
 }
@@ -52,7 +52,7 @@ pub(super) fn of_partitions(replication: Replication<'_>, is_visible: &dyn Fn(&s
             "single_replica",
             format!("There is only one replica of {}, so one lost disk loses records.", affected.total()),
             affected.evidence(),
-            "With three brokers or more, run `ottla cluster rebalance --run --replicas 3`.",
+            "With three brokers or more, run `ottla cluster rebalance --replicas 3`.",
         )
     });
     let needs_all = |it: PartitionState<'_>| it.min_isr > 1 && it.min_isr == it.replication_factor();

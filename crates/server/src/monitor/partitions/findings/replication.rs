@@ -93,7 +93,7 @@ fn under_replicated(image: &MetadataImage, id: BrokerId, affected: &Affected) ->
         }
         false => format!(
             "Start broker {id}. If it is gone for good, start a replacement with `ottla serve --join`, and \
-             run `ottla cluster drain {id} --run`."
+             run `ottla cluster drain {id}`."
         ),
     };
     Finding {
@@ -125,7 +125,7 @@ pub(super) fn fenced_brokers(image: &MetadataImage) -> impl Iterator<Item = Find
             remedy: format!(
                 "Start the broker, or check its log and its connection to the controllers. If it is gone for \
                  good, start a replacement with `ottla serve --join`, and then run \
-                 `ottla cluster drain {id} --run` and `ottla cluster remove {id}`."
+                 `ottla cluster drain {id}` and `ottla cluster remove {id}`."
             ),
         }
     })
