@@ -3,7 +3,9 @@
 pub(crate) mod clock;
 mod descriptors;
 mod job_pools;
+mod limits;
 mod monitor_thread;
+pub(crate) mod mounts;
 mod node_thread;
 pub(crate) mod shard_thread;
 pub(crate) mod supervisor;

@@ -19,8 +19,11 @@ const READ_THREADS: usize = 8;
 const BULK_THREADS: usize = 8;
 /// Threads for the syncs of the metadata log and of `quorum-state`.
 const METADATA_THREADS: usize = 2;
-/// Threads for work that belongs to no log directory.
-const GENERAL_THREADS: usize = 8;
+/// Maximum number of threads for work that belongs to no log directory.
+const GENERAL_THREADS_MAX: usize = 8;
+/// Such threads per CPU. Their work is CPU-bound, so more would use up a cgroup's quota early in each period,
+/// which pauses the shards too. With fewer, one long job would delay all others.
+const GENERAL_THREADS_PER_CPU: usize = 2;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Work = Box<dyn FnOnce() + Send>;
@@ -51,7 +54,7 @@ pub(crate) struct JobAges {
 
 impl JobPools {
     /// Creates the pools, without threads. Errors: a path cannot be made absolute.
-    pub(crate) fn new(log_dirs: &[String]) -> io::Result<Self> {
+    pub(crate) fn new(log_dirs: &[String], cpu_count: usize) -> io::Result<Self> {
         let mut dirs = Vec::<DirPools>::new();
         for path in log_dirs.iter().map(Path::new) {
             // A path that is listed twice has one index.
@@ -65,7 +68,8 @@ impl JobPools {
             }
         }
         let metadata = Pool::new("metadata-sync", METADATA_THREADS);
-        Ok(Self { dirs, metadata, general: Pool::new("job", GENERAL_THREADS) })
+        let general = Pool::new("job", (cpu_count * GENERAL_THREADS_PER_CPU).min(GENERAL_THREADS_MAX));
+        Ok(Self { dirs, metadata, general })
     }
 
     /// Returns the pool that serves `queue`.
@@ -179,8 +183,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn general_pool_has_two_threads_per_cpu_and_at_most_eight() {
+        let threads_max = |cpu_count| JobPools::new(&[], cpu_count).unwrap().general.threads_max;
+        assert_eq!([1, 2, 64].map(threads_max), [2, 4, 8]);
+    }
+
+    #[test]
     fn hanging_directory_is_detected_and_occupies_only_its_own_threads() {
-        let pools = JobPools::new(&["/data".to_owned(), "/data/nested".to_owned()]).unwrap();
+        let pools = JobPools::new(&["/data".to_owned(), "/data/nested".to_owned()], 1).unwrap();
         let disk = Arc::new(RwLock::new(()));
         let hang = disk.write().unwrap();
         let (to_test, started) = mpsc::channel();

@@ -19,6 +19,7 @@ use tokio::runtime::{EnterGuard, Runtime};
 
 use super::clock::Clock;
 use super::descriptors::Descriptors;
+use super::limits::ProcessLimits;
 use super::monitor_thread::MonitorThread;
 use super::node_thread::NodeEvent;
 use super::threads::{self, Inboxes, Resources, Threads};
@@ -107,7 +108,8 @@ impl Supervisor {
             config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
         }
         let static_config = Arc::new(static_config);
-        let shard_count = if config.node.roles.broker { threads::shard_count(&config) } else { 0 };
+        let limits = ProcessLimits::read();
+        let shard_count = if config.node.roles.broker { threads::shard_count(&config, limits) } else { 0 };
         let descriptors = Descriptors::of_process(&config, shard_count)?;
         disk.files().set_limit(descriptors.log_files);
         let admin = secure_mode.map(|mode| mode.create_admin(&listeners.advertised(&config))).transpose()?;
@@ -119,17 +121,19 @@ impl Supervisor {
             advertised_listeners: listeners.advertised(&config),
             controller_listeners: listeners.advertised_controllers.clone(),
             shard_count,
-            process_memory: threads::process_memory(),
+            process_memory: limits.memory,
             auto_format: if is_auto { auto_format } else { AutoFormat::Never },
             release_version,
         };
         let booted = Node::boot(Arc::clone(&disk), &setup, clock.now(), random_seed()?)?;
         log_start(&config, &booted.cluster_id, &listeners, shard_count);
+        limits.log();
         if let Some(level) = logging::default_level() {
             booted.log_levels.start_with(&level);
         }
         let inter_broker = listeners.clients.iter().find(|it| *it.name == config.node.inter_broker_listener);
         let resources = Resources {
+            limits,
             descriptors,
             monitor_thread,
             inter_broker_address: inter_broker.map(|it| it.address),

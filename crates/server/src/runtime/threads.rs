@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::bail;
-use ottla_broker::budget::{BrokerBudgets, ProcessMemory};
+use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::log_levels::LogLevels;
 use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::config::{BrokerConfig, StaticConfig};
@@ -16,12 +16,12 @@ use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
 use ottla_broker::shard::{Identity, LogDirs, ShardSetup};
 use ottla_storage::io::Disk;
-use rustix::process::{Resource, getrlimit};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::clock::Clock;
 use super::descriptors::Descriptors;
 use super::job_pools::JobPools;
+use super::limits::ProcessLimits;
 use super::monitor_thread::{MonitorSetup, MonitorThread};
 use super::node_thread::{self, NodeEvent};
 use super::shard_thread::{self, ShardMessage};
@@ -86,6 +86,7 @@ pub(crate) struct Inboxes {
 
 /// The system resources that the supervisor has acquired for the threads.
 pub(crate) struct Resources {
+    pub(crate) limits: ProcessLimits,
     pub(crate) descriptors: Descriptors,
     pub(crate) monitor_thread: MonitorThread,
     /// The bound address of the inter-broker listener, if the node has one.
@@ -102,7 +103,7 @@ impl Threads {
         config: BrokerConfig,
         clock: Clock,
         shard_count: u16,
-        Resources { descriptors, monitor_thread, inter_broker_address }: Resources,
+        Resources { limits, descriptors, monitor_thread, inter_broker_address }: Resources,
         security: Arc<NodeSecurity>,
     ) -> anyhow::Result<(Self, Inboxes)> {
         let (to_node, node_inbox) = std::sync::mpsc::channel();
@@ -117,7 +118,7 @@ impl Threads {
             Admission::new(&dynamic_config, &config_resolver.layers(&booted.image), descriptors.connections);
         admission.set_ip_quotas(&booted.image.client_quotas);
         to_supervisor.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
-        let pools = Arc::new(JobPools::new(&config.node.log_dirs)?);
+        let pools = Arc::new(JobPools::new(&config.node.log_dirs, limits.cpu_count)?);
         let (to_monitor, queries) = queue::channel();
         let (stop_monitor, stop) = oneshot::channel();
         let images = watch::Sender::new(Arc::clone(&booted.image));
@@ -163,7 +164,7 @@ impl Threads {
             to_peers: node_to_peers,
         };
         let controller_inbox = if booted.is_cluster_mode { unstarted.pop() } else { None };
-        let budgets = BrokerBudgets::new(process_memory());
+        let budgets = BrokerBudgets::new(limits.memory);
         let mut threads = Self {
             connection_memory: connection_memory(&budgets, &config),
             watchdog: Watchdog::new(
@@ -312,9 +313,8 @@ fn listener_senders(shards: &[mpsc::UnboundedSender<ShardMessage>]) -> Vec<Shard
 /// Returns the number of data shards. The default is one less than the number of cores, because the control
 /// plane, the kernel's network stack and the disk threads need CPU time too. On two cores, a second shard
 /// raises the cost per request without raising throughput.
-pub(crate) fn shard_count(config: &BrokerConfig) -> u16 {
-    let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    config.node.shard_count.unwrap_or(default_shard_count(cores))
+pub(crate) fn shard_count(config: &BrokerConfig, limits: ProcessLimits) -> u16 {
+    config.node.shard_count.unwrap_or(default_shard_count(limits.cpu_count))
 }
 
 fn default_shard_count(cores: usize) -> u16 {
@@ -343,17 +343,6 @@ pub(super) fn watched(
         Err(_) => format!("thread {name} panicked: this is a bug in Ottla"),
     };
     let _ = events.send(NodeEvent::Failed(reason));
-}
-
-/// Returns the minimum of the machine's memory, the container's limit and the resource limits of the process.
-pub(crate) fn process_memory() -> ProcessMemory {
-    let info = rustix::system::sysinfo();
-    let of_machine = (info.totalram as u64).saturating_mul(u64::from(info.mem_unit));
-    let of_container = std::fs::read_to_string("/sys/fs/cgroup/memory.max");
-    let of_container = of_container.ok().and_then(|bytes| bytes.trim().parse().ok());
-    let limits = [of_container, getrlimit(Resource::Data).current, getrlimit(Resource::As).current];
-    let bytes = limits.into_iter().flatten().fold(of_machine, u64::min);
-    ProcessMemory(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 fn connection_memory(budgets: &BrokerBudgets, config: &BrokerConfig) -> Arc<MemoryBudget> {

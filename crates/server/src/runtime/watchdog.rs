@@ -140,7 +140,7 @@ mod tests {
 
     fn watchdog() -> (Watchdog, std::sync::mpsc::Receiver<NodeInput>) {
         let (to_node, node) = std::sync::mpsc::channel();
-        let pools = Arc::new(JobPools::new(&["/a".to_owned(), "/b".to_owned()]).unwrap());
+        let pools = Arc::new(JobPools::new(&["/a".to_owned(), "/b".to_owned()], 1).unwrap());
         let (shards, stalled_dirs) = (Vec::new(), Vec::new());
         (
             Watchdog {
