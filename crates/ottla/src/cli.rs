@@ -14,6 +14,8 @@ mod perf;
 mod produce;
 mod quota;
 mod serve;
+mod spellings;
+mod standard_form;
 mod storage;
 mod topic;
 mod txn;
@@ -38,6 +40,7 @@ pub use self::perf::{
 pub use self::produce::{AcksOption, Codec, InputFormat, ProduceOptions};
 pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
 pub use self::serve::{LogFormat, ServeOptions};
+pub use self::standard_form::standard_form;
 pub use self::storage::{FormatOptions, StorageArgs, StorageCommand, StorageInfoOptions};
 pub use self::topic::{TopicArgs, TopicCommand};
 pub use self::txn::{TxnArgs, TxnCommand};

@@ -14,7 +14,7 @@ use cli::{Cli, Command, ServeOptions};
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    let result = match Cli::parse().into_command() {
+    let result = match Cli::parse_from(cli::standard_form(std::env::args_os())).into_command() {
         Command::Serve(options) => serve(options),
         command => commands::run(command),
     };

@@ -12,7 +12,7 @@ pub struct ClusterOptions {
     /// Comma-separated list of bootstrap brokers [default: bootstrap.servers of --command-config, or
     /// localhost:9092]
     #[arg(long, short = 'b', global = true, env = "OTTLA_BOOTSTRAP", value_name = "HOST:PORT,..")]
-    #[arg(help_heading = "Cluster")]
+    #[arg(aliases = ["bootstrap-servers", "bootstrap", "brokers", "broker-list"], help_heading = "Cluster")]
     pub bootstrap_server: Option<String>,
     /// Timeout of each operation, in seconds
     #[arg(long, global = true, default_value = "30", value_name = "SECONDS", help_heading = "Cluster")]
@@ -22,6 +22,7 @@ pub struct ClusterOptions {
     pub client_id: Option<String>,
     /// A client.properties file with Kafka's security keys; the other options override it
     #[arg(long, global = true, env = "OTTLA_COMMAND_CONFIG", value_name = "FILE")]
+    #[arg(aliases = ["producer.config", "consumer.config"])]
     #[arg(value_hint = ValueHint::FilePath, help_heading = "Security")]
     pub command_config: Option<PathBuf>,
     /// Connect with TLS; the other --tls options imply it

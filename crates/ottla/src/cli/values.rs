@@ -127,7 +127,7 @@ impl FromStr for ByteCount {
     }
 }
 
-/// A number of seconds, which may have a fraction.
+/// A number of seconds, which may have a fraction, or a duration with units, such as 500ms or 1m30s.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Seconds(pub std::time::Duration);
 
@@ -135,7 +135,9 @@ impl FromStr for Seconds {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let seconds = text.parse::<f64>().map_err(|_| format!("`{text}` is not a number of seconds"))?;
+        let with_units = || Some(text.parse::<jiff::SignedDuration>().ok()?.as_secs_f64());
+        let seconds = text.parse::<f64>().ok().or_else(with_units);
+        let seconds = seconds.ok_or_else(|| format!("`{text}` is not a duration such as 30, 5s or 500ms"))?;
         std::time::Duration::try_from_secs_f64(seconds)
             .map(Self)
             .map_err(|_| format!("`{text}` is out of range for a number of seconds"))

@@ -1,0 +1,197 @@
+//! The standard form of a command line: the command and its subcommands first, then the options, all in the
+//! spelling of the help texts.
+//!
+//! Options may precede the command (`ottla -b host topic list`). They are moved after it instead of being
+//! defined at the top level, so a command that does not use an option rejects it, and its help omits it.
+
+use std::collections::VecDeque;
+use std::ffi::OsString;
+
+use clap::{Arg, Command, CommandFactory};
+
+use super::Cli;
+use super::spellings::{COMMANDS, OPTIONS, Replacement, TOPIC_COMMANDS};
+
+/// Returns the standard form of `arguments`, which start with the program's name. Anything unknown is kept,
+/// so that the parser reports it.
+pub fn standard_form(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let mut root = Cli::command();
+    root.build();
+    let mut rest: VecDeque<_> = arguments.into_iter().collect();
+    let mut line: Vec<_> = rest.pop_front().into_iter().collect();
+    let command = take_command(&root, &mut rest, &mut line);
+    take_options(command, rest, &mut line);
+    line
+}
+
+/// Moves the command and its subcommands from `rest` to `line`, and returns the innermost one.
+fn take_command<'a>(
+    root: &'a Command,
+    rest: &mut VecDeque<OsString>,
+    line: &mut Vec<OsString>,
+) -> &'a Command {
+    let (mut command, mut moved) = (root, Vec::new());
+    while command.has_subcommands()
+        && let Some(word) = rest.pop_front()
+    {
+        let text = word.to_string_lossy().into_owned();
+        if command.get_name() == "topic" && TOPIC_COMMANDS.contains(&text.as_str()) {
+            line.pop();
+            command = root;
+        }
+        let own = find_option(command, &text);
+        // Kafka's tools select the action with an option, such as `--list`.
+        let action = text.strip_prefix("--").filter(|_| own.is_none() && !std::ptr::eq(command, root));
+        if let Some(subcommand) = find_subcommand(command, action.unwrap_or(&text)) {
+            line.push(subcommand.get_name().into());
+            command = subcommand;
+            continue;
+        }
+        let option = own.or_else(|| find_inner_option(command, &text));
+        let has_value = match (option, replacements(&text).next()) {
+            (Some(option), _) => has_separate_value(option, &text),
+            (None, Some(Replacement::Fixed(..) | Replacement::DefaultOf(_))) => false,
+            (None, Some(_)) => !text.contains('='),
+            (None, None) => {
+                line.push(word);
+                break;
+            }
+        };
+        let stays = own.is_some_and(|option| !option.is_global_set());
+        let target = if stays { &mut *line } else { &mut moved };
+        target.push(word);
+        target.extend(if has_value { rest.pop_front() } else { None });
+    }
+    *rest = moved.into_iter().chain(rest.drain(..)).collect();
+    command
+}
+
+/// Moves the options and the positional arguments of `command` from `rest` to `line`.
+fn take_options(command: &Command, mut rest: VecDeque<OsString>, line: &mut Vec<OsString>) {
+    let mut positionals = Vec::new();
+    while let Some(word) = rest.pop_front() {
+        let text = word.to_string_lossy().into_owned();
+        if text == "--" {
+            positionals.extend(rest.drain(..));
+        } else if let Some(option) = find_option(command, &text) {
+            line.push(word);
+            line.extend(if has_separate_value(option, &text) { rest.pop_front() } else { None });
+        } else {
+            let attached = text.split_once('=').map(|(_, value)| value);
+            let mut value = || attached.map(OsString::from).or_else(|| rest.pop_front());
+            match replacements(&text).find(|&replacement| applies(replacement, command)) {
+                Some(Replacement::Option(name)) => {
+                    line.push(format!("--{name}={}", value().unwrap_or_default().display()).into());
+                }
+                Some(Replacement::Milliseconds(name)) => {
+                    line.push(format!("--{name}={}ms", value().unwrap_or_default().display()).into());
+                }
+                Some(Replacement::Positional(_)) => match value() {
+                    Some(value) if attached.is_some() || !value.as_encoded_bytes().starts_with(b"-") => {
+                        positionals.push(value);
+                    }
+                    _ => line.push(word),
+                },
+                Some(Replacement::Fixed(name, value)) if attached.is_none() => {
+                    line.push(format!("--{name}={value}").into());
+                }
+                Some(Replacement::DefaultOf(_)) if attached.is_none() => {}
+                _ => line.push(word),
+            }
+        }
+    }
+    if !positionals.is_empty() {
+        line.push("--".into());
+        line.append(&mut positionals);
+    }
+}
+
+fn find_subcommand<'a>(command: &'a Command, word: &str) -> Option<&'a Command> {
+    [word, word.strip_suffix('s').unwrap_or(word)].into_iter().find_map(|word| {
+        let others = COMMANDS.iter().filter(|(spelling, _)| *spelling == word).flat_map(|(_, names)| *names);
+        std::iter::once(&word).chain(others).find_map(|name| command.find_subcommand(name))
+    })
+}
+
+/// Returns the option of `command` that `word` starts with.
+fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
+    let mut options = command.get_arguments();
+    if let Some(name) = long_name(word) {
+        return options.find(|option| {
+            option.get_long() == Some(name) || option.get_all_aliases().is_some_and(|all| all.contains(&name))
+        });
+    }
+    let short = word.strip_prefix('-')?.chars().next()?;
+    options.find(|option| option.get_short() == Some(short))
+}
+
+/// Returns the option that `word` names in any subcommand of `command`. Other short options than the global
+/// ones have different meanings in different commands.
+fn find_inner_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
+    command.get_subcommands().find_map(|inner| {
+        let option =
+            find_option(inner, word).filter(|option| word.starts_with("--") || option.is_global_set());
+        option.or_else(|| find_inner_option(inner, word))
+    })
+}
+
+fn long_name(word: &str) -> Option<&str> {
+    word.strip_prefix("--")?.split('=').next()
+}
+
+/// Returns `true` if the word after `word` is the value of `option`.
+fn has_separate_value(option: &Arg, word: &str) -> bool {
+    let is_attached = if word.starts_with("--") { word.contains('=') } else { word.chars().count() > 2 };
+    option.get_num_args().is_some_and(|count| count.min_values() > 0) && !is_attached
+}
+
+fn replacements(word: &str) -> impl Iterator<Item = Replacement> {
+    let name = long_name(word);
+    OPTIONS.iter().filter(move |(spelling, _)| Some(*spelling) == name).map(|(_, replacement)| *replacement)
+}
+
+fn applies(replacement: Replacement, command: &Command) -> bool {
+    match replacement {
+        Replacement::Option(name) | Replacement::Fixed(name, _) | Replacement::Milliseconds(name) => {
+            command.get_arguments().any(|option| option.get_long() == Some(name))
+        }
+        Replacement::Positional(name) => command.get_positionals().any(|argument| {
+            argument.get_value_names().is_some_and(|names| names.iter().any(|it| it == name))
+        }),
+        Replacement::DefaultOf(name) => command.get_name() == name,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_lines_are_rewritten_to_the_standard_form() {
+        for case in [
+            " => ",
+            "--help => --help",
+            "help topic list => help topic list",
+            "-b topic --json topic list => topic list -b topic --json",
+            "-bhost topics --timeout=5 ls => topic list -bhost --timeout=5",
+            "--json cluster => cluster --json",
+            "-b host serve => serve -b host",
+            "-b host topc list => topc -b host list",
+            "topic -b host consume t --from-beginning => consume -b host t --from=beginning",
+            "topic --topic list --partitions 3 --create => topic create --partitions 3 -- list",
+            "topic alter t --delete retention.ms => topic alter t --delete retention.ms",
+            "groups --reset-offsets --group g --topic t => group reset --topic t -- g",
+            "group describe --all-groups --timeout-ms 500 => group describe --timeout=500ms",
+            "consume --topic=a --max-messages 1 --null --topic => consume --count=1 --null --topic -- a",
+            "consume --topic --json => consume --topic",
+            "consume -- --topic => consume -- --topic",
+            "topic list --topic t => topic list --topic t",
+        ] {
+            let (given, expected) = case.split_once(" => ").unwrap();
+            let words =
+                |line: &str| ["ottla"].into_iter().chain(line.split_whitespace()).map(Into::into).collect();
+            let (given, expected): (Vec<OsString>, Vec<OsString>) = (words(given), words(expected));
+            assert_eq!(standard_form(given), expected, "{case}");
+        }
+    }
+}
