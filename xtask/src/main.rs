@@ -6,6 +6,7 @@ mod compat;
 mod configs;
 mod crashes;
 mod dependencies;
+mod dist;
 mod docs;
 mod example;
 mod full;
@@ -45,6 +46,8 @@ enum Task {
     Compat(compat::Options),
     /// Crash logs on a simulated disk, a million times.
     Crashes(crashes::Options),
+    /// Build the release archive: the binary, completions, man pages, licenses and the systemd unit.
+    Dist(dist::Options),
     /// Generate the reference pages from tables in the code.
     Docs,
     /// Build and run one of the examples, and check its result.
@@ -81,6 +84,7 @@ fn run(task: &Task) -> anyhow::Result<()> {
         Task::Codegen(options) => codegen::run(options),
         Task::Compat(options) => compat::run(options),
         Task::Crashes(options) => crashes::run(options),
+        Task::Dist(options) => dist::run(options),
         Task::Docs => docs::run(),
         Task::Example(options) => example::run(options),
         Task::Full(options) => full::run(options),

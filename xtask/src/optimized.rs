@@ -39,7 +39,7 @@ pub fn run(packages: &[&str], features: &[&str], arguments: &[String]) -> anyhow
 /// Builds the broker as users run it, into `target/release`. Errors: the build failed.
 pub fn build_release() -> anyhow::Result<()> {
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let arguments = ["build", "--release", "--package", "ottla"];
+    let arguments = ["build", "--release", "--locked", "--package", "ottla"];
     let status = Command::new(cargo).args(arguments).current_dir(crate::root()).status()?;
     ensure!(status.success(), "the release build failed");
     Ok(())

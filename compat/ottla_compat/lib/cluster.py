@@ -34,6 +34,8 @@ class Node(broker.Broker):
         self.host = "127.0.0.1"
         self.client_listener, self.more_listeners = "PLAINTEXT", []
         self.format_options, self.environment = [], {}
+        # An Ottla binary other than the one under test.
+        self.binary = None
 
     @property
     def is_controller(self):
@@ -82,7 +84,7 @@ class Node(broker.Broker):
             raise broker.StartFailed(f"{self.kind} could not format {self.data}:\n{done.stdout}{done.stderr}")
 
     def _ottla_command(self):
-        properties, program = self._write_properties(), paths.ottla_binary()
+        properties, program = self._write_properties(), self.binary or paths.ottla_binary()
         self._format(
             [program, "storage", "format", "--cluster-id", broker.CLUSTER_ID, "--config"], properties
         )

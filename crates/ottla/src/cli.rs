@@ -10,6 +10,7 @@ mod doctor;
 mod group;
 mod health;
 mod log;
+mod manual;
 mod perf;
 mod produce;
 mod quota;
@@ -34,6 +35,7 @@ pub use self::doctor::DoctorOptions;
 pub use self::group::{GroupArgs, GroupCommand, ResetOptions, ResetTarget, TopicPartitions};
 pub use self::health::HealthOptions;
 pub use self::log::{DumpOptions, LogArgs, LogCommand};
+pub use self::manual::{CompletionOptions, ManOptions};
 pub use self::perf::{
     LoadOptions, PerfArgs, PerfCommand, PerfConsumeOptions, PerfGroupsOptions, PerfProduceOptions,
 };
@@ -106,6 +108,11 @@ pub enum Command {
     Perf(PerfArgs),
     /// Format and inspect data directories.
     Storage(StorageArgs),
+    /// Print a script that completes commands and options in a shell.
+    Completion(CompletionOptions),
+    /// Write the man pages of all commands.
+    #[command(hide = true)]
+    Man(ManOptions),
 }
 
 /// Options that select the output format.

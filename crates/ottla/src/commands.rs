@@ -12,6 +12,7 @@ pub mod group;
 pub mod health;
 pub mod json_record;
 pub mod log;
+pub mod manual;
 pub mod output;
 pub mod password;
 pub mod perf;
@@ -53,6 +54,8 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Doctor(options) => doctor::run(&options),
         Command::Perf(args) => block_on(perf::run(args)),
         Command::Storage(args) => storage::run(args),
+        Command::Completion(options) => manual::print_completion(&options),
+        Command::Man(options) => manual::write_man_pages(&options),
     }
 }
 

@@ -32,6 +32,7 @@ mod runtime;
 mod secure_mode;
 mod security;
 mod seed;
+mod service_manager;
 
 pub use embedded::EmbeddedBroker;
 pub use http::metrics::reference::metrics_reference;

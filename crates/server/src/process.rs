@@ -1,4 +1,4 @@
-//! A broker that owns its process: it handles signals and prints the `ready` line.
+//! A broker that owns its process: it handles signals, prints the `ready` line and notifies systemd.
 
 use std::io::Write;
 
@@ -7,6 +7,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::options::Options;
 use crate::runtime::supervisor::{DefaultHttp, Ready, Supervisor};
+use crate::service_manager;
 
 /// Runs a broker on the calling thread until SIGTERM or SIGINT has shut it down.
 ///
@@ -17,6 +18,7 @@ use crate::runtime::supervisor::{DefaultHttp, Ready, Supervisor};
 /// Errors: the broker cannot start, or has failed. The caller should then exit the process, because some of
 /// the broker's threads may still be running.
 pub fn run(options: &Options) -> anyhow::Result<()> {
+    service_manager::enable();
     let supervisor = Supervisor::start(options, DefaultHttp::Enabled);
     if let Err(error) = &supervisor
         && let Some(EnvironmentError::Missing(missing)) = error.downcast_ref()

@@ -17,6 +17,7 @@ mod request_limits;
 mod restart;
 mod sasl;
 mod secure_mode;
+mod service_manager;
 mod shards;
 mod share_groups;
 mod tls;

@@ -38,6 +38,7 @@ use crate::network::endpoints::host_name;
 use crate::network::listener::BoundListener;
 use crate::security::NodeSecurity;
 use crate::seed::random_seed;
+use crate::service_manager;
 use responder::{JoinIdentity, Responder};
 use seeds::{Decision, Prober, RunningCluster, SeedState};
 
@@ -361,6 +362,7 @@ impl Joiner<'_> {
         if waited < RETRY_INTERVAL {
             return;
         }
+        service_manager::report_status(&format!("waiting for the cluster: {reason}"));
         // Seeds rarely start at the same moment, so only a repeated message is a warning.
         match self.wait_log.allow(Monotonic(0) + waited) {
             Some(0) => tracing::info!(reason, "waiting for the cluster"),

@@ -35,6 +35,7 @@ use crate::options::Options;
 use crate::secure_mode::SecureMode;
 use crate::security::NodeSecurity;
 use crate::seed::random_seed;
+use crate::service_manager;
 
 /// Minimum pause of the process that is logged.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -264,6 +265,7 @@ async fn supervise(
             due_at = checks.tick() => {
                 log_pause(due_at.elapsed());
                 logging::report_losses(std::time::Instant::now());
+                service_manager::report_readiness(&threads.monitor.sources);
                 // The watchdog starts when the broker is ready, because log recovery has no time limit.
                 if clients.is_none() && threads.watchdog.check() && is_stopping {
                     bail!("disk stalled during shutdown; exiting without closing the logs");
@@ -285,6 +287,7 @@ async fn supervise(
                     for listener in &mut controllers {
                         acceptors.open(listener, &threads.controller_shards(), &threads.admission)?;
                     }
+                    service_manager::report_ready();
                 }
                 Some(NodeEvent::Stopping) => is_stopping = true,
                 Some(NodeEvent::Configured(config)) => broker_listeners.configure(&config),
@@ -300,6 +303,7 @@ async fn supervise(
 
 fn begin_shutdown(threads: &Threads, acceptors: &mut Acceptors, broker_listeners: &mut BrokerListeners) {
     tracing::info!("node stopping");
+    service_manager::report_stopping();
     // In a cluster the listeners stay open until the end, because this node may be the quorum leader.
     if !threads.has_controller_shard() {
         acceptors.stop();

@@ -1,0 +1,1 @@
+"""Rolling upgrades from an earlier version of Ottla."""

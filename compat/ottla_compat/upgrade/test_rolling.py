@@ -1,0 +1,174 @@
+"""A rolling upgrade of three nodes under load, from the binary of `OLD_COMMIT` to the one under test.
+
+The nodes are replaced one at a time, as in docs/guide/upgrade.md. The last one is also rolled back once, and
+then the feature levels are raised. An idempotent Java producer writes throughout, and four more clients send,
+poll and commit offsets in groups, with and without transactions (`lib/workload.py`). Every acknowledged
+record must be present once and in order, the history must have no anomaly, and the replicas must be equal.
+
+The old binary is built once from the git history, unless `$OTTLA_OLD_BIN` names it.
+"""
+
+import contextlib
+import os
+import shutil
+import subprocess
+import time
+
+import pytest
+
+from ottla_compat.cluster_faults import scenario
+from ottla_compat.lib import broker, clients, cluster, history, paths, workload
+
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
+
+OLD_COMMIT = "e1ff899"
+RECORDS_PER_SECOND = 200
+CONFIGS = {"min.insync.replicas": "2"}
+TIMEOUT_S = 180
+
+
+@pytest.fixture(scope="module")
+def old_binary():
+    def build(directory):
+        source = os.path.join(directory, "source")
+        os.mkdir(source)
+        tar = subprocess.check_output([paths.need("git"), "archive", OLD_COMMIT], cwd=paths.ROOT)
+        clients.run("tar", "-x", "-C", source, input=tar)
+        options = ["--release", "--locked", "--package", "ottla", "--target-dir", "target"]
+        clients.run(paths.need("cargo"), "build", *options, cwd=source)
+        shutil.move(os.path.join(source, "target", "release", "ottla"), directory)
+        shutil.rmtree(source)
+
+    prebuilt = os.environ.get("OTTLA_OLD_BIN")
+    return prebuilt or os.path.join(clients.once(f"ottla-{OLD_COMMIT}", [], build), "ottla")
+
+
+class JoinedNode(broker.Broker):
+    """A node without a config file. Both binaries get the same command line."""
+
+    def __init__(self, directory, port, seeds):
+        super().__init__("ottla", directory, port)
+        self.seeds, self.binary, self.environment = seeds, None, {}
+
+    def _ottla_command(self):
+        command = [self.binary, "serve", "--data-dir", self.data, "--listen", self.address]
+        configs = [f"--set={name}={value}" for name, value in (broker.MANY_SHARDS | CONFIGS).items()]
+        return [*command, "--join", self.seeds, *configs], os.environ | self.environment
+
+
+def joined_nodes(directory):
+    ports = [broker.free_port() for _ in range(3)]
+    seeds = ",".join(f"127.0.0.1:{port}" for port in ports)
+    return [JoinedNode(os.path.join(directory, f"node-{port}"), port, seeds) for port in ports]
+
+
+def configured_nodes(directory):
+    return cluster.Cluster(directory, [("ottla", cluster.BOTH_ROLES)] * 3, CONFIGS).brokers
+
+
+def stored_id(node):
+    with open(os.path.join(node.data, "meta.properties")) as file:
+        return next(int(line.split("=")[1]) for line in file if line.startswith("node.id="))
+
+
+def quorum_leader(nodes):
+    """Returns the ID of the active controller, or `None` unless all nodes are voters and caught up."""
+    for node_id, node in nodes.items():
+        described = cluster._quorum(f"127.0.0.1:{node.port + 1}")
+        if described and described[3] == dict.fromkeys(nodes, described[2]):
+            return node_id
+    return None
+
+
+class Upgrade:
+    def __init__(self, nodes, work, checks):
+        self.nodes, self.work, self.checks = nodes, work, checks
+        self.addresses = ",".join(node.address for node in nodes.values())
+
+    def expect_success(self, what, *arguments):
+        command = [paths.ottla_binary(), *arguments]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=2 * TIMEOUT_S)
+        self.checks.expect(what, done.returncode == 0, done.stdout + done.stderr)
+
+    def wait_for_load(self, stage):
+        """Waits until all replicas are in sync, and every client has worked with this mix of versions."""
+        began = time.monotonic_ns()
+
+        def has_progressed():
+            for _, done, _ in self.work.progress(began, time.monotonic_ns()):
+                if not (
+                    done["acked"] and done["offsets committed"] and done.get("transactions committed", 1)
+                ):
+                    return False
+            return True
+
+        def is_healthy():
+            return scenario.is_healthy(self.nodes) and quorum_leader(self.nodes)
+
+        assert self.checks.expect(f"{stage}: all replicas are in sync", cluster.wait(is_healthy, TIMEOUT_S))
+        self.checks.expect(f"{stage}: every client makes progress", cluster.wait(has_progressed, TIMEOUT_S))
+
+    def replace(self, node_id, binary):
+        """Restarts a node with `binary`. Only the binary under test has health probes."""
+        node, is_new = self.nodes[node_id], binary == paths.ottla_binary()
+        process = node.process
+        node.stop()
+        self.checks.expect(f"node {node_id} stops cleanly", process.returncode == 0, node._log_tail())
+        node.binary = binary
+        http_address = f"127.0.0.1:{broker.free_port()}"
+        node.environment["OTTLA_HTTP_LISTEN"] = http_address
+        node.start()
+        self.wait_for_load(f"node {node_id} {'is upgraded' if is_new else 'is rolled back'}")
+        if is_new:
+            probe = ["health", "--safe-to-stop", "--wait", str(TIMEOUT_S), "--url", http_address]
+            self.expect_success(f"node {node_id} is safe to stop", *probe)
+        self.expect_success("`ottla group list` works", "group", "list", "-b", self.addresses)
+
+
+@pytest.mark.parametrize(
+    "create_nodes, is_controller_first",
+    [pytest.param(joined_nodes, True, id="join"), pytest.param(configured_nodes, False, id="config-files")],
+)
+def test_rolling_upgrade_loses_nothing(create_nodes, is_controller_first, old_binary, checks, work_dir):
+    check = checks.expect_no_problem
+    with contextlib.ExitStack() as cleanup:
+        members = create_nodes(work_dir)
+        for node in members:
+            node.binary = old_binary
+            node.launch()
+            cleanup.callback(node.kill)
+        assert cluster.wait(lambda: all(cluster.brokers(it.address) == [1, 2, 3] for it in members), 120)
+        nodes = {stored_id(node): node for node in members}
+        for topic, partitions in scenario.TOPICS.items():
+            history.create_topic(nodes[1].address, topic, partitions, 3)
+        addresses = ",".join(node.address for node in members)
+        work = workload.Workload(addresses, work_dir)
+        cleanup.callback(work.kill)
+        topic, partitions = scenario.TOPIC, scenario.PARTITIONS
+        producer = history.JavaProducer(addresses, topic, partitions, RECORDS_PER_SECOND, work_dir)
+        cleanup.callback(producer.process.kill)
+        producer.wait_for_first(TIMEOUT_S)
+
+        upgrade = Upgrade(nodes, work, checks)
+        upgrade.wait_for_load("before the upgrade")
+        began, leader = time.monotonic_ns(), quorum_leader(nodes)
+        order = sorted(nodes, key=lambda node_id: node_id == leader, reverse=is_controller_first)
+        for node_id in order:
+            upgrade.replace(node_id, paths.ottla_binary())
+        upgrade.replace(order[-1], old_binary)
+        upgrade.replace(order[-1], paths.ottla_binary())
+        raise_levels = ["cluster", "upgrade", "--release-version", "4.4", "-b", addresses]
+        upgrade.expect_success("the feature levels are raised", *raise_levels)
+        upgrade.wait_for_load("with the new feature levels")
+        upgrade.expect_success("`ottla cluster` finds no problem", "cluster", "-b", addresses)
+        ended = time.monotonic_ns()
+
+        check("the producer finishes", producer.end())
+        check("no send failed", "; ".join(result.error for result in producer.lost()[:3]))
+        total, problems = history.check(nodes, topic, partitions, [producer])
+        check(f"{total} acknowledged records are present once and in order", "; ".join(problems[:5]))
+        scenario.check_history(check, work, began, ended)
+        cluster.wait(lambda: scenario.is_healthy(nodes), TIMEOUT_S)
+        for node in members:
+            node.stop()
+        check("all replicas hold the same bytes", ", ".join(scenario.different_replicas(nodes)))

@@ -1,0 +1,122 @@
+//! `cargo xtask dist`: the release archive.
+//!
+//! The archive has the layout of an installation prefix, so unpacking it into `/usr/local` installs it.
+
+mod licenses;
+
+use std::env;
+use std::fs;
+use std::path::{self, Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, ensure};
+
+use crate::optimized;
+
+/// Files of the checkout, and their paths in the archive.
+const FILES: &[(&str, &str)] = &[
+    ("deploy/systemd/ottla.service", "lib/systemd/system/ottla.service"),
+    ("deploy/systemd/ottla.sysusers", "lib/sysusers.d/ottla.conf"),
+    ("deploy/systemd/server.properties", "share/ottla/server.properties"),
+    ("deploy/systemd/ottla.env", "share/ottla/ottla.env"),
+];
+
+/// Files and directories of the checkout that go into [`DOC_DIR`].
+const DOCUMENTS: &[&str] =
+    &["LICENSE", "README.md", "CHANGELOG.md", "COMPAT.md", "SECURITY.md", "docs", "deploy"];
+const DOC_DIR: &str = "share/doc/ottla";
+
+/// Each shell, and the path from which it loads completions.
+const COMPLETIONS: &[(&str, &str)] = &[
+    ("bash", "share/bash-completion/completions/ottla"),
+    ("zsh", "share/zsh/site-functions/_ottla"),
+    ("fish", "share/fish/vendor_completions.d/ottla.fish"),
+];
+
+/// Options of `cargo xtask dist`.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Pack this binary, which must run on this machine (default: the release build).
+    #[arg(long, value_name = "PATH")]
+    binary: Option<PathBuf>,
+    /// Directory for the archive and its checksum (default: target/dist).
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+}
+
+/// Writes `ottla-VERSION-ARCH-linux.tar.gz` and its `.sha256` file, and prints the archive's path.
+///
+/// Errors: the build failed, the binary does not run, or `strip`, `tar` or `sha256sum` is missing.
+pub fn run(options: &Options) -> anyhow::Result<()> {
+    let binary = match &options.binary {
+        Some(path) => path::absolute(path).context("invalid --binary")?,
+        None => {
+            optimized::build_release()?;
+            optimized::target_dir().join("release/ottla")
+        }
+    };
+    let version = output_of(Command::new(&binary).arg("--version"))?;
+    let version = version.trim().strip_prefix("ottla ").context("the binary is not Ottla")?;
+    let name = format!("ottla-{version}-{}-linux", env::consts::ARCH);
+    let staging = tempfile::tempdir()?;
+    stage(&binary, &staging.path().join(&name))?;
+
+    let output = options.output.clone().unwrap_or_else(|| optimized::target_dir().join("dist"));
+    fs::create_dir_all(&output).with_context(|| format!("cannot create {}", output.display()))?;
+    let file_name = format!("{name}.tar.gz");
+    let archive = path::absolute(output.join(&file_name))?;
+    // The owners and modes must not depend on the builder, because `tar` restores them for root.
+    let mut tar = Command::new("tar");
+    tar.args(["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
+    output_of(tar.args(["--mode=u=rwX,go=rX", "--file"]).arg(&archive).arg(&name).current_dir(&staging))?;
+    let checksum = output_of(Command::new("sha256sum").arg(&file_name).current_dir(&output))?;
+    write(&output.join(format!("{file_name}.sha256")), checksum)?;
+    println!("{}", archive.display());
+    Ok(())
+}
+
+/// Writes the contents of the archive into `prefix`.
+fn stage(binary: &Path, prefix: &Path) -> anyhow::Result<()> {
+    let (root, packed) = (crate::root(), prefix.join("bin/ottla"));
+    copy(binary, &packed)?;
+    // The release build is stripped already, but `--binary` may name any build.
+    output_of(Command::new("strip").arg(&packed))?;
+    output_of(Command::new(&packed).arg("man").arg(prefix.join("share/man/man1")))?;
+    for (shell, path) in COMPLETIONS {
+        write(&prefix.join(path), output_of(Command::new(&packed).args(["completion", shell]))?)?;
+    }
+    for (source, path) in FILES {
+        copy(&root.join(source), &prefix.join(path))?;
+    }
+    for document in DOCUMENTS {
+        copy(&root.join(document), &prefix.join(DOC_DIR).join(document))?;
+    }
+    write(&prefix.join(DOC_DIR).join("THIRD-PARTY-LICENSES"), licenses::collect()?)
+}
+
+/// Copies a file, or a directory with its contents.
+fn copy(source: &Path, target: &Path) -> anyhow::Result<()> {
+    if source.is_dir() {
+        for entry in fs::read_dir(source)? {
+            let name = entry?.file_name();
+            copy(&source.join(&name), &target.join(&name))?;
+        }
+        return Ok(());
+    }
+    target.parent().map(fs::create_dir_all).transpose()?;
+    fs::copy(source, target).map(drop).with_context(|| format!("cannot copy {}", source.display()))
+}
+
+fn write(path: &Path, text: String) -> anyhow::Result<()> {
+    path.parent().map(fs::create_dir_all).transpose()?;
+    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Runs `command`, and returns its standard output. Errors: it is missing, or has failed.
+fn output_of(command: &mut Command) -> anyhow::Result<String> {
+    let program = command.get_program().display().to_string();
+    let output =
+        command.stderr(Stdio::inherit()).output().with_context(|| format!("cannot run {program}"))?;
+    ensure!(output.status.success(), "{program} failed ({})", output.status);
+    Ok(String::from_utf8(output.stdout)?)
+}
