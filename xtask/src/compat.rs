@@ -139,6 +139,12 @@ const SUITES: &[Suite] = &[
         "the messaging and event-sourcing examples",
         &["cargo xtask example messaging", "cargo xtask example event-sourcing"],
     ),
+    Suite::new(
+        "packaging",
+        10,
+        "shell completions, man pages, dependency licenses, the systemd unit",
+        &["pytest compat/ottla_compat/packaging -m compat"],
+    ),
     Suite::new("acls", 10, "ACL requests", &["pytest compat/ottla_compat/acls -m compat"]),
     Suite::new(
         "checkers",

@@ -109,6 +109,16 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/cluster_faults -m full"],
     ),
     long(
+        "upgrade",
+        "a rolling upgrade from an earlier version, under load",
+        &["pytest compat/ottla_compat/upgrade -m full"],
+    ),
+    long(
+        "dist",
+        "the release archive, `cargo install`, and the service under a real systemd (needs root)",
+        &["pytest compat/ottla_compat/packaging -m full"],
+    ),
+    long(
         "console",
         "the console's lists with 10,000 groups and 50,000 partitions",
         &["pytest compat/ottla_compat/console -m full"],

@@ -28,6 +28,11 @@ HINTS = {
     "ip": "iproute2 (Debian: apt-get install iproute2)",
     "sudo": "sudo (Debian: apt-get install sudo)",
     "systemctl": "systemd (Debian: apt-get install systemd)",
+    "systemd-analyze": "systemd (Debian: apt-get install systemd)",
+    "zsh": "zsh (Debian: apt-get install zsh)",
+    "fish": "fish (Debian: apt-get install fish)",
+    "man": "man (Debian: apt-get install man-db)",
+    "readelf": "GNU binutils (Debian: apt-get install binutils)",
     "cargo": "the Rust toolchain (https://rustup.rs)",
     "micromamba": "micromamba, which installs programs from conda-forge (https://mamba.readthedocs.io)",
 }
