@@ -3,6 +3,7 @@
 mod acl;
 mod change;
 mod cluster;
+mod config;
 mod connection;
 mod consume;
 mod diagnose;
@@ -28,6 +29,7 @@ use clap::{Args, Parser, Subcommand};
 pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
 pub use self::change::{Confirmation, Mode};
 pub use self::cluster::{ClusterArgs, ClusterCommand, MoveOptions};
+pub use self::config::{ConfigArgs, ConfigCommand};
 pub use self::connection::ClusterOptions;
 pub use self::consume::{ConsumeOptions, Field};
 pub use self::diagnose::DiagnoseOptions;
@@ -47,7 +49,7 @@ pub use self::storage::{FormatOptions, StorageArgs, StorageCommand, StorageInfoO
 pub use self::topic::{TopicArgs, TopicCommand};
 pub use self::txn::{TxnArgs, TxnCommand};
 pub use self::user::{PasswordOptions, UserArgs, UserCommand};
-pub use self::values::{ByteCount, Escaped, InitialController, KeyValue, ReplicaAssignment, Seconds, Start};
+pub use self::values::{ByteCount, Escaped, KeyValue, ReplicaAssignment, Seconds, Start};
 
 /// Apache Kafka's server side in one small binary.
 ///
@@ -106,6 +108,8 @@ pub enum Command {
     Doctor(DoctorOptions),
     /// Generate load, and measure throughput and latency.
     Perf(PerfArgs),
+    /// Check the configuration of a node, and show the source of each value.
+    Config(Box<ConfigArgs>),
     /// Format and inspect data directories.
     Storage(StorageArgs),
     /// Print a script that completes commands and options in a shell.

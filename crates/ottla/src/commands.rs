@@ -4,6 +4,7 @@ pub mod acl;
 pub mod base64;
 pub mod change;
 pub mod cluster;
+pub mod config;
 pub mod connection;
 pub mod consume;
 pub mod diagnose;
@@ -53,6 +54,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Log(args) => log::run(&args),
         Command::Doctor(options) => doctor::run(&options),
         Command::Perf(args) => block_on(perf::run(args)),
+        Command::Config(args) => config::run(*args),
         Command::Storage(args) => storage::run(args),
         Command::Completion(options) => manual::print_completion(&options),
         Command::Man(options) => manual::write_man_pages(&options),

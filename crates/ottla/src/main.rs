@@ -25,25 +25,13 @@ fn main() -> ExitCode {
 }
 
 fn serve(options: ServeOptions) -> anyhow::Result<ExitCode> {
-    let format = match options.log_format {
+    let environment = ottla_server::Environment::of_process();
+    let format = match options.log_format(&environment)? {
         cli::LogFormat::Text => LogFormat::Text,
         cli::LogFormat::Json => LogFormat::Json,
     };
-    logging::init(options.log_level.as_deref(), format)?;
-    let result = ottla_server::run(&ottla_server::Options {
-        config: options.config,
-        data_dir: options.data_dir,
-        listen: options.listen,
-        controller_listen: options.controller_listen,
-        http_listen: options.http_listen,
-        node_id: options.node_id,
-        join: options.join,
-        secure: options.secure,
-        join_file: options.join_file,
-        release_version: options.release_version,
-        set: options.set,
-    });
-    match result {
+    logging::init(options.log_level(&environment).as_deref(), format)?;
+    match ottla_server::run(&options.into_options()) {
         Err(error) if format == LogFormat::Json => {
             logging::log_failure(&error);
             Ok(ExitCode::FAILURE)

@@ -19,7 +19,6 @@
 //! The modules depend on each other in one direction: `runtime` → `inter_broker` → `network` → `security`.
 //! `runtime` also starts `http` → `monitor`, which reads the other threads through `runtime`'s channels.
 
-mod config_providers;
 mod embedded;
 mod http;
 mod inter_broker;
@@ -36,5 +35,5 @@ mod service_manager;
 
 pub use embedded::EmbeddedBroker;
 pub use http::metrics::reference::metrics_reference;
-pub use options::Options;
+pub use options::{Configuration, EffectiveValue, Environment, InitialController, Options, Source, Warning};
 pub use process::run;

@@ -1,24 +1,68 @@
-//! Builds the static configuration from the startup options and a `server.properties` file.
+//! The startup options of a node, and the layers from which its static configuration is built
+//! (docs/decisions/0048).
+//!
+//! | layer, lowest first | module |
+//! |---|---|
+//! | defaults | `configuration` |
+//! | the file of `--config` or `OTTLA_CONFIG` | `settings` |
+//! | `KAFKA_*` and `KAFKA_CFG_*`, then the variables of flags | `variables`, `confluent`, `bitnami`, `flags` |
+//! | flags | `flags`, `listeners` |
+//! | `--set` | `configuration` |
+//!
+//! A configuration whose file or environment sets `process.roles` is a *Kafka configuration*: it gets Kafka's
+//! defaults, and its directories are formatted only with a cluster id. Any other is *partial*: it keeps the
+//! zero-configuration defaults.
+//!
+//! A package, such as the container image, changes the defaults with four variables. Every layer overrides
+//! them, and they never turn a partial configuration into a Kafka configuration:
+//!
+//! * `OTTLA_DEFAULTS`: a properties file with defaults for both kinds, such as `log.dirs`.
+//! * `OTTLA_DEFAULT_LISTEN`: the address of the client listener of a partial configuration without listeners.
+//! * `OTTLA_DEFAULT_ADVERTISE`: the `--advertise` of such a configuration, unless it has `--listen` or
+//!   `--join`.
+//! * `OTTLA_DEFAULT_CLUSTER_ID`: the id with which a Kafka configuration formats empty directories. Unlike
+//!   `CLUSTER_ID`, it accepts directories of any cluster.
+
+mod bitnami;
+mod check;
+mod configuration;
+mod confluent;
+mod environment;
+mod flags;
+mod formatting;
+mod listeners;
+mod providers;
+mod review;
+mod settings;
+mod variable_names;
+mod variables;
 
 use std::path::PathBuf;
 
-use anyhow::{Context, bail};
-use ottla_broker::config::{StaticConfig, properties_text};
+use ottla_broker::config::StaticConfig;
 
-use crate::config_providers;
+pub use self::check::EffectiveValue;
+pub use self::configuration::Configuration;
+pub use self::environment::Environment;
+pub use self::formatting::InitialController;
+pub use self::review::Warning;
+pub use self::settings::Source;
 
 /// The startup options of a broker, which correspond to the flags of `ottla serve`.
 ///
-/// In order of increasing precedence, the configuration consists of the defaults, the file, the other fields
-/// and `set`.
+/// In order of increasing precedence, the configuration consists of the defaults, the file, `environment`,
+/// the other fields and `set`.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// A configuration file with Kafka's keys. Without one, empty directories are formatted automatically.
+    /// A configuration file with Kafka's keys.
     pub config: Option<PathBuf>,
     /// The data directory (`log.dirs`).
     pub data_dir: Option<PathBuf>,
     /// The client listener, as `HOST:PORT`. Port 0 selects a free port.
     pub listen: Option<String>,
+    /// The host, as `HOST` or `HOST:PORT`, under which the listeners are advertised. The port applies to the
+    /// client listener.
+    pub advertise: Option<String>,
     /// The controller listener, as `HOST:PORT`.
     pub controller_listen: Option<String>,
     /// The listener for the console, the metrics and the health probes, as `HOST:PORT`
@@ -26,6 +70,9 @@ pub struct Options {
     pub http_listen: Option<String>,
     /// The node id (`node.id`).
     pub node_id: Option<i32>,
+    /// The cluster id with which empty directories are formatted. Directories of another cluster are
+    /// rejected.
+    pub cluster_id: Option<String>,
     /// The seeds through which the node finds or forms its cluster: a comma-separated list of `HOST:PORT`.
     pub join: Option<String>,
     /// Whether a new node secures itself with TLS, SCRAM and ACLs. A node that forms a cluster writes the
@@ -38,97 +85,18 @@ pub struct Options {
     pub release_version: Option<String>,
     /// Additional configs, as `key=value`.
     pub set: Vec<String>,
+    /// The environment variables to read. It is empty by default, so that an embedded broker does not depend
+    /// on the variables of its process.
+    pub environment: Environment,
 }
-
-/// The configuration without a file: a combined broker and controller, whose default replication factor is
-/// limited by the number of nodes.
-const DEFAULTS: [(&str, &str); 8] = [
-    ("process.roles", "broker,controller"),
-    ("node.id", "1"),
-    ("controller.listener.names", "CONTROLLER"),
-    ("log.dirs", "ottla-data"),
-    ("ottla.replication.factor.max", "3"),
-    ("transaction.state.log.min.isr", "1"),
-    ("share.coordinator.state.topic.min.isr", "1"),
-    ("group.initial.rebalance.delay.ms", "0"),
-];
-const LISTEN: &str = "localhost:9092";
 
 impl Options {
-    /// Returns the static configuration, with its placeholders resolved and every key validated. Unknown keys
-    /// produce a warning.
+    /// Returns the static configuration, and logs its warnings.
     ///
-    /// Errors: the file cannot be read or parsed, a placeholder cannot be resolved, or a value is invalid.
+    /// Errors: those of [`Configuration::load`].
     pub fn into_config(self) -> anyhow::Result<StaticConfig> {
-        let mut config = match &self.config {
-            None => StaticConfig::from_iter(DEFAULTS),
-            Some(path) => {
-                let text = std::fs::read(path)
-                    .map(properties_text)
-                    .with_context(|| format!("cannot read configuration file {}", path.display()))?;
-                StaticConfig::from_properties(&text)
-                    .with_context(|| format!("cannot parse configuration file {}", path.display()))?
-            }
-        };
-        self.set_listeners(&mut config);
-        if let Some(dir) = self.data_dir {
-            config.set("log.dirs", dir.display().to_string());
-        }
-        if let Some(address) = self.http_listen {
-            config.set("ottla.http.listener", address);
-        }
-        if let Some(id) = self.node_id {
-            config.set("node.id", id.to_string());
-        }
-        for item in &self.set {
-            let Some((key, value)) = item.split_once('=') else {
-                bail!("--set takes key=value, not `{item}`");
-            };
-            config.set(key.trim(), value.trim());
-        }
-        config_providers::resolve(&mut config, |name| std::env::var(name).ok())?;
-        for key in config.check()? {
-            tracing::warn!(key, "unknown configuration key: it has no effect");
-        }
-        Ok(config)
+        let configuration = Configuration::load(&self)?;
+        configuration.log_warnings();
+        Ok(configuration.static_config())
     }
-
-    /// Returns `true` if the options set the node id explicitly.
-    pub(crate) fn is_node_id_set(&self) -> bool {
-        self.node_id.is_some() || self.is_set("node.id")
-    }
-
-    /// Returns `true` if `set` contains `key`.
-    pub(crate) fn is_set(&self, key: &str) -> bool {
-        self.set.iter().filter_map(|item| item.split_once('=')).any(|(name, _)| name.trim() == key)
-    }
-
-    /// Returns the addresses for clients, for controllers, and for other brokers in secure mode.
-    pub(crate) fn listen_addresses(&self) -> [String; 3] {
-        let listen = self.listen.as_deref().unwrap_or(LISTEN);
-        let controller = self.controller_listen.clone().unwrap_or_else(|| next_address(listen));
-        let internal = next_address(&controller);
-        [listen.to_owned(), controller, internal]
-    }
-
-    fn set_listeners(&self, config: &mut StaticConfig) {
-        let is_given = self.listen.is_some() || self.controller_listen.is_some();
-        if self.config.is_some() && !is_given {
-            return;
-        }
-        let [listen, controller, _] = self.listen_addresses();
-        config.set("listeners", format!("PLAINTEXT://{listen},CONTROLLER://{controller}"));
-    }
-}
-
-/// Returns `listen` with the next port, which is the controller's in Kafka's example configurations.
-fn next_address(listen: &str) -> String {
-    let (host, port) = listen.rsplit_once(':').unwrap_or((listen, "9092"));
-    let port = match port.parse::<u16>() {
-        Ok(0) => 0,
-        Ok(port) => port.wrapping_add(1),
-        // The validation of `listeners` reports the invalid port later.
-        Err(_) => 9093,
-    };
-    format!("{host}:{port}")
 }

@@ -25,7 +25,6 @@ use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
 
 use crate::http::configured_hosts;
 use crate::network::endpoints::host_name;
-use crate::options::Options;
 use authority::{Authority, NODE_NAME};
 
 /// The CA's certificate, for trust stores.
@@ -35,8 +34,10 @@ const JOIN_FILE: &str = "ottla-join.pem";
 /// The node's key and certificate.
 const NODE_FILE: &str = "ottla-node.pem";
 
-const CLIENT_LISTENER: &str = "CLIENT";
-const INTERNAL_LISTENER: &str = "INTERNAL";
+/// The listener for clients.
+pub(crate) const CLIENT_LISTENER: &str = "CLIENT";
+/// The listener for other brokers.
+pub(crate) const INTERNAL_LISTENER: &str = "INTERNAL";
 
 /// The secure mode of one node.
 pub(crate) struct SecureMode {
@@ -48,28 +49,37 @@ pub(crate) struct SecureMode {
     is_new: bool,
 }
 
+/// The options that decide whether a node runs in secure mode.
+pub(crate) struct SecureOptions {
+    pub secure: bool,
+    pub join_file: Option<PathBuf>,
+    pub has_seeds: bool,
+    /// `true` if the file or the environment sets `process.roles`. Such a configuration is never completed.
+    pub is_kafka_configuration: bool,
+}
+
 impl SecureMode {
-    /// Completes `config` if the options or the node's directory select the secure mode. Keys that are set
-    /// are kept. Nothing is written.
+    /// Returns the secure mode if the options or the node's directory select it. Nothing is written.
     ///
     /// Errors: the options contradict the state of the directory.
-    pub(crate) fn configure(options: &Options, config: &mut StaticConfig) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn detect(options: SecureOptions, config: &StaticConfig) -> anyhow::Result<Option<Self>> {
         let is_requested = options.secure || options.join_file.is_some();
         let dirs = log_dirs(config);
         let has = |dir: &PathBuf, names: [&str; 2]| names.iter().any(|name| dir.join(name).exists());
         let secured = dirs.iter().find(|dir| has(dir, [NODE_FILE, JOIN_FILE]));
         let used = dirs.iter().find(|dir| has(dir, [META_PROPERTIES, CLUSTER_METADATA_DIR]));
-        if options.config.is_some() {
+        if options.is_kafka_configuration {
             ensure!(
                 !is_requested,
-                "--secure cannot be combined with --config; use --set for further configs"
+                "--secure cannot be combined with a configuration that sets process.roles: remove that key, \
+                 or configure TLS and SASL listeners instead"
             );
             let has_authorizer =
                 config.get("authorizer.class.name").is_some_and(|name| !name.trim().is_empty());
             if let Some(dir) = secured.filter(|_| !has_authorizer) {
                 bail!(
-                    "{} was created with --secure, and the configuration file would open it to every client: \
-                     start without --config, or set authorizer.class.name and secure listeners",
+                    "{} was created with --secure, and this configuration would open it to every client: \
+                     remove process.roles, or set authorizer.class.name and secure listeners",
                     dir.display()
                 );
             }
@@ -85,27 +95,15 @@ impl SecureMode {
                 dir.display()
             ),
         };
-        let mode = Self {
-            dir: dir.clone(),
-            join_file: options.join_file.clone(),
-            has_seeds: options.join.is_some(),
-            is_new: used.is_none(),
-        };
-        if !options.is_set("listeners") {
-            let [client, controller, internal] = options.listen_addresses();
-            let listeners = format!(
-                "{CLIENT_LISTENER}://{client},CONTROLLER://{controller},{INTERNAL_LISTENER}://{internal}"
-            );
-            config.set("listeners", listeners);
-        }
-        mode.set_defaults(config);
-        Ok(Some(mode))
+        let SecureOptions { join_file, has_seeds, .. } = options;
+        Ok(Some(Self { dir: dir.clone(), join_file, has_seeds, is_new: used.is_none() }))
     }
 
-    fn set_defaults(&self, config: &mut StaticConfig) {
+    /// Returns the configs of the mode, for the keys that the operator has not set.
+    pub(crate) fn defaults(&self) -> [(&'static str, String); 13] {
         let path = |name| self.dir.join(name).display().to_string();
         let scram = format!("{SCRAM_MODULE} required;");
-        for (key, value) in [
+        [
             ("listener.security.protocol.map", "CLIENT:SASL_SSL,CONTROLLER:SSL,INTERNAL:SSL"),
             ("inter.broker.listener.name", INTERNAL_LISTENER),
             ("ssl.keystore.type", "PEM"),
@@ -119,14 +117,21 @@ impl SecureMode {
             ("listener.name.client.scram-sha-256.sasl.jaas.config", &scram),
             ("authorizer.class.name", STANDARD_AUTHORIZER),
             ("super.users", &format!("User:{}", admin::NAME)),
-        ] {
-            if config.get(key).is_none() {
-                config.set(key, value);
-            }
-        }
-        complete_advertised_listeners(config);
-        let super_users = format!("{};User:CN={NODE_NAME}", config.get("super.users").unwrap_or_default());
-        config.set("super.users", super_users);
+        ]
+        .map(|(key, value)| (key, value.to_owned()))
+    }
+
+    /// Returns the principal of all nodes, which must be a super user.
+    pub(crate) fn node_principal() -> String {
+        format!("User:CN={NODE_NAME}")
+    }
+
+    /// Returns `true` if the node has its certificate, or `false` if [`Self::prepare_files`] will issue the
+    /// first one. Nothing is written.
+    ///
+    /// Errors: the join file is missing or belongs to another cluster.
+    pub(crate) fn check_files(&self) -> anyhow::Result<bool> {
+        Ok(self.authority()?.is_none() || self.dir.join(NODE_FILE).exists())
     }
 
     /// Creates or loads the CA, and issues a certificate for the names that `config` advertises. This happens
@@ -179,22 +184,6 @@ impl SecureMode {
             ),
         }
     }
-}
-
-/// Advertises the listeners for other nodes under the clients' host name, if only that one is set.
-fn complete_advertised_listeners(config: &mut StaticConfig) {
-    let Some(advertised) = config.get("advertised.listeners").filter(|list| !list.contains(',')) else {
-        return;
-    };
-    let client = advertised.split_once("://").and_then(|(_, address)| address.rsplit_once(':'));
-    let Some((host, _)) = client else { return };
-    let others = config.get("listeners").unwrap_or_default().split(',').filter_map(|listener| {
-        let (name, address) =
-            listener.trim().split_once("://").filter(|(name, _)| *name != CLIENT_LISTENER)?;
-        Some(format!(",{name}://{host}:{}", address.rsplit_once(':')?.1))
-    });
-    let completed = advertised.to_owned() + &others.collect::<String>();
-    config.set("advertised.listeners", completed);
 }
 
 /// Returns `None` if the file does not exist.

@@ -30,17 +30,21 @@ pub(crate) struct NodeSecurity {
 }
 
 impl NodeSecurity {
-    /// Loads the credentials of all listeners.
+    /// Loads the credentials of all listeners. `jvm` holds the `-D` properties of `KAFKA_OPTS`.
     ///
     /// Errors: a security config is invalid, or a file that it names cannot be loaded.
-    pub(crate) fn new(config: &BrokerConfig, layers: &ConfigLayers) -> anyhow::Result<Arc<Self>> {
+    pub(crate) fn new(
+        config: &BrokerConfig,
+        layers: &ConfigLayers,
+        jvm: &BTreeMap<String, String>,
+    ) -> anyhow::Result<Arc<Self>> {
         let protocols = support::listener_protocols(layers)?;
         let is_sasl = |listener: &str| protocols.get(listener).copied().is_some_and(uses_sasl);
         Ok(Arc::new(Self {
             outbound: outbound_listeners(config).cloned().collect(),
             tls: NodeTls::load(layers)?,
-            sasl: NodeSasl::load(config, layers.static_config())?,
-            logins: sasl::outbound::resolve(layers.static_config(), config, is_sasl)?,
+            sasl: NodeSasl::load(config, layers.static_config(), jvm)?,
+            logins: sasl::outbound::resolve(layers.static_config(), config, jvm, is_sasl)?,
             protocols,
         }))
     }

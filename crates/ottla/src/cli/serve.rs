@@ -2,17 +2,22 @@
 
 use std::path::PathBuf;
 
+use anyhow::anyhow;
 use clap::{Args, ValueEnum, ValueHint};
+use ottla_server::{Environment, Options};
 
 /// Options of `ottla serve`.
 #[derive(Clone, Debug, Default, Args)]
 #[command(after_help = "\
-Precedence, from lowest to highest: Kafka's defaults, the config file, the options above, --set.
+Precedence, from lowest to highest: the defaults, the config file, the environment, the options above, --set.
+KAFKA_LOG_RETENTION_HOURS or KAFKA_CFG_LOG_RETENTION_HOURS sets log.retention.hours, and so on. OTTLA_LISTEN
+stands for --listen, and so on. `ottla config check` shows the result.
 
 Examples:
   ottla serve
   ottla serve --data-dir /var/lib/ottla --listen 0.0.0.0:9092 --set log.retention.hours=48
   ottla serve --listen 0.0.0.0:9092 --join node-1:9092,node-2:9092,node-3:9092
+  ottla serve --listen 0.0.0.0:9092 --advertise kafka.example.com
   ottla serve --secure --listen node-1:9092
   ottla serve --secure --listen node-2:9092 --join node-1:9094 --join-file ottla-join.pem
   ottla serve --config server.properties")]
@@ -23,6 +28,10 @@ pub struct ServeOptions {
     /// Address that clients connect to; port 0 selects a free port [default: localhost:9092]
     #[arg(long, short = 'l', value_name = "HOST:PORT")]
     pub listen: Option<String>,
+    /// Host name under which clients and other nodes reach this node, and optionally the port for clients
+    /// [default: the host of --listen, or this machine's name if that is 0.0.0.0]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub advertise: Option<String>,
     /// Address that other controllers and brokers connect to
     #[arg(long, value_name = "HOST:PORT")]
     pub controller_listen: Option<String>,
@@ -33,22 +42,26 @@ pub struct ServeOptions {
     /// ID of this node in its cluster [default: 1, or the next free ID with --join]
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
+    /// Format empty directories with this cluster ID, and reject those of another cluster; also CLUSTER_ID
+    #[arg(long, value_name = "ID")]
+    pub cluster_id: Option<String>,
     /// Join the cluster of these seed nodes; if all of them are new, they form a cluster. The list may
     /// include this node. A secured seed is named by its inter-broker listener
-    #[arg(long, short = 'j', value_name = "HOST:PORT,...", conflicts_with = "config")]
+    #[arg(long, short = 'j', value_name = "HOST:PORT,...")]
     pub join: Option<String>,
     /// On an empty directory: require TLS, a password and ACLs, and create a CA and an admin user. The node
     /// then stays secure. Other nodes connect to the two ports after the clients' port
-    #[arg(long, conflicts_with = "config")]
+    #[arg(long)]
     pub secure: bool,
     /// A copy of ottla-join.pem from a node of the secure cluster to join; implies --secure
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, requires = "join")]
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub join_file: Option<PathBuf>,
     /// Kafka release that selects the feature levels of a new cluster, such as 4.4; `ottla cluster upgrade`
     /// changes those of an existing one [default: 4.3]
     #[arg(long, short = 'r', value_name = "VERSION")]
     pub release_version: Option<String>,
-    /// A server.properties file with Kafka's config keys
+    /// A server.properties file with Kafka's config keys. Unless it sets process.roles, the defaults of
+    /// `ottla serve` still apply
     #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
     /// Set a config, such as log.retention.hours=48; repeatable
@@ -58,9 +71,52 @@ pub struct ServeOptions {
     #[arg(long, value_name = "LEVEL", ignore_case = true)]
     #[arg(value_parser = ["error", "warn", "info", "debug", "trace"])]
     pub log_level: Option<String>,
-    /// Format of the lines on standard error
-    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text)]
-    pub log_format: LogFormat,
+    /// Format of the lines on standard error [default: text]
+    #[arg(long, value_name = "FORMAT", value_enum)]
+    pub log_format: Option<LogFormat>,
+}
+
+impl ServeOptions {
+    /// Returns the options of the node, with the environment of this process.
+    pub fn into_options(self) -> Options {
+        Options {
+            config: self.config,
+            data_dir: self.data_dir,
+            listen: self.listen,
+            advertise: self.advertise,
+            controller_listen: self.controller_listen,
+            http_listen: self.http_listen,
+            node_id: self.node_id,
+            cluster_id: self.cluster_id,
+            join: self.join,
+            secure: self.secure,
+            join_file: self.join_file,
+            release_version: self.release_version,
+            set: self.set,
+            environment: Environment::of_process(),
+        }
+    }
+
+    /// Returns the format of `--log-format` or `OTTLA_LOG_FORMAT`. Errors: the variable is invalid.
+    pub fn log_format(&self, environment: &Environment) -> anyhow::Result<LogFormat> {
+        match (self.log_format, environment.get("OTTLA_LOG_FORMAT")) {
+            (None, Some(name)) => LogFormat::from_str(name, true)
+                .map_err(|_| anyhow!("OTTLA_LOG_FORMAT must be text or json, not `{name}`")),
+            (format, _) => Ok(format.unwrap_or_default()),
+        }
+    }
+
+    /// Returns the level of `--log-level`, or that of Kafka's images if `OTTLA_LOG` is not set either.
+    pub fn log_level(&self, environment: &Environment) -> Option<String> {
+        let log4j = environment.get("KAFKA_LOG4J_ROOT_LOGLEVEL").map(str::to_lowercase);
+        let log4j = log4j.filter(|_| environment.get("OTTLA_LOG").is_none());
+        self.log_level.clone().or_else(|| match log4j?.as_str() {
+            "fatal" => Some("error".to_owned()),
+            "all" => Some("trace".to_owned()),
+            level @ ("off" | "error" | "warn" | "info" | "debug" | "trace") => Some(level.to_owned()),
+            _ => None,
+        })
+    }
 }
 
 /// The format of a node's log.

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueHint};
+use ottla_server::InitialController;
 
-use super::{InitialController, KeyValue, OutputOptions};
+use super::{KeyValue, OutputOptions};
 
 /// Arguments of `ottla storage`.
 #[derive(Debug, Args)]
@@ -18,6 +19,8 @@ pub struct StorageArgs {
 #[derive(Debug, Subcommand)]
 pub enum StorageCommand {
     /// Format the data directories of a new node.
+    ///
+    /// Reads the same environment variables as `ottla serve`.
     #[command(after_help = "\
 Examples:
   ottla storage format --cluster-id $(ottla storage random-uuid) --standalone --data-dir /var/lib/ottla
@@ -32,9 +35,9 @@ Examples:
 /// Options of `ottla storage format`, which match those of `kafka-storage format`.
 #[derive(Clone, Debug, Args)]
 pub struct FormatOptions {
-    /// Cluster ID, the same on all nodes
-    #[arg(long, short = 't', value_name = "UUID")]
-    pub cluster_id: String,
+    /// Cluster ID, the same on all nodes [default: CLUSTER_ID or KAFKA_CLUSTER_ID]
+    #[arg(long, short = 't', value_name = "ID")]
+    pub cluster_id: Option<String>,
     /// A server.properties file with Kafka's config keys
     #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,

@@ -8,22 +8,19 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
-use ottla_broker::config::{BrokerConfig, ConfigLayers};
-use ottla_broker::node::format::{
-    self, InitialQuorum, MetadataVersion, ReplicaKey, StorageInfo, VoterEndpoint,
-};
+use ottla_broker::config::BrokerConfig;
+use ottla_broker::node::format::{self, InitialQuorum, MetadataVersion, StorageInfo};
 use ottla_broker::security::scram::{ScramArgumentError, credential_of_argument};
-use ottla_client::{Address, Timestamp};
+use ottla_client::Timestamp;
 use ottla_protocol::random::SecretRandom;
-use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
+use ottla_protocol::types::Uuid;
+use ottla_server::{Configuration, Environment, InitialController, Options};
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 use serde_json::json;
 
 use super::output::print_json;
-use crate::cli::{
-    FormatOptions, InitialController, KeyValue, StorageArgs, StorageCommand, StorageInfoOptions,
-};
+use crate::cli::{FormatOptions, KeyValue, StorageArgs, StorageCommand, StorageInfoOptions};
 
 /// Runs `ottla storage`.
 pub fn run(args: StorageArgs) -> anyhow::Result<ExitCode> {
@@ -38,9 +35,20 @@ pub fn run(args: StorageArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
-    let cluster_id: Uuid = options.cluster_id.parse().context("--cluster-id")?;
-    let release = options.release_version.as_deref().unwrap_or(MetadataVersion::DEFAULT.name());
-    let metadata_version = release.parse().context("--release-version")?;
+    let configuration = load(Options {
+        config: options.config,
+        data_dir: options.data_dir,
+        node_id: options.node_id,
+        cluster_id: options.cluster_id,
+        release_version: options.release_version,
+        set: options.set,
+        ..Options::default()
+    })?;
+    let config = configuration.resolve()?;
+    let cluster_id = configuration.cluster_id().context(
+        "the cluster id is missing: add --cluster-id ID, or set CLUSTER_ID. `ottla storage random-uuid` \
+         prints one for a new cluster",
+    )?;
     let features = options.feature.iter().map(level).collect::<anyhow::Result<BTreeMap<String, i16>>>()?;
     let mut salts = SecretRandom::new(random_bytes()?);
     let credential = |argument: &String| match credential_of_argument(argument, None, &mut salts) {
@@ -51,26 +59,20 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
         }
         parsed => parsed.context("--add-scram"),
     };
-    let scram_credentials = options.add_scram.iter().map(credential).collect::<anyhow::Result<_>>()?;
+    let mut scram_credentials = configuration.scram_credentials()?;
+    scram_credentials.extend(options.add_scram.iter().map(credential).collect::<anyhow::Result<Vec<_>>>()?);
     let quorum_options = QuorumOptions {
         standalone: options.standalone,
         joins_others: options.no_initial_controllers,
         controllers: options.initial_controllers,
     };
-    let config = resolve(ottla_server::Options {
-        config: options.config,
-        data_dir: options.data_dir,
-        node_id: options.node_id,
-        set: options.set,
-        ..Default::default()
-    })?;
-    let quorum = quorum_options.quorum(&config)?;
+    let quorum = quorum_options.quorum(&config, configuration.initial_controllers())?;
     let options = format::FormatOptions {
-        cluster_id: Some(cluster_id.to_string()),
+        cluster_id: Some(cluster_id.to_owned()),
         node_id: config.node.id,
         log_dirs: config.node.log_dirs.iter().map(PathBuf::from).collect(),
         metadata_log_dir: PathBuf::from(&config.node.metadata_log_dir),
-        metadata_version,
+        metadata_version: configuration.release_version().unwrap_or(MetadataVersion::DEFAULT),
         features,
         quorum,
         scram_credentials,
@@ -92,8 +94,16 @@ struct QuorumOptions {
 }
 
 impl QuorumOptions {
-    fn quorum(self, config: &BrokerConfig) -> anyhow::Result<InitialQuorum> {
+    /// `of_environment` holds the voters that apply if no option is given.
+    fn quorum(
+        self,
+        config: &BrokerConfig,
+        of_environment: &[InitialController],
+    ) -> anyhow::Result<InitialQuorum> {
         let is_specified = self.standalone || self.joins_others || !self.controllers.is_empty();
+        if !is_specified && config.node.roles.controller && !of_environment.is_empty() {
+            return Ok(InitialController::quorum(of_environment, config));
+        }
         if !config.quorum.voters.is_empty() {
             if is_specified {
                 bail!(
@@ -106,17 +116,11 @@ impl QuorumOptions {
             bail!("an initial controller must have the controller role in process.roles");
         }
         if self.standalone {
-            return Ok(InitialQuorum::Standalone(own_endpoint(config)?));
+            let endpoint = Configuration::controller_endpoint(config);
+            return endpoint.map(InitialQuorum::Standalone).context("this node has no controller listener");
         }
         if !self.controllers.is_empty() {
-            let listener = own_endpoint(config)?.listener;
-            let voter = |controller: InitialController| {
-                let directory_id = Some(DirectoryId(controller.directory_id));
-                let key = ReplicaKey { id: BrokerId(controller.id), directory_id };
-                let Address { host, port } = controller.address;
-                (key, VoterEndpoint { listener: listener.clone(), host, port })
-            };
-            return Ok(InitialQuorum::Controllers(self.controllers.into_iter().map(voter).collect()));
+            return Ok(InitialController::quorum(&self.controllers, config));
         }
         if self.joins_others {
             return Ok(InitialQuorum::Unknown);
@@ -131,22 +135,9 @@ impl QuorumOptions {
     }
 }
 
-/// Returns the endpoint of this node's controller listener.
-fn own_endpoint(config: &BrokerConfig) -> anyhow::Result<VoterEndpoint> {
-    let node = &config.node;
-    let is_controllers = |name: &str| node.controller_listener_names.iter().any(|known| known == name);
-    let listeners = node.advertised_listeners.iter().chain(&node.listeners);
-    let listener = listeners.into_iter().find(|listener| is_controllers(&listener.name));
-    let listener = listener.context("listeners has none of controller.listener.names")?;
-    Ok(VoterEndpoint { listener: listener.name.clone(), host: listener.host.clone(), port: listener.port })
-}
-
 fn info(options: StorageInfoOptions) -> anyhow::Result<ExitCode> {
-    let config = resolve(ottla_server::Options {
-        config: options.config,
-        data_dir: options.data_dir,
-        ..Default::default()
-    })?;
+    let config = load(Options { config: options.config, data_dir: options.data_dir, ..Options::default() })?
+        .resolve()?;
     let dirs = config.node.log_dirs.iter().chain([&config.node.metadata_log_dir]).map(PathBuf::from);
     let info = format::info(&PosixDisk, &dirs.collect::<Vec<_>>());
     if options.output.json {
@@ -169,9 +160,9 @@ fn info_json(info: &StorageInfo) -> serde_json::Value {
     json!({ "directories": info.directories, "metadata": metadata, "problems": info.problems })
 }
 
-fn resolve(options: ottla_server::Options) -> anyhow::Result<BrokerConfig> {
-    let config = Arc::new(options.into_config()?);
-    Ok(BrokerConfig::resolve(&ConfigLayers::of_static(config))?)
+/// Builds the configuration that `ottla serve` would use with the same options and environment.
+fn load(options: Options) -> anyhow::Result<Configuration> {
+    Configuration::load(&Options { environment: Environment::of_process(), ..options })
 }
 
 fn level(feature: &KeyValue) -> anyhow::Result<(String, i16)> {

@@ -56,9 +56,7 @@ impl HttpListener {
     /// Errors: the address is malformed or cannot be bound.
     pub fn bind(config: &BrokerConfig, security: &Arc<NodeSecurity>) -> anyhow::Result<Option<Self>> {
         let Some(text) = &config.monitor.listener else { return Ok(None) };
-        let (host, port) = parse(text).with_context(|| {
-            format!("ottla.http.listener (--http-listen) must be HOST:PORT or empty, not `{text}`")
-        })?;
+        let (host, port) = Self::parse_address(text)?;
         let mut bound = bind_host(host, port, BACKLOG);
         for _ in 0..FALLBACK_ATTEMPTS {
             if (config.monitor.is_default_listener || port == 0) && bound.as_ref().is_err_and(is_in_use) {
@@ -72,6 +70,13 @@ impl HttpListener {
         let policies = Arc::new(Policies::new(config, Arc::clone(security)));
         let endpoint = HttpEndpoint { address, is_loopback: sockets.iter().all(is_local), policies };
         Ok(Some(Self { endpoint, sockets }))
+    }
+
+    /// Returns the host and the port of a value of `ottla.http.listener`. Errors: it is malformed.
+    pub fn parse_address(text: &str) -> anyhow::Result<(&str, u16)> {
+        parse(text).with_context(|| {
+            format!("ottla.http.listener (--http-listen) must be HOST:PORT or empty, not `{text}`")
+        })
     }
 }
 

@@ -53,8 +53,10 @@ const TARGET_VOTER_COUNT: usize = 3;
 
 /// The node that is started with `--join`.
 pub(crate) struct LocalNode<'a> {
-    /// `node.id`, if the command line sets it.
+    /// `node.id`, if the operator has set it.
     pub(crate) node_id: Option<BrokerId>,
+    /// The id that the cluster must have, if the operator has set one.
+    pub(crate) cluster_id: Option<&'a str>,
     /// The bound client listeners.
     pub(crate) bound: &'a [BoundListener],
     pub(crate) security: &'a NodeSecurity,
@@ -208,6 +210,10 @@ impl Joiner<'_> {
         loop {
             self.responder.cluster_id.take();
             let Some(running) = self.find_cluster(config).await? else { return Ok(()) };
+            if let Some(id) = self.local.cluster_id.filter(|id| *id != running.cluster_id) {
+                let RunningCluster { source, cluster_id, .. } = running;
+                bail!("{source} belongs to the cluster {cluster_id}, but the configured cluster id is {id}");
+            }
             self.responder.cluster_id.replace(running.cluster_id.clone());
             check_reachable(self.local, &running)?;
             match self.try_join(&running, config).await? {
@@ -407,7 +413,7 @@ fn check_reachable(local: &LocalNode<'_>, running: &RunningCluster) -> anyhow::R
     let controller_host = &running.active_controller.host;
     match find_unreachable_host(own.map(|listener| &*listener.host), controller_host, &host_name()) {
         Some(host) => bail!(
-            "the cluster's nodes are on other machines ({controller_host}), and cannot reach this one as {host}: use --listen HOST:PORT"
+            "the cluster's nodes are on other machines ({controller_host}), and cannot reach this one as {host}: use --listen HOST:PORT, or --advertise HOST"
         ),
         None => Ok(()),
     }

@@ -8,11 +8,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
-use ottla_broker::config::{BrokerConfig, ConfigLayers, StaticConfig, check_startup, support, validate};
-use ottla_broker::image::ConfigResourceType;
-use ottla_broker::node::{AutoFormat, Node, NodeInput, NodeSetup};
-use ottla_client::Address;
+use anyhow::{anyhow, bail};
+use ottla_broker::config::{BrokerConfig, ConfigLayers, check_startup};
+use ottla_broker::node::{Node, NodeInput, NodeSetup};
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 use tokio::runtime::{EnterGuard, Runtime};
@@ -31,8 +29,7 @@ use crate::logging;
 use crate::network::acceptor::Acceptors;
 use crate::network::broker_listeners::BrokerListeners;
 use crate::network::endpoints::Listeners;
-use crate::options::Options;
-use crate::secure_mode::SecureMode;
+use crate::options::{Configuration, Options};
 use crate::security::NodeSecurity;
 use crate::seed::random_seed;
 use crate::service_manager;
@@ -73,21 +70,19 @@ impl Supervisor {
     /// and starts its threads.
     pub(crate) fn start(options: &Options, default_http: DefaultHttp) -> anyhow::Result<Self> {
         let clock = Clock::start();
-        let is_auto = options.config.is_none();
         let disk: Arc<dyn Disk> = Arc::new(PosixDisk);
-        let seeds = options.join.as_deref().map(Address::parse_list).transpose().context("invalid --join")?;
-        let release_version = options.release_version.as_deref().map(str::parse);
-        let release_version = release_version.transpose().context("invalid --release-version")?;
-        let is_node_id_set = options.is_node_id_set();
-        let mut static_config = options.clone().into_config()?;
-        let secure_mode = SecureMode::configure(options, &mut static_config)?;
-        check_config(&static_config)?;
+        let configuration = Configuration::load(options)?;
+        configuration.log_warnings();
+        let Configuration { seeds, secure_mode, release_version, .. } = &configuration;
+        let mut static_config = configuration.static_config();
         let layers = ConfigLayers::of_static(Arc::new(static_config.clone()));
+        check_startup(&layers)?;
         let mut config = BrokerConfig::resolve(&layers)?;
-        if let Some(mode) = &secure_mode {
+        configuration.check_directories(&config)?;
+        if let Some(mode) = secure_mode {
             mode.prepare_files(&config)?;
         }
-        let security = NodeSecurity::new(&config, &layers)?;
+        let security = NodeSecurity::new(&config, &layers, &configuration.jvm_properties)?;
         let listeners = Listeners::bind(&config)?;
         listeners.warn_if_exposed(&security.tls);
         let http_listener = match default_http {
@@ -98,14 +93,15 @@ impl Supervisor {
         let monitor_thread = MonitorThread::start(http_listener)?;
         if let Some(seeds) = seeds {
             let local = join::LocalNode {
-                node_id: is_node_id_set.then_some(config.node.id),
+                node_id: configuration.is_node_id_set().then_some(config.node.id),
+                cluster_id: configuration.cluster_id(),
                 bound: &listeners.clients,
                 security: &security,
                 listeners: listeners.advertised(&config),
                 controller_listeners: &listeners.advertised_controllers,
                 disk: &disk,
             };
-            join::join(&seeds, &mut static_config, &local)?;
+            join::join(seeds, &mut static_config, &local)?;
             config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
         }
         let static_config = Arc::new(static_config);
@@ -113,18 +109,18 @@ impl Supervisor {
         let shard_count = if config.node.roles.broker { threads::shard_count(&config, limits) } else { 0 };
         let descriptors = Descriptors::of_process(&config, shard_count)?;
         disk.files().set_limit(descriptors.log_files);
-        let admin = secure_mode.map(|mode| mode.create_admin(&listeners.advertised(&config))).transpose()?;
-        let (credential, instructions) = admin.flatten().map(|it| (it.credential, it.instructions)).unzip();
-        let auto_format =
-            AutoFormat::Always { cluster_id: None, scram_credentials: Vec::from_iter(credential) };
+        let admin = secure_mode.as_ref().map(|mode| mode.create_admin(&listeners.advertised(&config)));
+        let (credential, instructions) =
+            admin.transpose()?.flatten().map(|it| (it.credential, it.instructions)).unzip();
+        let auto_format = configuration.prepare_directories(&disk, &config, credential, clock.now().wall)?;
         let setup = NodeSetup {
             static_config: Arc::clone(&static_config),
             advertised_listeners: listeners.advertised(&config),
             controller_listeners: listeners.advertised_controllers.clone(),
             shard_count,
             process_memory: limits.memory,
-            auto_format: if is_auto { auto_format } else { AutoFormat::Never },
-            release_version,
+            auto_format,
+            release_version: *release_version,
         };
         let booted = Node::boot(Arc::clone(&disk), &setup, clock.now(), random_seed()?)?;
         log_start(&config, &booted.cluster_id, &listeners, shard_count);
@@ -180,23 +176,6 @@ impl Supervisor {
         tracing::info!(uptime_s = Duration::from_nanos(clock.monotonic().0).as_secs(), "node stopped");
         Ok(())
     }
-}
-
-/// Rejects configs that Ottla cannot honor before anything is created or bound, and warns about ignored ones.
-fn check_config(config: &StaticConfig) -> anyhow::Result<()> {
-    let layers = ConfigLayers::of_static(Arc::new(config.clone()));
-    check_startup(&layers)?;
-    // `Options::into_config` has already warned about unknown keys.
-    let unknown = config.check()?;
-    for (key, value) in config.iter().filter(|(key, _)| !unknown.contains(key)) {
-        if let Some(reason) = support::why_ignored(ConfigResourceType::Broker, key, value) {
-            tracing::warn!(key, reason, "configuration key has no effect");
-        }
-    }
-    for rule in validate::broker_warnings(&layers) {
-        tracing::warn!(rule, "Apache Kafka would reject this configuration");
-    }
-    Ok(())
 }
 
 fn log_start(config: &BrokerConfig, cluster_id: &str, listeners: &Listeners, shard_count: u16) {

@@ -17,7 +17,7 @@ use ottla_security::{Config, Configs};
 
 #[cfg(feature = "gssapi")]
 mod gssapi;
-pub(crate) mod jaas;
+mod jaas;
 mod jwks;
 mod jwt;
 pub(super) mod outbound;
@@ -41,9 +41,13 @@ impl NodeSasl {
     ///
     /// Errors: a config is missing or unsupported, or a file or URL cannot be read. The message names the
     /// key.
-    pub(crate) fn load(config: &BrokerConfig, static_config: &StaticConfig) -> anyhow::Result<Self> {
+    pub(crate) fn load(
+        config: &BrokerConfig,
+        static_config: &StaticConfig,
+        jvm: &BTreeMap<String, String>,
+    ) -> anyhow::Result<Self> {
         let listeners = config.node.listeners.iter().filter(|listener| uses_sasl(listener.security_protocol));
-        let resolved = listeners.map(|it| Ok((it.name.clone(), resolve(static_config, &it.name)?)));
+        let resolved = listeners.map(|it| Ok((it.name.clone(), resolve(static_config, jvm, &it.name)?)));
         resolved.collect::<anyhow::Result<_>>().map(Self)
     }
 
@@ -59,8 +63,12 @@ impl fmt::Debug for NodeSasl {
     }
 }
 
-fn resolve(config: &StaticConfig, name: &str) -> anyhow::Result<Arc<SaslListener>> {
-    let configs = SaslConfigs { config, listener: name, mechanism: None };
+fn resolve(
+    config: &StaticConfig,
+    jvm: &BTreeMap<String, String>,
+    name: &str,
+) -> anyhow::Result<Arc<SaslListener>> {
+    let configs = SaslConfigs { config, jvm, listener: name, mechanism: None };
     let enabled = configs.get_or_default("sasl.enabled.mechanisms");
     let mut mechanisms = Vec::new();
     for mechanism in list(&enabled.value) {
@@ -78,7 +86,7 @@ fn resolve(config: &StaticConfig, name: &str) -> anyhow::Result<Arc<SaslListener
 }
 
 fn enable(configs: &SaslConfigs<'_>, name: &str) -> anyhow::Result<EnabledMechanism> {
-    let entry = || jaas::entry(configs.config, configs.listener, name);
+    let entry = || jaas::entry(configs, name);
     let mechanism = match (name, ScramMechanism::from_name(name)) {
         ("PLAIN", _) => {
             configs.callback_handler(&["plain.internals.PlainServerCallbackHandler"])?;
@@ -130,6 +138,8 @@ fn list(value: &str) -> impl Iterator<Item = &str> {
 #[derive(Clone, Copy)]
 struct SaslConfigs<'a> {
     config: &'a StaticConfig,
+    /// The `-D` properties of `KAFKA_OPTS`.
+    jvm: &'a BTreeMap<String, String>,
     listener: &'a str,
     mechanism: Option<&'a str>,
 }

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
-use ottla_broker::config::StaticConfig;
 use ottla_security::jaas::{
     self, KERBEROS_MODULE, LoginModule, OAUTHBEARER_MODULE, PLAIN_MODULE, SCRAM_MODULE,
 };
 
-use super::mechanism_key;
+use super::{SaslConfigs, mechanism_key};
 
 const FILE_PROPERTY: &str = "java.security.auth.login.config";
 const SECTION: &str = "KafkaServer";
@@ -28,23 +27,19 @@ pub(crate) struct JaasEntry {
     pub module: LoginModule,
 }
 
-/// Returns the JVM properties in the environment variable `KAFKA_OPTS`.
-pub(super) fn jvm_properties() -> BTreeMap<String, String> {
-    jaas::jvm_properties(&std::env::var("KAFKA_OPTS").unwrap_or_default())
-}
-
 /// Returns the entry in `listener.name.<listener>.<mechanism>.sasl.jaas.config`, or else the one in the JAAS
 /// file of `KAFKA_OPTS`.
 ///
 /// Errors: there is none, it is malformed, or it names an unknown login module.
-pub(crate) fn entry(config: &StaticConfig, listener: &str, mechanism: &str) -> anyhow::Result<JaasEntry> {
+pub(super) fn entry(configs: &SaslConfigs<'_>, mechanism: &str) -> anyhow::Result<JaasEntry> {
+    let SaslConfigs { config, jvm, listener, .. } = *configs;
     let key = mechanism_key(listener, mechanism, "sasl.jaas.config");
     let (source, modules) = match config.get(&key) {
         Some(text) => {
             let module = jaas::parse_entry(text).with_context(|| format!("cannot parse {key}"))?;
             (key, vec![module])
         }
-        None => file_section(&key, listener)?,
+        None => file_section(&key, listener, jvm)?,
     };
     if let Some(unknown) = modules.iter().find(|module| MODULES.iter().all(|it| it.1 != module.class)) {
         bail!(
@@ -68,8 +63,11 @@ pub(crate) fn entry(config: &StaticConfig, listener: &str, mechanism: &str) -> a
 }
 
 /// Returns the description and the entries of the listener's section in the JAAS file.
-fn file_section(inline_key: &str, listener: &str) -> anyhow::Result<(String, Vec<LoginModule>)> {
-    let properties = jvm_properties();
+fn file_section(
+    inline_key: &str,
+    listener: &str,
+    properties: &BTreeMap<String, String>,
+) -> anyhow::Result<(String, Vec<LoginModule>)> {
     let Some(location) = properties.get(FILE_PROPERTY) else {
         bail!("no JAAS entry: set {inline_key}, or add -D{FILE_PROPERTY}=FILE to KAFKA_OPTS");
     };
@@ -78,8 +76,7 @@ fn file_section(inline_key: &str, listener: &str) -> anyhow::Result<(String, Vec
     let path = path.strip_prefix("file:").unwrap_or(path);
     let file = format!("the JAAS file {path} (-D{FILE_PROPERTY} in KAFKA_OPTS)");
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {file}"))?;
-    let mut sections =
-        jaas::parse_file(&text, &properties).with_context(|| format!("cannot parse {file}"))?;
+    let mut sections = jaas::parse_file(&text, properties).with_context(|| format!("cannot parse {file}"))?;
     let own = format!("{}.{SECTION}", listener.to_lowercase());
     match sections.remove_entry(&own).or_else(|| sections.remove_entry(SECTION)) {
         Some((name, modules)) => Ok((format!("section {name} of {file}"), modules)),

@@ -15,7 +15,7 @@ use ottla_security::http::Endpoint;
 use ottla_security::{Config, Configs};
 use serde_json::Value;
 
-use super::jaas::{self, JaasEntry};
+use super::jaas::JaasEntry;
 use super::{SaslConfigs, list};
 
 const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
@@ -54,7 +54,7 @@ impl Jwks {
         let Some(Config { key, value: url }) = configs.get(URL) else {
             bail!("{URL} is not set, so tokens cannot be verified. Set it to the identity provider's JWKS");
         };
-        if let Some(allowed) = jaas::jvm_properties().get(ALLOWED_URLS) {
+        if let Some(allowed) = configs.jvm.get(ALLOWED_URLS) {
             ensure!(
                 list(allowed).any(|it| it == url),
                 "{key} is not listed in -D{ALLOWED_URLS} of KAFKA_OPTS"

@@ -15,6 +15,7 @@ use super::{SaslConfigs, jaas, list};
 pub(crate) fn resolve(
     static_config: &StaticConfig,
     config: &BrokerConfig,
+    jvm: &BTreeMap<String, String>,
     uses_sasl: impl Fn(&str) -> bool,
 ) -> anyhow::Result<BTreeMap<String, Sasl>> {
     let node = &config.node;
@@ -25,7 +26,7 @@ pub(crate) fn resolve(
     let mut logins = BTreeMap::new();
     for (listener, key) in outbound {
         let Some(listener) = listener.filter(|name| uses_sasl(name)) else { continue };
-        let configs = SaslConfigs { config: static_config, listener, mechanism: None };
+        let configs = SaslConfigs { config: static_config, jvm, listener, mechanism: None };
         let mechanism = configs.get_or_default(key).value;
         let is_bound = node.listeners.iter().any(|bound| bound.name == *listener);
         let sasl = credentials(configs, &mechanism, is_bound).with_context(|| {
@@ -40,7 +41,7 @@ fn credentials(configs: SaslConfigs<'_>, mechanism: &str, is_bound: bool) -> any
     Sasl::login_module_class(mechanism)?;
     let enabled = configs.get_or_default("sasl.enabled.mechanisms");
     ensure!(!is_bound || list(&enabled.value).any(|it| it == mechanism), "{} must include it", enabled.key);
-    let entry = jaas::entry(configs.config, configs.listener, mechanism)?;
+    let entry = jaas::entry(&configs, mechanism)?;
     let configs = SaslConfigs { mechanism: Some(mechanism), ..configs };
     let sasl = Sasl::from_login_module(mechanism, &entry.module, &entry.source, &configs)?;
     sasl.check_environment().context(entry.source)?;

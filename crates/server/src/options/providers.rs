@@ -20,7 +20,7 @@ const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 ///
 /// Errors: a provider is misconfigured, a placeholder cannot be resolved, or its value is invalid for its
 /// key.
-pub(crate) fn resolve(
+pub(super) fn resolve(
     config: &mut StaticConfig,
     environment: impl Fn(&str) -> Option<String>,
 ) -> anyhow::Result<()> {

@@ -1,0 +1,77 @@
+//! `ottla config check`: the effective static configuration of a node, and its problems.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use ottla_server::logging::{self, LogFormat};
+use ottla_server::{Configuration, EffectiveValue, Source, Warning};
+use serde_json::json;
+
+use super::output::{or_broken_pipe, print_json};
+use crate::cli::{ConfigArgs, ConfigCommand};
+
+/// Maximum width of the column of settings. A longer setting pushes only its own source to the right.
+const SETTING_WIDTH_MAX: usize = 60;
+
+/// Runs `ottla config`.
+pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
+    let ConfigCommand::Check(options) = args.command;
+    // Loading the credentials reports some problems only through the log.
+    logging::init(Some("warn"), LogFormat::Text)?;
+    let (values, warnings, result) = match Configuration::load(&options.serve.into_options()) {
+        Ok(configuration) => {
+            let values = if options.all { configuration.all_values() } else { configuration.values() };
+            (values, configuration.warnings().to_vec(), configuration.check())
+        }
+        Err(error) => (Vec::new(), Vec::new(), Err(error)),
+    };
+    let printed = if options.output.json {
+        print_json(&json!({
+            "valid": result.is_ok(),
+            "error": result.as_ref().err().map(|error| format!("{error:#}")),
+            "warnings": warnings.iter().map(warning_json).collect::<Vec<_>>(),
+            "configs": values.iter().map(value_json).collect::<Vec<_>>(),
+        }))
+    } else {
+        print_values(&values).inspect(|()| warnings.iter().for_each(|it| eprintln!("warning: {it}")))
+    };
+    result?;
+    or_broken_pipe(printed.map(|()| ExitCode::SUCCESS).map_err(Into::into))
+}
+
+fn print_values(values: &[EffectiveValue]) -> std::io::Result<()> {
+    let setting = |value: &EffectiveValue| {
+        let absent = if value.is_secret { "[hidden]" } else { "[not set]" };
+        format!("{}={}", value.key, value.value.as_deref().unwrap_or(absent).replace('\n', "\\n"))
+    };
+    let widths = values.iter().map(|value| setting(value).len());
+    let width = widths.filter(|width| *width <= SETTING_WIDTH_MAX).max().unwrap_or(0);
+    let mut out = std::io::stdout().lock();
+    for value in values {
+        let note = value.why_ignored.map(|reason| format!(" (no effect: {reason})")).unwrap_or_default();
+        writeln!(out, "{:width$}  # {}{note}", setting(value), value.source)?;
+    }
+    Ok(())
+}
+
+fn value_json(value: &EffectiveValue) -> serde_json::Value {
+    let layer = match value.source {
+        Source::Default(_) | Source::DefaultsFile(..) => "default",
+        Source::File(..) => "file",
+        Source::Variable(_) => "environment",
+        Source::Flag(_) => "flag",
+        Source::Set => "set",
+    };
+    json!({
+        "key": value.key,
+        "value": value.value,
+        "secret": value.is_secret,
+        "layer": layer,
+        "source": value.source.to_string(),
+        "no_effect": value.why_ignored,
+    })
+}
+
+fn warning_json(Warning { event, key, source, reason }: &Warning) -> serde_json::Value {
+    json!({ "message": event, "key": key, "source": source.as_ref().map(Source::to_string), "reason": reason })
+}

@@ -1,0 +1,306 @@
+//! The conventions of Bitnami's image beyond `KAFKA_CFG_*`: its defaults, its certificates and its users.
+//!
+//! Unlike that image, Ottla has no default passwords. Source: `libkafka.sh` and `kafka-env.sh` of
+//! `bitnami/kafka`.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use ottla_protocol::scram::ScramMechanism;
+use ottla_security::jaas::{PLAIN_MODULE, SCRAM_MODULE};
+
+use super::environment::parse_boolean;
+use super::settings::{Settings, Source};
+use super::{Environment, listeners};
+
+const DEFAULT: Source = Source::Default("default of Bitnami's image");
+const CLIENT_USERS: &str = "KAFKA_CLIENT_USERS";
+const CLIENT_PASSWORDS: &str = "KAFKA_CLIENT_PASSWORDS";
+const CERTIFICATE_PASSWORD: &str = "KAFKA_CERTIFICATE_PASSWORD";
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
+
+const VARIABLES: [&str; 12] = [
+    CERTIFICATE_PASSWORD,
+    CLIENT_PASSWORDS,
+    CLIENT_USERS,
+    "KAFKA_CONTROLLER_PASSWORD",
+    "KAFKA_CONTROLLER_USER",
+    "KAFKA_INITIAL_CONTROLLERS",
+    "KAFKA_INTER_BROKER_PASSWORD",
+    "KAFKA_INTER_BROKER_USER",
+    "KAFKA_MOUNTED_CONF_DIR",
+    "KAFKA_TLS_CLIENT_AUTH",
+    "KAFKA_TLS_TRUSTSTORE_FILE",
+    "KAFKA_TLS_TYPE",
+];
+
+/// The keys that the image's `server.properties` sets to 1, so that a single broker works.
+const SINGLE_BROKER_KEYS: [&str; 5] = [
+    "offsets.topic.replication.factor",
+    "share.coordinator.state.topic.min.isr",
+    "share.coordinator.state.topic.replication.factor",
+    "transaction.state.log.min.isr",
+    "transaction.state.log.replication.factor",
+];
+
+/// A user name with its password.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct User {
+    pub name: String,
+    pub password: String,
+}
+
+/// Returns `true` if the variable is one of the image's own.
+pub(super) fn is_variable(name: &str) -> bool {
+    VARIABLES.contains(&name) || name.starts_with("KAFKA_TLS_") && name.ends_with("_CLIENT_AUTH")
+}
+
+/// Returns the JAAS file that is mounted where the image looks for it.
+pub(super) fn mounted_jaas_file(environment: &Environment) -> Option<PathBuf> {
+    Some(mounted_file(environment, "kafka_jaas.conf")).filter(|path| is_used(environment) && path.exists())
+}
+
+/// Sets the keys that the image derives from its own variables. The listeners must be complete. Returns the
+/// SCRAM users of a new cluster.
+///
+/// Errors: a secret is missing or unreadable, or a variable requests protection that no listener has.
+pub(super) fn apply(
+    environment: &Environment,
+    settings: &mut Settings,
+    has_jaas_file: bool,
+) -> anyhow::Result<Vec<(ScramMechanism, User)>> {
+    let protocols = listeners::protocols(settings);
+    if environment.get("ALLOW_PLAINTEXT_LISTENER").and_then(parse_boolean) == Some(false)
+        && let Some((name, _)) = protocols.iter().find(|it| !it.1.ends_with("SSL") && !is_sasl(&it.1))
+    {
+        bail!("ALLOW_PLAINTEXT_LISTENER forbids the plaintext listener {name}: secure it, or set it to yes");
+    }
+    if !is_used(environment) {
+        return Ok(Vec::new());
+    }
+    let has_file = settings.iter().any(|(_, setting)| matches!(setting.source, Source::File(..)));
+    if settings.source("process.roles") == Some(&variable("KAFKA_CFG_PROCESS_ROLES")) && !has_file {
+        SINGLE_BROKER_KEYS.into_iter().for_each(|key| settings.set(key, "1", &DEFAULT));
+    }
+    set_client_auth(environment, settings)?;
+    if protocols.iter().any(|(_, protocol)| protocol.ends_with("SSL")) {
+        set_stores(environment, settings)?;
+    }
+    let listeners: Vec<_> = protocols.into_iter().filter(|it| is_sasl(&it.1)).map(|it| it.0).collect();
+    let users = Users::read(environment)?;
+    ensure!(
+        users.clients.is_empty() || !listeners.is_empty() || !settings.has_role("broker"),
+        "{CLIENT_USERS} requests logins, but no listener uses SASL: map a listener to SASL_PLAINTEXT or \
+         SASL_SSL in KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP, or remove the variable"
+    );
+    if !listeners.is_empty() || !users.clients.is_empty() {
+        set_default(settings, MECHANISMS, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512", &DEFAULT);
+    }
+    for listener in listeners.iter().filter(|_| !has_jaas_file) {
+        users.set_jaas_configs(settings, listener)?;
+    }
+    Ok(users.of_scram(settings))
+}
+
+fn is_used(environment: &Environment) -> bool {
+    let is_own = |name: &str| is_variable(name) || name.strip_suffix("_FILE").is_some_and(is_variable);
+    environment.iter().any(|(name, _)| name.starts_with("KAFKA_CFG_") || is_own(name))
+}
+
+fn is_sasl(protocol: &str) -> bool {
+    protocol.starts_with("SASL_")
+}
+
+fn variable(name: &str) -> Source {
+    Source::Variable(name.to_owned())
+}
+
+/// Sets a key unless its own variable, or the secure mode, has set it.
+fn set_default(settings: &mut Settings, key: &str, value: impl Into<String>, source: &Source) {
+    if settings.source(key).is_none_or(|current| source.overrides(current)) {
+        settings.set(key, value, source);
+    }
+}
+
+/// Returns the path of a file in the first of the image's two configuration directories that has it.
+fn mounted_file(environment: &Environment, name: &str) -> PathBuf {
+    let mounted = environment.get("KAFKA_MOUNTED_CONF_DIR").unwrap_or("/bitnami/kafka/config");
+    let own = Path::new("/opt/bitnami/kafka/config").join(name);
+    let mounted = Path::new(mounted).join(name);
+    if own.exists() && !mounted.exists() { own } else { mounted }
+}
+
+/// Applies `KAFKA_TLS_CLIENT_AUTH` and `KAFKA_TLS_<LISTENER>_CLIENT_AUTH`.
+fn set_client_auth(environment: &Environment, settings: &mut Settings) -> anyhow::Result<()> {
+    for (name, _) in environment.iter() {
+        let name = name.trim_end_matches("_FILE");
+        let scope = name.strip_prefix("KAFKA_TLS").and_then(|rest| rest.strip_suffix("_CLIENT_AUTH"));
+        let key = match scope.map(|scope| scope.trim_start_matches('_').to_lowercase()) {
+            None => continue,
+            Some(listener) if listener.is_empty() => "ssl.client.auth".to_owned(),
+            Some(listener) => format!("listener.name.{listener}.ssl.client.auth"),
+        };
+        if let Some(value) = environment.secret(name)? {
+            set_default(settings, &key, value, &variable(name));
+        }
+    }
+    Ok(())
+}
+
+/// Sets the key store and the trust store to the files in `certs`, unless the configuration has its own.
+fn set_stores(environment: &Environment, settings: &mut Settings) -> anyhow::Result<()> {
+    let has = |keys: [&str; 2]| settings.iter().any(|(key, _)| keys.iter().any(|end| key.ends_with(end)));
+    let has_key_store = has(["ssl.keystore.location", "ssl.keystore.key"]);
+    let has_trust_store = has(["ssl.truststore.location", "ssl.truststore.certificates"]);
+    if !settings.source("ssl.keystore.location").is_some_and(Source::is_default) {
+        set_default(settings, "ssl.client.auth", "required", &DEFAULT);
+    }
+    let kind = environment.secret("KAFKA_TLS_TYPE")?.unwrap_or_else(|| "JKS".into()).to_uppercase();
+    ensure!(kind == "JKS" || kind == "PEM", "KAFKA_TLS_TYPE must be JKS or PEM, not {kind}");
+    let file = |name: &str| mounted_file(environment, &format!("certs/kafka.{name}")).display().to_string();
+    let mut password_keys = vec!["ssl.key.password"];
+    if !has_key_store {
+        set_default(settings, "ssl.keystore.type", &kind, &DEFAULT);
+        if kind == "JKS" {
+            settings.set("ssl.keystore.location", file("keystore.jks"), &DEFAULT);
+        } else {
+            for (key, name) in [("key", "keystore.key"), ("certificate.chain", "keystore.pem")] {
+                let text = std::fs::read_to_string(file(name))
+                    .with_context(|| format!("cannot read {}, which KAFKA_TLS_TYPE=PEM needs", file(name)))?;
+                settings.set(&format!("ssl.keystore.{key}"), text, &DEFAULT);
+            }
+        }
+    }
+    let name = "KAFKA_TLS_TRUSTSTORE_FILE";
+    let default = file(&format!("truststore.{}", kind.to_lowercase()));
+    let trust_store = match environment.get(name) {
+        Some(path) => Some((path.to_owned(), variable(name))),
+        None if has_key_store && !Path::new(&default).exists() => None,
+        None => Some((default, DEFAULT)),
+    };
+    if let Some((path, source)) = trust_store.filter(|_| !has_trust_store) {
+        set_default(settings, "ssl.truststore.type", &kind, &DEFAULT);
+        settings.set("ssl.truststore.location", path, &source);
+    }
+    if kind == "JKS" {
+        let stores = [
+            ("ssl.keystore.location", "ssl.keystore.password"),
+            ("ssl.truststore.location", "ssl.truststore.password"),
+        ];
+        password_keys.extend(stores.into_iter().filter(|it| settings.get(it.0).is_some()).map(|it| it.1));
+    }
+    if let Some(password) = environment.secret(CERTIFICATE_PASSWORD)? {
+        for key in password_keys {
+            set_default(settings, key, &password, &variable(CERTIFICATE_PASSWORD));
+        }
+    }
+    Ok(())
+}
+
+/// The users in the image's variables.
+struct Users {
+    clients: Vec<User>,
+    inter_broker: Option<User>,
+    controller: Option<User>,
+}
+
+impl Users {
+    fn read(environment: &Environment) -> anyhow::Result<Self> {
+        let list = |name| -> anyhow::Result<Vec<String>> {
+            let text = environment.secret(name)?.unwrap_or_default();
+            Ok(text.split([',', ';', ' ']).filter(|item| !item.is_empty()).map(str::to_owned).collect())
+        };
+        let (mut names, passwords) = (list(CLIENT_USERS)?, list(CLIENT_PASSWORDS)?);
+        if names.is_empty() && !passwords.is_empty() {
+            names.push("user".to_owned());
+        }
+        ensure!(
+            names.len() == passwords.len(),
+            "{CLIENT_PASSWORDS} must have one password for each user in {CLIENT_USERS}"
+        );
+        let user = |role: &str, default_name: &str| -> anyhow::Result<Option<User>> {
+            let name = environment.secret(&format!("KAFKA_{role}_USER"))?.unwrap_or(default_name.to_owned());
+            Ok(environment.secret(&format!("KAFKA_{role}_PASSWORD"))?.map(|password| User { name, password }))
+        };
+        Ok(Self {
+            clients: names
+                .into_iter()
+                .zip(passwords)
+                .map(|(name, password)| User { name, password })
+                .collect(),
+            inter_broker: user("INTER_BROKER", "user")?,
+            controller: user("CONTROLLER", "controller_user")?,
+        })
+    }
+
+    /// Sets the JAAS entry of each mechanism of a SASL listener that has none.
+    fn set_jaas_configs(&self, settings: &mut Settings, listener: &str) -> anyhow::Result<()> {
+        let prefix = format!("listener.name.{}", listener.to_lowercase());
+        let is_named = |key| settings.list(key).any(|name| name.eq_ignore_ascii_case(listener));
+        let is_inter_broker =
+            is_named("inter.broker.listener.name") || is_named("security.inter.broker.protocol");
+        let (own, clients, name) = if is_named("controller.listener.names") {
+            if let Some(mechanism) = settings.get("sasl.mechanism.controller.protocol").map(str::to_owned) {
+                set_default(settings, &format!("{prefix}.{MECHANISMS}"), mechanism, &DEFAULT);
+            }
+            (self.controller.as_ref(), &[][..], "KAFKA_CONTROLLER_PASSWORD")
+        } else if is_inter_broker {
+            (self.inter_broker.as_ref(), &self.clients[..], "KAFKA_INTER_BROKER_PASSWORD")
+        } else {
+            (None, &self.clients[..], CLIENT_PASSWORDS)
+        };
+        let is_missing = if name == CLIENT_PASSWORDS { clients.is_empty() } else { own.is_none() };
+        let enabled = settings.get(&format!("{prefix}.{MECHANISMS}")).or(settings.get(MECHANISMS));
+        let enabled = enabled.unwrap_or_default().to_lowercase();
+        let key = |mechanism: &str| format!("{prefix}.{}.sasl.jaas.config", mechanism.trim());
+        let has_entry = enabled.split(',').any(|mechanism| settings.get(&key(mechanism)).is_some());
+        ensure!(
+            !is_missing || has_entry,
+            "listener {listener} uses SASL, and Ottla has no default password: set {name}"
+        );
+        let login = own.map(|it| format!(" username={} password={}", quoted(&it.name), quoted(&it.password)));
+        let login = login.unwrap_or_default();
+        let entry = |it: &User| format!(" {}={}", quoted(&format!("user_{}", it.name)), quoted(&it.password));
+        let users: String = clients.iter().chain(own).map(entry).collect();
+        for mechanism in enabled.split(',').map(str::trim) {
+            let config = match mechanism {
+                "plain" => format!("{PLAIN_MODULE} required{login}{users};"),
+                "scram-sha-256" | "scram-sha-512" => format!("{SCRAM_MODULE} required{login};"),
+                _ => continue,
+            };
+            set_default(
+                settings,
+                &key(mechanism),
+                config,
+                &if is_missing { DEFAULT } else { variable(name) },
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns each user with each SCRAM mechanism with which it can log in.
+    fn of_scram(&self, settings: &Settings) -> Vec<(ScramMechanism, User)> {
+        let groups = [
+            (&self.clients[..], MECHANISMS),
+            (self.inter_broker.as_slice(), "sasl.mechanism.inter.broker.protocol"),
+            (self.controller.as_slice(), "sasl.mechanism.controller.protocol"),
+        ];
+        let mut users = Vec::new();
+        for (group, key) in groups {
+            let of_listeners = settings.iter().map(|(other, _)| other).filter(|other| other.ends_with(key));
+            for mechanism in
+                of_listeners.flat_map(|key| settings.list(key)).filter_map(ScramMechanism::from_name)
+            {
+                for user in group {
+                    users.retain(|(other, known): &(_, User)| *other != mechanism || known.name != user.name);
+                    users.push((mechanism, user.clone()));
+                }
+            }
+        }
+        users
+    }
+}
+
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}

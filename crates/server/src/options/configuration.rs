@@ -1,0 +1,227 @@
+//! The merging of all layers into the configuration of a node.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use ottla_broker::config::{BrokerConfig, ConfigLayers, StaticConfig};
+use ottla_broker::node::format::MetadataVersion;
+use ottla_client::Address;
+use ottla_protocol::scram::ScramMechanism;
+use ottla_security::jaas;
+
+use super::bitnami::{self, User};
+use super::flags::{self, Flags, Given};
+use super::formatting::InitialController;
+use super::listeners::{self, Defaults};
+use super::review::{self, Warning};
+use super::settings::{Settings, Source};
+use super::{Environment, Options, confluent, providers, variables};
+use crate::secure_mode::{SecureMode, SecureOptions};
+
+/// The defaults of a partial configuration: a combined broker and controller, whose default replication
+/// factor is limited by the number of nodes.
+const ZERO_CONFIGURATION: [(&str, &str); 8] = [
+    ("process.roles", "broker,controller"),
+    ("node.id", "1"),
+    ("controller.listener.names", "CONTROLLER"),
+    ("log.dirs", "ottla-data"),
+    ("ottla.replication.factor.max", "3"),
+    ("transaction.state.log.min.isr", "1"),
+    ("share.coordinator.state.topic.min.isr", "1"),
+    ("group.initial.rebalance.delay.ms", "0"),
+];
+const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
+
+/// The static configuration of a node with the source of each value, and the options that are not keys.
+pub struct Configuration {
+    pub(super) settings: Settings,
+    pub(super) warnings: Vec<Warning>,
+    /// `true` if the file or the environment sets `process.roles`.
+    pub(super) is_kafka_configuration: bool,
+    /// The flags with which `ottla storage format` builds the same configuration.
+    pub(super) format_flags: Vec<String>,
+    pub(super) cluster_id: Option<Given<String>>,
+    pub(super) default_cluster_id: Option<Given<String>>,
+    pub(super) initial_controllers: Vec<InitialController>,
+    pub(super) scram_users: Vec<(ScramMechanism, User)>,
+    pub(crate) seeds: Option<Vec<Address>>,
+    pub(crate) secure_mode: Option<SecureMode>,
+    pub(crate) release_version: Option<MetadataVersion>,
+    /// The `-D` properties of `KAFKA_OPTS`.
+    pub(crate) jvm_properties: BTreeMap<String, String>,
+}
+
+impl Configuration {
+    /// Merges the layers, resolves the placeholders and validates each value. Nothing is written or logged.
+    ///
+    /// Errors: a file cannot be read or parsed, a placeholder cannot be resolved, a value is invalid or
+    /// unsupported, or the options contradict each other.
+    pub fn load(options: &Options) -> anyhow::Result<Self> {
+        let (environment, flags) = (&options.environment, Flags::parse(options)?);
+        let mut warnings = Vec::new();
+        let (mut settings, is_kafka_configuration) = merge(options, &flags, &mut warnings)?;
+        ensure!(
+            !is_kafka_configuration || flags.seeds.is_none(),
+            "--join cannot be combined with a configuration that sets process.roles: remove that key, or \
+             name the controllers in controller.quorum.bootstrap.servers instead"
+        );
+        let mut resolved = settings.to_static();
+        providers::resolve(&mut resolved, |name| environment.raw(name).map(str::to_owned))?;
+        settings.adopt_resolved(&resolved);
+
+        let secure_options = SecureOptions {
+            secure: flags.secure,
+            join_file: flags.join_file.clone(),
+            has_seeds: flags.seeds.is_some(),
+            is_kafka_configuration,
+        };
+        let secure_mode = SecureMode::detect(secure_options, &resolved)?;
+        let defaults = match &secure_mode {
+            Some(mode) => {
+                set_secure_defaults(mode, &mut settings);
+                Defaults::Secure
+            }
+            None if is_kafka_configuration => Defaults::Kafka,
+            None => Defaults::Plaintext,
+        };
+        listeners::complete(&mut settings, &flags, defaults, &mut warnings)?;
+
+        let jvm_properties = jvm_properties(environment)?;
+        confluent::apply(environment, &mut settings)?;
+        let has_jaas_file = jvm_properties.contains_key(JAAS_FILE_PROPERTY);
+        let scram_users = bitnami::apply(environment, &mut settings, has_jaas_file)?;
+        review::review(&settings, &mut warnings)?;
+
+        let default_cluster_id = flags::variable(environment, "OTTLA_DEFAULT_CLUSTER_ID");
+        default_cluster_id.iter().try_for_each(flags::check_cluster_id)?;
+        Ok(Self {
+            settings,
+            warnings,
+            is_kafka_configuration,
+            format_flags: format_flags(options),
+            cluster_id: flags.cluster_id,
+            default_cluster_id: default_cluster_id.filter(|_| is_kafka_configuration),
+            initial_controllers: InitialController::of_environment(environment)?,
+            scram_users,
+            seeds: flags.seeds,
+            secure_mode,
+            release_version: flags.release_version,
+            jvm_properties,
+        })
+    }
+
+    /// Returns the keys and values of all layers.
+    #[must_use]
+    pub fn static_config(&self) -> StaticConfig {
+        self.settings.to_static()
+    }
+
+    /// Returns the typed configs. Errors: a required key is missing, or keys conflict with each other.
+    pub fn resolve(&self) -> anyhow::Result<BrokerConfig> {
+        Ok(BrokerConfig::resolve(&self.layers())?)
+    }
+
+    /// Returns the cluster id that the operator has set.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<&str> {
+        self.cluster_id.as_ref().map(|given| given.value.as_str())
+    }
+
+    /// Returns the release that `--release-version` or its variable selects.
+    #[must_use]
+    pub fn release_version(&self) -> Option<MetadataVersion> {
+        self.release_version
+    }
+
+    /// Returns the settings that probably do not do what the operator intends.
+    #[must_use]
+    pub fn warnings(&self) -> &[Warning] {
+        &self.warnings
+    }
+
+    /// Logs the warnings, and the tuning keys that have no meaning in Ottla.
+    pub fn log_warnings(&self) {
+        for Warning { event, key, source, reason } in &self.warnings {
+            let key = Some(key.as_str()).filter(|key| !key.is_empty());
+            tracing::warn!(key, source = source.as_ref().map(Source::to_string), reason, "{event}");
+        }
+        let keys = self.settings.iter().map(|(key, _)| key).filter(|key| review::is_tuning_key(key));
+        if let keys @ [_, ..] = &keys.collect::<Vec<_>>()[..] {
+            tracing::info!(keys = keys.join(","), "tuning keys of the Java broker are not needed");
+        }
+    }
+
+    pub(crate) fn is_node_id_set(&self) -> bool {
+        self.settings.is_explicit("node.id") || self.settings.is_explicit("broker.id")
+    }
+
+    pub(super) fn layers(&self) -> ConfigLayers {
+        ConfigLayers::of_static(Arc::new(self.static_config()))
+    }
+}
+
+/// Returns the settings that name their keys, and `true` if they are a Kafka configuration.
+fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyhow::Result<(Settings, bool)> {
+    let mut settings = Settings::default();
+    if let Some(path) = options.environment.get("OTTLA_DEFAULTS") {
+        settings.read_file(Path::new(path), Source::DefaultsFile).context("OTTLA_DEFAULTS")?;
+    }
+    if let Some(path) = &flags.config {
+        settings.read_file(path, Source::File)?;
+    }
+    variables::apply(&options.environment, &mut settings, warnings)?;
+    let is_kafka_configuration = settings.is_explicit("process.roles");
+    for (key, Given { value, source }) in &flags.keys {
+        settings.set(key, value, source);
+    }
+    for item in &options.set {
+        let (key, value) =
+            item.split_once('=').with_context(|| format!("--set takes key=value, not `{item}`"))?;
+        settings.set(key.trim(), value.trim(), &Source::Set);
+    }
+    review::reject_zookeeper(&settings)?;
+    if !is_kafka_configuration {
+        for (key, value) in ZERO_CONFIGURATION {
+            settings.set(key, value, &Source::Default("zero-configuration default"));
+        }
+    }
+    Ok((settings, is_kafka_configuration))
+}
+
+fn set_secure_defaults(mode: &SecureMode, settings: &mut Settings) {
+    for (key, value) in mode.defaults() {
+        settings.set(key, value, &Source::Default("default of --secure"));
+    }
+    let super_users = settings.get("super.users").unwrap_or_default();
+    settings.amend("super.users", format!("{super_users};{}", SecureMode::node_principal()));
+}
+
+fn jvm_properties(environment: &Environment) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut properties = jaas::jvm_properties(&environment.secret("KAFKA_OPTS")?.unwrap_or_default());
+    if let Some(path) = bitnami::mounted_jaas_file(environment) {
+        properties.entry(JAAS_FILE_PROPERTY.to_owned()).or_insert(path.display().to_string());
+    }
+    Ok(properties)
+}
+
+fn format_flags(options: &Options) -> Vec<String> {
+    let quoted = |text: String| {
+        let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-=,:@".contains(c));
+        if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    };
+    let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+    let flags = [
+        ("--config", path(&options.config)),
+        ("--data-dir", path(&options.data_dir)),
+        ("--node-id", options.node_id.map(|id| id.to_string())),
+        ("--release-version", options.release_version.clone()),
+    ];
+    // Other keys do not affect formatting, and may be secrets.
+    let relevant =
+        ["node.id", "broker.id", "log.dir", "metadata.log.dir", "controller.", "process.", "listeners"];
+    let set = options.set.iter().filter(|item| relevant.iter().any(|key| item.starts_with(key)));
+    let flags = flags.into_iter().chain(set.map(|item| ("--set", Some(item.clone()))));
+    flags.filter_map(|(flag, value)| Some(format!("{flag} {}", quoted(value?)))).collect()
+}

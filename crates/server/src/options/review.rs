@@ -1,0 +1,197 @@
+//! The review of the merged settings: invalid values, keys without effect, and suggestions for typos.
+
+use std::fmt;
+use std::sync::Arc;
+
+use anyhow::{anyhow, bail};
+use ottla_broker::config::{
+    ConfigDef, ConfigLayers, ConfigType, StaticConfig, Status, broker_def, broker_defs, support, topic_def,
+    validate,
+};
+use ottla_broker::image::ConfigResourceType;
+
+use super::listeners;
+use super::settings::{Setting, Settings, Source};
+
+const NO_EFFECT: &str = "configuration key has no effect";
+
+/// Keys, or their beginnings, without which a node still starts, but with less protection.
+const PROTECTIONS: [&str; 11] = [
+    "alter.config.policy.class.name",
+    "authorizer.class.name",
+    "connections.max.reauth.ms",
+    "create.topic.policy.class.name",
+    "listener.security.protocol.map",
+    "principal.builder.class",
+    "sasl.oauthbearer.expected.",
+    "security.inter.broker.protocol",
+    "ssl.cipher.suites",
+    "ssl.client.auth",
+    "ssl.enabled.protocols",
+];
+
+/// Keys of earlier Kafka versions and of other images, with the keys that replace them.
+const REPLACED: [(&str, &str); 8] = [
+    ("advertised.host", "advertised.listeners"),
+    ("advertised.host.name", "advertised.listeners"),
+    ("advertised.port", "advertised.listeners"),
+    ("host", "listeners"),
+    ("host.name", "listeners"),
+    ("max.message.bytes", "message.max.bytes"),
+    ("max.request.size", "message.max.bytes"),
+    ("port", "listeners"),
+];
+
+/// A setting that does not prevent the start, but probably does not do what the operator intends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Warning {
+    /// The kind of problem, such as `configuration key has no effect`.
+    pub event: &'static str,
+    /// The affected key, or an empty string if there are several.
+    pub key: String,
+    /// The origin of the setting.
+    pub source: Option<Source>,
+    /// The cause and, if possible, the remedy.
+    pub reason: String,
+}
+
+impl Warning {
+    pub(super) fn new(event: &'static str, key: &str, source: &Source, reason: impl Into<String>) -> Self {
+        Self { event, key: key.to_owned(), source: Some(source.clone()), reason: reason.into() }
+    }
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { event, key, source, reason } = self;
+        match source {
+            Some(source @ Source::Variable(_)) => write!(f, "{event}: {source}: {reason}"),
+            Some(source) => write!(f, "{event}: {key} ({source}): {reason}"),
+            None => write!(f, "{event}: {reason}"),
+        }
+    }
+}
+
+/// Validates every value, and adds a warning for each key without effect, except for tuning keys.
+///
+/// Errors: a value is invalid or unsupported, or a key looks like a misspelled one that protects the node.
+pub(super) fn review(settings: &Settings, warnings: &mut Vec<Warning>) -> anyhow::Result<()> {
+    let names = listeners::known_names(settings);
+    for (key, Setting { value, source, .. }) in settings.iter() {
+        let alone = Arc::new(StaticConfig::from_iter([(key, value.as_str())]));
+        alone.check().map_err(|error| anyhow!("{source}: {error}"))?;
+        support::check(&ConfigLayers::of_static(alone)).map_err(|error| anyhow!("{source}: {error}"))?;
+        if !is_known(key) {
+            let suggestion = suggestion(key, &names);
+            if let Some(intended) = suggestion.as_ref().filter(|it| is_misspelled_protection(key, it)) {
+                bail!(
+                    "{source}: {key} is unknown, and ignoring it could leave the node unprotected: rename it \
+                     to {intended}, or remove it"
+                );
+            }
+            warnings.push(Warning::new(NO_EFFECT, key, source, why_unknown(key, suggestion)));
+        } else if let Some(listener) = listener_of(key).filter(|it| !names.contains(&it.to_lowercase())) {
+            if key.ends_with(".ssl.client.auth") && value.trim() != "none" {
+                bail!("{source}: {key} requests client certificates, but no listener is named {listener}");
+            }
+            warnings.push(Warning::new(NO_EFFECT, key, source, format!("no listener is named {listener}")));
+        } else if let Some(reason) = why_ignored(key, value).filter(|_| !is_tuning_key(key)) {
+            warnings.push(Warning::new(NO_EFFECT, key, source, reason));
+        }
+    }
+    let event = "Apache Kafka would reject this configuration";
+    let rules = validate::broker_warnings(&ConfigLayers::of_static(Arc::new(settings.to_static())));
+    warnings.extend(rules.into_iter().map(|reason| Warning {
+        event,
+        key: String::new(),
+        source: None,
+        reason,
+    }));
+    Ok(())
+}
+
+/// Rejects a configuration for a ZooKeeper-based cluster. As in Kafka, a KRaft node ignores `zookeeper.*`.
+pub(super) fn reject_zookeeper(settings: &Settings) -> anyhow::Result<()> {
+    let is_migrating = settings.get("zookeeper.metadata.migration.enable").is_some_and(|it| it == "true");
+    match settings.source("zookeeper.connect") {
+        Some(source) if is_migrating || !settings.is_explicit("process.roles") => bail!(
+            "{source}: ZooKeeper is not supported. For a new cluster, remove zookeeper.connect \
+             (KAFKA_ZOOKEEPER_CONNECT): a single node needs no replacement, and several nodes need --join \
+             (OTTLA_JOIN) or a KRaft configuration. Migrate an existing cluster to KRaft with Apache Kafka \
+             3.9 first"
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Returns `true` if `key` can be part of the static configuration.
+pub(super) fn is_known(key: &str) -> bool {
+    // An error is about the empty value, so the key is known.
+    !StaticConfig::from_iter([(key, "")]).check().is_ok_and(|unknown| !unknown.is_empty())
+}
+
+/// Returns the reason why a known key has no effect, or `None` if it has one.
+pub(super) fn why_ignored(key: &str, value: &str) -> Option<&'static str> {
+    support::why_ignored(ConfigResourceType::Broker, key, value)
+}
+
+/// Returns `true` if `key` sizes a part of the Java broker that Ottla does not have, such as a thread pool.
+pub(super) fn is_tuning_key(key: &str) -> bool {
+    broker_def(key).is_some_and(|def| {
+        matches!(def.status, Status::NotApplicable(_))
+            && matches!(def.value_type, ConfigType::Int | ConfigType::Long | ConfigType::Double)
+    })
+}
+
+/// Returns the definition of a key, which may have the prefix of a listener.
+pub(super) fn definition(key: &str) -> Option<&'static ConfigDef> {
+    let skipped = if listener_of(key).is_some() { 3..=4 } else { 0..=0 };
+    skipped.into_iter().find_map(|count| broker_def(key.splitn(count + 1, '.').nth(count)?))
+}
+
+/// Returns the known key that is most likely meant by the unknown `key`.
+pub(super) fn suggestion(key: &str, listeners: &[String]) -> Option<String> {
+    let key = key.to_lowercase();
+    if let Some((_, replacement)) = REPLACED.iter().find(|(old, _)| *old == key) {
+        return Some((*replacement).to_owned());
+    }
+    if topic_def(&key).is_some() && broker_def(&format!("log.{key}")).is_some() {
+        return Some(format!("log.{key}"));
+    }
+    let mut scopes = vec![String::new()];
+    if key.starts_with("listener") {
+        scopes.extend(listeners.iter().map(|name| format!("listener.name.{name}.")));
+        let mechanism = key.find(".sasl.").filter(|_| listener_of(&key).is_some());
+        scopes.extend(mechanism.map(|end| key[..=end].to_owned()));
+    }
+    let candidates =
+        scopes.iter().flat_map(|scope| broker_defs().map(move |def| format!("{scope}{}", def.name)));
+    let (distance, nearest) = candidates.map(|known| (distance(&key, &known), known)).min()?;
+    (distance <= (key.len() / 4).min(5) && is_known(&nearest)).then_some(nearest)
+}
+
+/// Returns `true` if `key` is almost `intended`, and that key protects the node.
+pub(super) fn is_misspelled_protection(key: &str, intended: &str) -> bool {
+    let is_protection = |def: &ConfigDef| PROTECTIONS.iter().any(|prefix| def.name.starts_with(prefix));
+    distance(&key.to_lowercase(), intended) <= 3 && definition(intended).is_some_and(is_protection)
+}
+
+/// Returns the reason of the warning about an unknown key. `suggestion` is spelled for the key's source.
+pub(super) fn why_unknown(key: &str, suggestion: Option<String>) -> String {
+    match suggestion {
+        _ if key.starts_with("confluent.") => "only Confluent Server has this key".to_owned(),
+        _ if key.starts_with("zookeeper.") => "a KRaft node does not use ZooKeeper".to_owned(),
+        _ if broker_def(key).is_some() => "the key can only be a dynamic broker config".to_owned(),
+        Some(suggestion) => format!("the key is unknown; did you mean {suggestion}?"),
+        None => "the key is unknown".to_owned(),
+    }
+}
+
+/// Returns the edit distance of two keys, in which all separators are equal.
+fn distance(one: &str, other: &str) -> usize {
+    strsim::osa_distance(&one.replace(['_', '-'], "."), &other.replace(['_', '-'], "."))
+}
+
+fn listener_of(key: &str) -> Option<&str> {
+    Some(key.strip_prefix("listener.name.")?.split_once('.')?.0)
+}
