@@ -1,14 +1,15 @@
-//! `cargo xtask docs`: generates the reference pages from tables in the code. A test checks that they are up
-//! to date.
+//! `cargo xtask docs`: generates the reference pages from tables in the code, and the README's chart. Tests
+//! check that they are up to date.
 
 use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use crate::root;
+use crate::{chart, root};
 
 /// Writes the pages. Errors: the generator failed.
 pub fn run() -> anyhow::Result<()> {
+    chart::write()?;
     for (package, example) in [("ottla-broker", "reference_docs"), ("ottla-server", "metrics_reference")] {
         let mut command = Command::new("cargo");
         command.args(["run", "--quiet", "-p", package, "--example", example]);

@@ -1,6 +1,7 @@
 //! The project's development tasks: `cargo xtask --help`.
 
 mod bench;
+mod chart;
 mod codegen;
 mod compat;
 mod configs;
