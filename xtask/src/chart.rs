@@ -86,7 +86,7 @@ const PANELS: [Panel; 2] = [
     },
 ];
 
-const FOOTNOTE: &str = "* One replica: Ottla syncs to disk before it acknowledges, and Kafka does not.";
+const FOOTNOTE: &str = "* One replica: Ottla syncs before it acknowledges, and Kafka does not. With 3 nodes, min.insync.replicas is 2.";
 
 // The layout, in pixels.
 const WIDTH: u32 = 780;
@@ -125,7 +125,7 @@ text {{ font: 13px system-ui, sans-serif; fill: #1f2937 }}
 <rect width="{WIDTH}" height="{height}" rx="8" fill="#fff"/>
 <rect x="16" y="16" width="12" height="12" class="ottla"/><text x="34" y="27">Ottla</text>
 <rect x="84" y="16" width="12" height="12" class="kafka"/><text x="102" y="27">Apache Kafka</text>
-<text x="{BARS_LEFT}" y="27" class="note">Default settings, on one machine with two cores</text>
+<text x="{BARS_LEFT}" y="27" class="note">Both on the same machine, with two cores</text>
 {body}<text x="16" y="{footnote_y}" class="note">{FOOTNOTE}</text>
 </svg>
 "##

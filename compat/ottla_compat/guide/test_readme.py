@@ -44,7 +44,8 @@ def shell(work_dir):
 
 @pytest.mark.compat
 @pytest.mark.ottla_only
-def test_readme(checks, shell):
+@pytest.mark.parametrize("page", ["README.md", "docs/guide/queues.md"])
+def test_page(checks, shell, page):
     runner = Runner(checks, {"localhost": shell})
-    runner.run("README.md")
+    runner.run(page)
     runner.stop_all()
