@@ -26,7 +26,7 @@ pub use mapping_rules::PrincipalMappingRules;
 pub use replacement::{check_handshake, check_replacement};
 pub use server::{ClientAuth, ServerTls};
 pub use store_format::{Passwords, StoreContents, StoreError};
-pub use stores::{STORE_FILE_KEYS, Stores};
+pub use stores::{Stores, store_files};
 
 /// An invalid TLS config. The text never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

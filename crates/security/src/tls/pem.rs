@@ -30,7 +30,7 @@ pub(super) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, S
     Ok(certificates)
 }
 
-/// Returns the only private key of `text`, in PKCS#8 form.
+/// Returns the only private key of `text`, in PKCS#8, PKCS#1 or SEC1 form.
 pub(super) fn private_key(text: &str, password: Option<&str>) -> Result<Zeroizing<Vec<u8>>, StoreError> {
     let mut keys = blocks(text)?;
     keys.retain(|(label, _)| label.ends_with("PRIVATE KEY"));
@@ -39,18 +39,22 @@ pub(super) fn private_key(text: &str, password: Option<&str>) -> Result<Zeroizin
         return Err(StoreError::invalid(format!("the PEM text must contain one private key, not {count}")));
     };
     match (label.as_str(), password) {
-        ("PRIVATE KEY", None) => decode(body),
+        // OpenSSL's legacy encryption is declared in a header, and not in the label.
+        _ if body.contains("Proc-Type:") => Err(unsupported("the legacy encryption of the private key")),
+        ("PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY", None) => decode(body),
         ("ENCRYPTED PRIVATE KEY", Some(password)) => pkcs12::decrypt_key(&decode(body)?, password),
-        ("PRIVATE KEY", Some(_)) => {
+        ("PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY", Some(_)) => {
             Err(StoreError::invalid("the private key is not encrypted; remove ssl.key.password"))
         }
         ("ENCRYPTED PRIVATE KEY", None) => {
             Err(StoreError::invalid("the private key is encrypted; set ssl.key.password"))
         }
-        _ => Err(StoreError::invalid(
-            "the private key is not in PKCS#8 form; convert it with `openssl pkcs8 -topk8`",
-        )),
+        _ => Err(unsupported("the form of the private key")),
     }
+}
+
+fn unsupported(subject: &str) -> StoreError {
+    StoreError::invalid(format!("{subject} is not supported; convert it with `openssl pkcs8 -topk8`"))
 }
 
 /// Returns the label and the Base64 body of each block.

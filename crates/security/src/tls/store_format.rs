@@ -26,7 +26,7 @@ pub struct StoreContents {
 
 /// A private key and its certificates.
 pub(super) struct KeyEntry {
-    /// The key in PKCS#8 form, decrypted.
+    /// The key in PKCS#8, PKCS#1 or SEC1 form, decrypted.
     pub key: Zeroizing<Vec<u8>>,
     /// The certificate chain, leaf first.
     pub chain: Vec<CertificateDer<'static>>,

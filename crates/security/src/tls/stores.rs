@@ -3,11 +3,11 @@
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
-use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
@@ -16,8 +16,8 @@ use super::trust::{TrustStore, parse_certificate};
 use super::{TlsConfigError, non_blank, pem};
 use crate::{Config, Configs};
 
-/// The keys whose values are paths of stores.
-pub const STORE_FILE_KEYS: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
+/// The files of a key store that is a directory, as Kubernetes mounts a TLS secret: the key and its chain.
+const KEY_DIRECTORY_FILES: [&str; 2] = ["tls.key", "tls.crt"];
 
 /// Maximum size of a store file in bytes. A bundle of all public roots has about 200 KiB.
 const FILE_SIZE_MAX: u64 = 16 << 20;
@@ -71,6 +71,28 @@ impl fmt::Debug for Stores {
     }
 }
 
+/// Returns the paths of the files that [`Stores::load`] reads for `configs`.
+#[must_use]
+pub fn store_files(configs: &dyn Configs) -> Vec<PathBuf> {
+    let key_store = non_blank(configs, "ssl.keystore.location").into_iter().flat_map(|it| key_files(&it));
+    key_store.chain(non_blank(configs, "ssl.truststore.location").map(|it| it.value.into())).collect()
+}
+
+fn key_files(location: &Config) -> Vec<PathBuf> {
+    let path = Path::new(&location.value);
+    if path.is_dir() { KEY_DIRECTORY_FILES.map(|name| path.join(name)).into() } else { vec![path.into()] }
+}
+
+/// Returns the bytes of a key store. Those of a directory are the PEM text of both its files.
+fn read_key_store(location: &Config) -> Result<Zeroizing<Vec<u8>>, TlsConfigError> {
+    let read = |path: PathBuf| {
+        let fail = |error| format!("failed to load {}: {error}", path.display());
+        read_file(&path).map_err(|error| TlsConfigError::new(&location.key, fail(error)))
+    };
+    let files = key_files(location).into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
+    Ok(Zeroizing::new(files.iter().map(|file| file.as_slice()).collect::<Vec<_>>().join(&b'\n')))
+}
+
 fn load_key_store(configs: &dyn Configs) -> Result<(String, Vec<Arc<CertifiedKey>>), TlsConfigError> {
     check_type(configs, "ssl.keystore.type")?;
     let store_password = non_blank(configs, "ssl.keystore.password");
@@ -82,7 +104,8 @@ fn load_key_store(configs: &dyn Configs) -> Result<(String, Vec<Arc<CertifiedKey
     match (location, inline) {
         (Some(location), (None, None)) => {
             let fail = |error| file_error(&location, &error);
-            let contents = StoreContents::parse_key_store(&read(&location)?, passwords).map_err(fail)?;
+            let contents =
+                StoreContents::parse_key_store(&read_key_store(&location)?, passwords).map_err(fail)?;
             if contents.keys.is_empty() {
                 return Err(fail(StoreError::invalid("the key store contains no private key")));
             }
@@ -148,14 +171,13 @@ fn load_system_roots() -> Arc<TrustStore> {
 
 /// Prepares `entry` for signing. rustls's own comparison of key and certificate rejects X.509 version 1.
 fn certified_key(entry: KeyEntry) -> Result<Arc<CertifiedKey>, StoreError> {
-    let key = any_supported_type(&PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(&entry.key[..]))).map_err(
-        |_| {
-            StoreError::invalid(
-                "the private key is not supported; use RSA with 2048 to 8192 bits, ECDSA on P-256, P-384 or \
+    let key = PrivateKeyDer::try_from(&entry.key[..]).ok().and_then(|key| any_supported_type(&key).ok());
+    let key = key.ok_or_else(|| {
+        StoreError::invalid(
+            "the private key is not supported; use RSA with 2048 to 8192 bits, ECDSA on P-256, P-384 or \
              P-521, or Ed25519",
-            )
-        },
-    )?;
+        )
+    })?;
     let leaf = entry.chain.first().and_then(|leaf| parse_certificate(leaf).ok());
     let leaf = leaf.ok_or_else(|| StoreError::invalid("the private key has no valid certificate"))?;
     if key.public_key().is_some_and(|public_key| public_key.as_ref() != leaf.public_key().raw) {

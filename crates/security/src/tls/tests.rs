@@ -78,6 +78,11 @@ fn key_store_loads_in_every_format_whatever_its_declared_type() {
 }
 
 #[test]
+fn key_in_sec1_form_signs_a_handshake() {
+    assert_eq!(principal(&client_with("alice-sec1"), ""), principal(&client_with("alice"), ""));
+}
+
+#[test]
 fn trust_store_loads_in_every_format() {
     for text in [
         "truststore.certificates=<ca.pem",
@@ -124,7 +129,7 @@ fn invalid_config_is_reported_with_key_and_file_but_without_secret() {
             "keystore.location",
             "no store password",
         ),
-        ("keystore.location=@alice-sec1.pem", "keystore.location", "PKCS#8"),
+        ("keystore.location=@", "keystore.location", "tls.key: No such file"),
         (
             "keystore.location=@trust.jks keystore.password=store-secret",
             "keystore.location",

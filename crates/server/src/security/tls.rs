@@ -8,8 +8,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use ottla_broker::config::{BrokerConfig, ConfigLayers, broker_defs, support};
 use ottla_broker::image::SecurityProtocol;
 use ottla_security::tls::{
-    ClientAuth, ClientTls, STORE_FILE_KEYS, ServerTls, Stores, TlsConfigError, check_handshake,
-    check_replacement,
+    ClientAuth, ClientTls, ServerTls, Stores, TlsConfigError, check_handshake, check_replacement, store_files,
 };
 use ottla_security::{Config, Configs};
 
@@ -37,7 +36,7 @@ pub(super) struct ListenerTls {
 pub(super) struct Source {
     pub configs: ListenerConfigs,
     /// Inode, size and change time of each store file. Kubernetes replaces a symbolic link's target.
-    files: [Option<(u64, u64, i64, i64)>; 2],
+    files: Vec<Option<(u64, u64, i64, i64)>>,
 }
 
 /// The `ssl.*` configs that apply to one listener, and the node's use of that listener.
@@ -138,11 +137,11 @@ impl ListenerTls {
 impl Source {
     /// Records the state of the files. Call this before they are read, so that no change is missed.
     pub fn new(configs: ListenerConfigs) -> Self {
-        let files = STORE_FILE_KEYS.map(|key| {
-            let file = fs::metadata(configs.get(key)?.value.trim()).ok()?;
+        let files = store_files(&configs).into_iter().map(|path| {
+            let file = fs::metadata(path).ok()?;
             Some((file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
         });
-        Self { configs, files }
+        Self { configs, files: files.collect() }
     }
 }
 
