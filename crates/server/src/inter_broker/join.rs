@@ -50,6 +50,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Target number of voters. New nodes join as voters until it is reached, so that a majority survives one
 /// failure.
 const TARGET_VOTER_COUNT: usize = 3;
+const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
 /// The node that is started with `--join`.
 pub(crate) struct LocalNode<'a> {
@@ -102,6 +103,7 @@ pub(crate) fn join(
             responder: &responder,
             to_brokers,
             is_timeout_set: config.get("initial.broker.registration.timeout.ms").is_some(),
+            auto_join: config.get(AUTO_JOIN).map(|_| resolved.quorum.auto_join),
             config: resolved,
             started_at: Instant::now(),
             log_origin: Instant::now(),
@@ -123,6 +125,8 @@ struct Joiner<'a> {
     /// The configuration before the join has completed it.
     config: BrokerConfig,
     is_timeout_set: bool,
+    /// [`AUTO_JOIN`], if the configuration sets it. Otherwise the number of voters decides.
+    auto_join: Option<bool>,
     /// Start of the interval that `initial.broker.registration.timeout.ms` limits.
     started_at: Instant,
     log_origin: Instant,
@@ -164,7 +168,7 @@ impl Joiner<'_> {
             prober.update(Instant::now() + RETRY_INTERVAL).await;
         }
         if let Some(running) = own_cluster(&prober) {
-            configure(config, &running, node_id);
+            self.configure(config, &running, node_id);
         }
         Ok(())
     }
@@ -298,7 +302,7 @@ impl Joiner<'_> {
                 Err(error) => return Ok(Err(format!("{error:#}"))),
             },
         };
-        configure(config, running, node_id);
+        self.configure(config, running, node_id);
         let options = format_options(&resolve(config)?, &running.cluster_id);
         let formatted = format::format(self.local.disk, &options, now(), random_seed()?)?;
         let directories = formatted.directories.iter().map(|(_, _, id)| *id).collect();
@@ -324,6 +328,13 @@ impl Joiner<'_> {
             }
             Err(error) => Ok(Err(format!("{error:#}"))),
         }
+    }
+
+    fn configure(&self, config: &mut StaticConfig, running: &RunningCluster, node_id: BrokerId) {
+        let is_needed = running.voters.contains(&node_id) || running.voters.len() < TARGET_VOTER_COUNT;
+        config.set("node.id", node_id.to_string());
+        config.set("controller.quorum.bootstrap.servers", running.controllers.join(","));
+        config.set(AUTO_JOIN, self.auto_join.unwrap_or(is_needed).to_string());
     }
 
     /// Registers `node_id` for these directories, so that no other node gets the id while this one starts.
@@ -430,13 +441,6 @@ fn find_unreachable_host<'a>(
         |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     let is_other_machine = !is_loopback(controller_host) && controller_host != local_host;
     own.find(|host| is_other_machine && is_loopback(host))
-}
-
-fn configure(config: &mut StaticConfig, running: &RunningCluster, node_id: BrokerId) {
-    let is_voter = running.voters.contains(&node_id) || running.voters.len() < TARGET_VOTER_COUNT;
-    config.set("node.id", node_id.to_string());
-    config.set("controller.quorum.bootstrap.servers", running.controllers.join(","));
-    config.set("controller.quorum.auto.join.enable", is_voter.to_string());
 }
 
 fn resolve(config: &StaticConfig) -> anyhow::Result<BrokerConfig> {
