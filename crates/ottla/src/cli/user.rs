@@ -38,7 +38,14 @@ Examples:
 Examples:
   ottla user alter alice
   ottla user alter billing --generate-password --json")]
-    Alter(PasswordOptions),
+    Alter {
+        /// The user and the password.
+        #[command(flatten)]
+        options: PasswordOptions,
+        /// Create the user if it does not exist
+        #[arg(long)]
+        create: bool,
+    },
     /// List the users and their mechanisms.
     List,
     /// Delete the credentials of users. Their ACLs, quotas and open connections are kept.

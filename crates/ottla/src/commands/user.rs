@@ -36,14 +36,15 @@ impl Users {
         match command {
             UserCommand::Create(options) => {
                 let user = &options.user;
-                ensure!(!user.starts_with("User:"), "give the name without `User:`");
                 if !mechanisms_of(user).is_empty() {
                     bail!("user `{user}` already exists; `ottla user alter` changes its password");
                 }
-                let verb = options.mode.select("Created", "Would create");
-                self.set_password(&options, &[ScramMechanism::Sha256, ScramMechanism::Sha512], verb).await
+                self.create(&options).await
             }
-            UserCommand::Alter(options) => {
+            UserCommand::Alter { options, create: true } if mechanisms_of(&options.user).is_empty() => {
+                self.create(&options).await
+            }
+            UserCommand::Alter { options, .. } => {
                 let (user, existing) = (&options.user, mechanisms_of(&options.user));
                 ensure!(!existing.is_empty(), "user `{user}` does not exist; `ottla user create` creates it");
                 let verb = options.mode.select("Changed the password of", "Would change the password of");
@@ -77,6 +78,12 @@ impl Users {
                 Ok(())
             }
         }
+    }
+
+    async fn create(&self, options: &PasswordOptions) -> anyhow::Result<()> {
+        ensure!(!options.user.starts_with("User:"), "give the name without `User:`");
+        let verb = options.mode.select("Created", "Would create");
+        self.set_password(options, &[ScramMechanism::Sha256, ScramMechanism::Sha512], verb).await
     }
 
     /// Warns if ACLs name a deleted user, because a new user with that name would have those rights.
