@@ -26,6 +26,9 @@ pub struct HealthOptions {
     /// Check that the node serves clients [default]
     #[arg(long, group = "probe")]
     pub ready: bool,
+    /// Check that the node is ready, and has caught up since its start: it is in its ISRs and in the quorum
+    #[arg(long, group = "probe")]
+    pub in_sync: bool,
     /// Check that stopping the node keeps all partitions writable and the quorum's majority intact
     #[arg(long, group = "probe")]
     pub safe_to_stop: bool,

@@ -23,6 +23,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 pub fn run(options: &HealthOptions) -> anyhow::Result<ExitCode> {
     let (path, state) = match options {
         HealthOptions { live: true, .. } => ("livez", "live"),
+        HealthOptions { in_sync: true, .. } => ("in-sync", "in sync"),
         HealthOptions { safe_to_stop: true, .. } => ("safe-to-stop", "safe to stop"),
         _ => ("readyz", "ready"),
     };

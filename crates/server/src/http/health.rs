@@ -1,5 +1,6 @@
 //! The health probes. They need no login, so each is cheap or shares its work with concurrent requests.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -16,18 +17,27 @@ use tokio::sync::watch;
 
 use crate::monitor::{Monitor, health};
 
-/// Time for which a result of `/safe-to-stop` is reused. It bounds the requests that a flood of probes sends
-/// to the controller.
+/// Time for which a result of `/in-sync` or `/safe-to-stop` is reused. It bounds the scans of the image and
+/// the requests to the controller that a flood of probes causes.
 const RESULT_TTL: Duration = Duration::from_millis(250);
 
-/// The latest check for `/safe-to-stop`. Its channel holds `None` until the check has ended.
+/// The latest check of a probe. Its channel holds `None` until the check has ended.
 type LatestCheck = Mutex<Option<watch::Receiver<Option<(Instant, Health)>>>>;
 
+/// The state of `/in-sync`.
+#[derive(Default)]
+struct CatchUp {
+    latest: LatestCheck,
+    /// Set once a check has passed.
+    is_complete: AtomicBool,
+}
+
 pub(super) fn routes() -> Router<Arc<Monitor>> {
-    let latest = Arc::new(LatestCheck::default());
+    let (catch_up, latest) = (Arc::new(CatchUp::default()), Arc::new(LatestCheck::default()));
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
+        .route("/in-sync", get(move |State(monitor)| in_sync(monitor, catch_up)))
         .route("/safe-to-stop", get(move |State(monitor)| safe_to_stop(monitor, latest)))
         .route("/v1/ready", get(strimzi_ready))
         .route("/v1/broker-state", get(strimzi_broker_state))
@@ -41,6 +51,7 @@ pub(super) fn startup_routes() -> Router {
     Router::new()
         .route("/livez", get(async || respond(Health::from_iter([]))))
         .route("/readyz", get(starting))
+        .route("/in-sync", get(starting))
         .route("/safe-to-stop", get(starting))
         .route("/v1/broker-state", get(state))
 }
@@ -64,30 +75,56 @@ async fn strimzi_broker_state(State(monitor): State<Arc<Monitor>>) -> Response {
     Json(json!({ "brokerState": health::broker_state(monitor.sources.node_status().state) })).into_response()
 }
 
-async fn safe_to_stop(monitor: Arc<Monitor>, latest: Arc<LatestCheck>) -> Response {
-    let mut check = {
-        let mut latest = latest.lock().unwrap_or_else(PoisonError::into_inner);
-        latest.take_if(|check| check.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() > RESULT_TTL));
-        latest.get_or_insert_with(|| start_check(monitor)).clone()
-    };
-    let result = check.wait_for(Option::is_some).await.ok().and_then(|result| result.clone());
-    respond(result.map_or_else(stopping, |(_, health)| health))
+/// Passes while the node is ready, once it has caught up. A later lag does not count, because under overload
+/// it could take all brokers out of service at once.
+async fn in_sync(monitor: Arc<Monitor>, state: Arc<CatchUp>) -> Response {
+    let readiness = health::readiness(&monitor.sources);
+    if !readiness.is_ok || state.is_complete.load(Ordering::Relaxed) {
+        return respond(readiness);
+    }
+    let health = shared(&state.latest, on_blocking_thread(move || health::catch_up(&monitor.sources))).await;
+    state.is_complete.fetch_or(health.is_ok, Ordering::Relaxed);
+    respond(health)
 }
 
-/// Starts a check as a task of its own, so that clients that disconnect cannot make it start over.
-fn start_check(monitor: Arc<Monitor>) -> watch::Receiver<Option<(Instant, Health)>> {
-    let (sender, check) = watch::channel(None);
-    tokio::spawn(async move {
+async fn safe_to_stop(monitor: Arc<Monitor>, latest: Arc<LatestCheck>) -> Response {
+    let check = async move {
         let quorum = health::describe_quorum(&monitor.sources).await;
         let decide = move || {
             let config = &monitor.sources.config;
             let (quorum, may_name) = (quorum.as_ref().map_err(String::as_str), !is_secured(&monitor));
             health::safety_of_stop(&monitor, config.node.id, quorum, &|_| may_name)
         };
-        let health = tokio::task::spawn_blocking(decide).await.unwrap_or_else(|_| stopping());
+        on_blocking_thread(decide).await
+    };
+    respond(shared(&latest, check).await)
+}
+
+/// Returns the result of `latest` if that check is running or recent, and otherwise that of `check`.
+async fn shared(latest: &LatestCheck, check: impl Future<Output = Health> + Send + 'static) -> Health {
+    let mut receiver = {
+        let mut latest = latest.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.take_if(|check| check.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() > RESULT_TTL));
+        latest.get_or_insert_with(|| start_check(check)).clone()
+    };
+    let result = receiver.wait_for(Option::is_some).await.ok().and_then(|result| result.clone());
+    result.map_or_else(stopping, |(_, health)| health)
+}
+
+/// Starts a check as a task of its own, so that clients that disconnect cannot make it start over.
+fn start_check(
+    check: impl Future<Output = Health> + Send + 'static,
+) -> watch::Receiver<Option<(Instant, Health)>> {
+    let (sender, receiver) = watch::channel(None);
+    tokio::spawn(async move {
+        let health = check.await;
         sender.send_replace(Some((Instant::now(), health)));
     });
-    check
+    receiver
+}
+
+async fn on_blocking_thread(check: impl FnOnce() -> Health + Send + 'static) -> Health {
+    tokio::task::spawn_blocking(check).await.unwrap_or_else(|_| stopping())
 }
 
 /// Returns `true` if clients may need a login or an ACL to see the names of topics. A controller has no

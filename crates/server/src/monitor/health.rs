@@ -1,5 +1,6 @@
-//! The health checks of this node: whether it is alive, ready and safe to stop.
+//! The health checks of this node: whether it is alive, ready, in sync and safe to stop.
 
+mod in_sync;
 mod quorum;
 mod safe_to_stop;
 
@@ -13,6 +14,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use tokio::sync::oneshot;
 
+pub(crate) use self::in_sync::catch_up;
 pub(crate) use self::quorum::{QuorumState, describe_quorum};
 use super::Monitor;
 use super::partitions::replication::Replication;

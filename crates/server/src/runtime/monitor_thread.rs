@@ -17,9 +17,9 @@ use crate::http::{HttpListener, HttpServer};
 use crate::monitor::Monitor;
 use crate::monitor::queue::QueryReceiver;
 
-/// Number of users of one blocking thread each: queries, logins, `/safe-to-stop`, lookups of records, the
-/// three samplers, and the release of the previous sample.
-const SINGLE_THREAD_USERS: usize = 8;
+/// Number of users of one blocking thread each: queries, logins, `/in-sync`, `/safe-to-stop`, lookups of
+/// records, the three samplers, and the release of the previous sample.
+const SINGLE_THREAD_USERS: usize = 9;
 /// Number of blocking threads for the short tasks of clients, such as name lookups and SCRAM.
 const SPARE_THREADS: usize = 16;
 /// Maximum number of blocking threads, which start on demand. It exceeds the sum of the limits of their

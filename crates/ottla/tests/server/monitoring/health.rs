@@ -129,6 +129,29 @@ async fn blocked_shard_fails_liveness_and_readiness_until_it_runs_again() {
 }
 
 #[tokio::test]
+async fn restarted_node_is_ready_but_not_in_sync_until_it_is_back_in_the_isr() {
+    let (third, http) = with_http(node());
+    let mut nodes = [node().set("leader.replication.throttled.rate", "1"), node(), third];
+    let client = form_cluster(&mut nodes).await;
+    create_on(&client, "orders", &[1, 2, 3], 2).await;
+    wait_for(&http, "/in-sync", &[]).await;
+
+    let shell = Shell::default().with("OTTLA_BOOTSTRAP", nodes[0].address());
+    shell.run("topic alter orders --set leader.replication.throttled.replicas=*", "").unwrap();
+    nodes[2].stop(Signal::TERM).await;
+    shell.run("produce orders", &format!("{}\n", "x".repeat(100_000)).repeat(50)).unwrap();
+    nodes[2].spawn();
+    let health = wait_for(&http, "/in-sync", &["out_of_sync"]).await;
+    assert_eq!(health.reasons[0].message, "the broker is not in the ISR of 1 partition");
+    wait_for(&http, "/readyz", &[]).await;
+    let probe = shell.with("OTTLA_HTTP_URL", &http.address);
+    probe.fails("health --in-sync", "not in sync");
+
+    shell.run("topic alter orders --delete leader.replication.throttled.replicas", "").unwrap();
+    assert_eq!(probe.run("health --in-sync --wait 60", ""), Ok("in sync\n".into()));
+}
+
+#[tokio::test]
 async fn probes_follow_a_frozen_peer_a_controlled_shutdown_and_a_start_without_quorum() {
     let [(first, http), (second, second_http), (third, third_http)] = [(); 3].map(|()| with_http(node()));
     let mut nodes = [first, second, third];
