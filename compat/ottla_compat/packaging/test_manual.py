@@ -3,6 +3,7 @@
 import os
 import pty
 import re
+import select
 import subprocess
 
 import pytest
@@ -38,7 +39,6 @@ def environment(tmp_path):
     return {"PATH": f"{tmp_path}:{os.environ['PATH']}", "HOME": str(tmp_path), "TERM": "dumb"}
 
 
-@pytest.mark.timeout(120)
 @pytest.mark.parametrize("shell", SHELLS)
 def test_tab_completes_commands_options_and_values(shell, environment, tmp_path):
     options, load = SHELLS[shell]
@@ -52,9 +52,10 @@ def test_tab_completes_commands_options_and_values(shell, environment, tmp_path)
         """Types a line that calls `ottla`, and returns the arguments of that call."""
         os.write(terminal, f"{keys}\n".encode())
         screen = ""
-        while not (found := re.search(r"<<([-\w ]*)>>.*PROMPT2", screen, re.DOTALL)):
+        while not (found := re.search(r"<<([-=\w ]*)>>.*PROMPT2", screen, re.DOTALL)):
+            assert select.select([terminal], [], [], 60)[0], f"no call after {keys!r}:\n{screen}"
             screen += os.read(terminal, 4096).decode(errors="replace")
-        return found[1]
+        return found[1].replace("=", " ")
 
     try:
         enter(f'{load}; PS1=PROMPT$((1+1)); ottla() {{ echo "<<$*>>"; }}; ottla')
@@ -94,7 +95,8 @@ def test_every_command_has_a_man_page_with_its_options_and_examples(tmp_path):
         for option in re.findall(r"^ {2,6}(?:-\w, )?(--[-a-z]+)", text, re.MULTILINE):
             assert option in page, f"{name} lacks {option}"
         for example in re.findall(r"^  (.*\bottla .*)", text.partition("Examples:\n")[2], re.MULTILINE):
-            assert example.strip() in lines, f"{name} lacks the line `{example}`"
+            # `--help` wraps long lines.
+            assert any(line.startswith(example.strip()) for line in lines), f"{name} lacks `{example}`"
 
 
 def test_unwritable_directory_is_reported():

@@ -2,13 +2,13 @@
 
 import os
 import re
+import shlex
 import subprocess
 
 import pytest
 
-from ottla_compat.lib import cluster, paths
+from ottla_compat.lib import cluster, hosts, paths
 from ottla_compat.packaging import archive
-from ottla_compat.packaging.machine import Machine
 
 pytestmark = pytest.mark.ottla_only
 
@@ -38,85 +38,95 @@ def release(tmp_path_factory):
 
 
 @pytest.fixture
-def machine(release, tmp_path):
-    """A machine on which the service is installed with the guide's commands, but not started."""
+def host(release):
+    """A host on which the service is installed with the guide's commands, but not started."""
     with open(os.path.join(paths.ROOT, "docs", "guide", "install.md")) as file:
         commands = re.search(r"## Run it as a service.*?```sh\n(.*?)```", file.read(), re.DOTALL)[1]
-    machine = Machine(tmp_path / "root")
-    archive.install(release, machine.prefix)
-    # A filtered system call kills the process, so that it cannot go unnoticed.
-    overrides = "[Service]\nSystemCallErrorNumber=\nEnvironment=KAFKA_OTTLA_SHARD_COUNT=3\n"
-    machine.write("etc/systemd/system/ottla.service.d/test.conf", overrides)
-    with machine:
-        machine.output(commands.replace("sudo ", ""))
-        yield machine
+    with hosts.Network() as network:
+        host = network.add("node-1", "10.0.0.1")
+        archive.install(release, host.path("/usr/local"))
+        output(host, commands)
+        # A filtered system call kills the process, so that it cannot go unnoticed.
+        override(host, "test", "SystemCallErrorNumber=", "Environment=KAFKA_OTTLA_SHARD_COUNT=3")
+        yield host
 
 
-def show(machine, name):
-    return machine.output(f"systemctl show ottla --value --property {name}")
+def output(host, script):
+    done = host.run(script)
+    assert done.returncode == 0, f"{script}\n{done.stdout}\n{host.run('journalctl -n 40').stdout}"
+    return done.stdout.strip()
 
 
-def wait_for(machine, name, expected):
-    assert cluster.wait(lambda: expected in show(machine, name), 90) is not None, show(machine, name)
+def override(host, name, *lines):
+    directory = "/etc/systemd/system/ottla.service.d"
+    text = shlex.quote("\n".join(["[Service]", *lines]))
+    output(host, f"mkdir -p {directory}; echo {text} > {directory}/{name}.conf; systemctl daemon-reload")
 
 
-def check_round_trip(machine, options=""):
-    machine.output(f"ottla topic create orders --partitions 3 {options}")
-    machine.output(f"seq 1000 | ottla produce orders --compression zstd {options}")
-    consumed = machine.output(f"ottla consume orders --group g --from beginning --count 1000 {options}")
+def show(host, name):
+    return output(host, f"systemctl show ottla --value --property {name}")
+
+
+def wait_for(host, name, expected):
+    assert cluster.wait(lambda: expected in show(host, name), 90) is not None, show(host, name)
+
+
+def check_round_trip(host, options=""):
+    output(host, f"ottla topic create orders --partitions 3 {options}")
+    output(host, f"seq 1000 | ottla produce orders --compression zstd {options}")
+    consumed = output(host, f"ottla consume orders --group g --from beginning --count 1000 {options}")
     assert sorted(map(int, consumed.split())) == list(range(1, 1001))
 
 
-def check_clean_stop(machine, restart_count=0):
-    assert show(machine, "NRestarts") == str(restart_count)
-    machine.output("systemctl stop ottla")
-    assert (show(machine, "Result"), show(machine, "ExecMainStatus")) == ("success", "0")
-    assert cluster.wait(lambda: "node stopped" in machine.output("journalctl -u ottla")) is not None
+def check_clean_stop(host, restart_count=0):
+    assert show(host, "NRestarts") == str(restart_count)
+    output(host, "systemctl stop ottla")
+    assert (show(host, "Result"), show(host, "ExecMainStatus")) == ("success", "0")
+    assert cluster.wait(lambda: "node stopped" in output(host, "journalctl -u ottla")) is not None
 
 
 @pytest.mark.full
-def test_service_serves_in_its_sandbox_and_restarts_after_a_crash(machine):
-    machine.output("systemctl enable --now ottla")
-    assert show(machine, "StatusText") == "serving"
-    check_round_trip(machine)
-    machine.output("ottla health; ottla diagnose")
+def test_service_serves_in_its_sandbox_and_restarts_after_a_crash(host):
+    output(host, "systemctl enable --now ottla")
+    assert show(host, "StatusText") == "serving"
+    check_round_trip(host)
+    output(host, "ottla health; ottla diagnose")
 
-    pid = show(machine, "MainPID")
-    status = dict(line.split(":\t", 1) for line in machine.output(f"cat /proc/{pid}/status").splitlines())
+    pid = show(host, "MainPID")
+    status = dict(line.split(":\t", 1) for line in output(host, f"cat /proc/{pid}/status").splitlines())
     assert (status["Seccomp"], status["NoNewPrivs"], int(status["CapBnd"], 16)) == ("2", "1", 0)
-    assert status["Uid"].split()[0] == machine.output("id -u ottla") != "0"
+    assert status["Uid"].split()[0] == output(host, "id -u ottla") != "0"
     inside = f"nsenter --mount --target {pid}"
-    assert "Read-only file system" in machine.run(f"{inside} touch /etc/ottla/x").stdout
-    machine.output(f"{inside} cat /proc/sys/kernel/random/boot_id")
+    assert "Read-only file system" in host.run(f"{inside} touch /etc/ottla/x").stdout
+    output(host, f"{inside} cat /proc/sys/kernel/random/boot_id")
 
-    machine.output("systemctl kill --signal KILL --kill-who main ottla")
-    wait_for(machine, "NRestarts", "1")
-    wait_for(machine, "SubState", "running")
-    assert machine.output("ottla consume orders | wc -l") == "1000"
-    check_clean_stop(machine, restart_count=1)
+    output(host, "systemctl kill --signal KILL --kill-who main ottla")
+    wait_for(host, "NRestarts", "1")
+    wait_for(host, "SubState", "running")
+    assert output(host, "ottla consume orders | wc -l") == "1000"
+    check_clean_stop(host, restart_count=1)
 
 
 @pytest.mark.full
-def test_service_serves_tls_and_scram_in_its_sandbox(machine):
+def test_service_serves_tls_and_scram_in_its_sandbox(host):
     command = "/usr/local/bin/ottla serve --config /etc/ottla/server.properties --secure"
-    override = f"[Service]\nExecStart=\nExecStart={command}\n"
-    machine.write("etc/systemd/system/ottla.service.d/secure.conf", override)
-    machine.output("systemctl daemon-reload; systemctl start ottla")
-    assert "security.protocol=SASL_SSL" in machine.output("cat /var/lib/ottla/client.properties")
-    check_round_trip(machine, "--command-config /var/lib/ottla/client.properties")
-    check_clean_stop(machine)
+    override(host, "secure", "ExecStart=", f"ExecStart={command}")
+    output(host, "systemctl start ottla")
+    assert "security.protocol=SASL_SSL" in output(host, "cat /var/lib/ottla/client.properties")
+    check_round_trip(host, "--command-config /var/lib/ottla/client.properties")
+    check_clean_stop(host)
 
 
 @pytest.mark.full
-def test_start_of_the_first_seed_waits_for_the_others(machine):
+def test_start_of_the_first_seed_waits_for_the_others(host):
     seeds = "localhost:9092,localhost:9192,localhost:9292"
-    machine.output(f"echo OTTLA_JOIN={seeds} >> /etc/ottla/ottla.env")
-    start = machine.spawn("systemctl start ottla")
-    wait_for(machine, "StatusText", "waiting for the cluster: localhost:9192")
-    assert (show(machine, "ActiveState"), show(machine, "TimeoutStartUSec")) == ("activating", "infinity")
+    output(host, f"echo OTTLA_JOIN={seeds} >> /etc/ottla/ottla.env")
+    start = subprocess.Popen([*host.login(), "-c", "sudo systemctl start ottla"])
+    wait_for(host, "StatusText", "waiting for the cluster: localhost:9192")
+    assert (show(host, "ActiveState"), show(host, "TimeoutStartUSec")) == ("activating", "infinity")
     for port in (9192, 9292):
         serve = f"ottla serve --join {seeds} --listen localhost:{port} --data-dir /var/lib/{port}"
-        machine.output(f"systemd-run --unit node-{port} {serve}")
+        output(host, f"systemd-run --unit node-{port} {serve}")
     assert start.wait(120) == 0
-    check_round_trip(machine)
-    check_clean_stop(machine)
+    check_round_trip(host)
+    check_clean_stop(host)

@@ -44,16 +44,16 @@ def old_binary():
 
 
 class JoinedNode(broker.Broker):
-    """A node without a config file. Both binaries get the same command line."""
+    """A node without a config file."""
 
     def __init__(self, directory, port, seeds):
         super().__init__("ottla", directory, port)
-        self.seeds, self.binary, self.environment = seeds, None, {}
+        self.seeds, self.binary, self.configs = seeds, None, broker.MANY_SHARDS | CONFIGS
 
     def _ottla_command(self):
         command = [self.binary, "serve", "--data-dir", self.data, "--listen", self.address]
-        configs = [f"--set={name}={value}" for name, value in (broker.MANY_SHARDS | CONFIGS).items()]
-        return [*command, "--join", self.seeds, *configs], os.environ | self.environment
+        configs = [f"--set={name}={value}" for name, value in self.configs.items()]
+        return [*command, "--join", self.seeds, *configs], dict(os.environ)
 
 
 def joined_nodes(directory):
@@ -116,7 +116,9 @@ class Upgrade:
         self.checks.expect(f"node {node_id} stops cleanly", process.returncode == 0, node._log_tail())
         node.binary = binary
         http_address = f"127.0.0.1:{broker.free_port()}"
-        node.environment["OTTLA_HTTP_LISTEN"] = http_address
+        node.configs.pop("ottla.http.listener", None)
+        if is_new:
+            node.configs["ottla.http.listener"] = http_address
         node.start()
         self.wait_for_load(f"node {node_id} {'is upgraded' if is_new else 'is rolled back'}")
         if is_new:

@@ -14,7 +14,8 @@ use super::output_of;
 const INTRODUCTION: &str = "\
 Ottla's binary contains the Rust standard library (MIT OR Apache-2.0) and the crates below. Their source code
 is unmodified, and available at https://crates.io/crates/NAME/VERSION. The license files of the crates, and of
-the C libraries in them, follow the list.
+the C libraries in them, follow the list. Where there is a choice, Ottla uses the permissive license: for
+example, it uses zstd under BSD-3-Clause, and not under the GPL.
 ";
 
 /// Prefixes of the names of license files, in upper case.
