@@ -46,20 +46,21 @@ def old_binary():
 class JoinedNode(broker.Broker):
     """A node without a config file."""
 
-    def __init__(self, directory, port, seeds):
+    def __init__(self, directory, port, seed):
         super().__init__("ottla", directory, port)
-        self.seeds, self.binary, self.configs = seeds, None, broker.MANY_SHARDS | CONFIGS
+        self.seed, self.binary, self.configs = seed, None, broker.MANY_SHARDS | CONFIGS
 
     def _ottla_command(self):
         command = [self.binary, "serve", "--data-dir", self.data, "--listen", self.address]
         configs = [f"--set={name}={value}" for name, value in self.configs.items()]
-        return [*command, "--join", self.seeds, *configs], dict(os.environ)
+        return [*command, *(["--join", self.seed] if self.seed else []), *configs], dict(os.environ)
 
 
 def joined_nodes(directory):
-    ports = [broker.free_port() for _ in range(3)]
-    seeds = ",".join(f"127.0.0.1:{port}" for port in ports)
-    return [JoinedNode(os.path.join(directory, f"node-{port}"), port, seeds) for port in ports]
+    """The old binary cannot form a cluster from a list of seeds, so two nodes join the first."""
+    first = JoinedNode(os.path.join(directory, "first"), broker.free_port(), None)
+    others = (os.path.join(directory, name) for name in ("second", "third"))
+    return [first, *(JoinedNode(path, broker.free_port(), first.address) for path in others)]
 
 
 def configured_nodes(directory):
