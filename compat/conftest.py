@@ -37,6 +37,10 @@ def pytest_configure(config):
         os.environ["OTTLA_BIN"] = os.path.abspath(option.binary)
     if option.shards:
         os.environ["OTTLA_SHARDS"] = broker.MANY_SHARDS["ottla.shard.count"] = str(option.shards)
+    # Brokers inherit the environment, and the developer's variables must not configure them.
+    for name in list(os.environ):
+        if name.startswith(("KAFKA_", "CLUSTER_ID")) and name != "KAFKA_HEAP_OPTS":
+            del os.environ[name]
     config.stash[TOTALS] = Checks()
 
 

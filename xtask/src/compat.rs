@@ -145,6 +145,12 @@ const SUITES: &[Suite] = &[
         "shell completions, man pages, dependency licenses, the systemd unit",
         &["pytest compat/ottla_compat/packaging -m compat"],
     ),
+    Suite::new(
+        "environment",
+        10,
+        "the environment variables of Kafka's container images",
+        &["pytest compat/ottla_compat/environment -m compat"],
+    ),
     Suite::new("acls", 10, "ACL requests", &["pytest compat/ottla_compat/acls -m compat"]),
     Suite::new(
         "checkers",

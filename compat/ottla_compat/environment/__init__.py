@@ -1,0 +1,1 @@
+"""Nodes that are configured by the environment variables of Kafka's container images."""
