@@ -25,6 +25,8 @@ OLD_COMMIT = "e1ff899"
 RECORDS_PER_SECOND = 200
 CONFIGS = {"min.insync.replicas": "2"}
 TIMEOUT_S = 180
+# The minimum work of each client between two restarts.
+OPERATIONS, OPERATIONS_PER_STAGE = ("acked", "offsets committed", "transactions committed"), 8
 
 
 @pytest.fixture(scope="module")
@@ -96,12 +98,9 @@ class Upgrade:
         began = time.monotonic_ns()
 
         def has_progressed():
-            for _, done, _ in self.work.progress(began, time.monotonic_ns()):
-                if not (
-                    done["acked"] and done["offsets committed"] and done.get("transactions committed", 1)
-                ):
-                    return False
-            return True
+            progress = self.work.progress(began, time.monotonic_ns())
+            counts = (done[name] for _, done, _ in progress for name in OPERATIONS if name in done)
+            return min(counts) >= OPERATIONS_PER_STAGE
 
         def is_healthy():
             return scenario.is_healthy(self.nodes) and quorum_leader(self.nodes)
@@ -160,6 +159,9 @@ def test_rolling_upgrade_loses_nothing(create_nodes, is_controller_first, old_bi
             upgrade.replace(node_id, paths.ottla_binary())
         upgrade.replace(order[-1], old_binary)
         upgrade.replace(order[-1], paths.ottla_binary())
+        if create_nodes is joined_nodes:
+            members[0].seed = addresses
+            upgrade.replace(stored_id(members[0]), paths.ottla_binary())
         raise_levels = ["cluster", "upgrade", "--release-version", "4.4", "-b", addresses]
         upgrade.expect_success("the feature levels are raised", *raise_levels)
         upgrade.wait_for_load("with the new feature levels")
