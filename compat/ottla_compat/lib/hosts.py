@@ -42,6 +42,9 @@ mount -t cgroup2 cgroup2 sys/fs/cgroup
 for directory in dev run tmp; do mount -t tmpfs tmpfs $directory; done
 chmod 755 dev run
 for device in null zero full random urandom tty; do cp -a /dev/$device dev/; done
+mkdir dev/pts
+mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
+ln -s pts/ptmx dev/ptmx
 pivot_root . mnt
 umount --lazy /mnt
 exec env -i container=ottla-compat /lib/systemd/systemd --unit=multi-user.target

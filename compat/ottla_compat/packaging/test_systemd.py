@@ -53,7 +53,7 @@ def host(release):
 
 def output(host, script):
     done = host.run(script)
-    assert done.returncode == 0, f"{script}\n{done.stdout}\n{host.run('journalctl -n 40').stdout}"
+    assert done.returncode == 0, f"{script}\n{done.stdout}\n{host.run('journalctl -n 30 -u ottla').stdout}"
     return done.stdout.strip()
 
 
