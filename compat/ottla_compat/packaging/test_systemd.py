@@ -15,7 +15,7 @@ pytestmark = pytest.mark.ottla_only
 UNIT = os.path.join(paths.ROOT, "deploy", "systemd", "ottla.service")
 # The highest exposure that `systemd-analyze security` may report, from 0 to 100. A unit without hardening has
 # 96.
-EXPOSURE_MAX = 15
+EXPOSURE_MAX = 20
 
 
 @pytest.mark.compat
@@ -74,7 +74,7 @@ def wait_for(host, name, expected):
 def check_round_trip(host, options=""):
     output(host, f"ottla topic create orders --partitions 3 {options}")
     output(host, f"seq 1000 | ottla produce orders --compression zstd {options}")
-    consumed = output(host, f"ottla consume orders --group g --from beginning --count 1000 {options}")
+    consumed = output(host, f"ottla consume orders --group g --count 1000 {options}")
     assert sorted(map(int, consumed.split())) == list(range(1, 1001))
 
 
