@@ -33,6 +33,7 @@ def pytest_configure(config):
     if option.record and option.kind != "kafka":
         raise pytest.UsageError("--record requires --kind kafka")
     # The environment also reaches the scenarios that run in a child process.
+    os.environ["OTTLA_PROFILE"] = "none"
     if option.binary:
         os.environ["OTTLA_BIN"] = os.path.abspath(option.binary)
     if option.shards:

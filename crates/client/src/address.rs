@@ -20,6 +20,12 @@ pub struct ParseAddressError {
     text: String,
 }
 
+impl ParseAddressError {
+    pub(crate) fn new(text: &str) -> Self {
+        Self { text: text.to_owned() }
+    }
+}
+
 impl Address {
     /// Creates an address from a host and a port.
     pub fn new(host: impl Into<String>, port: u16) -> Self {
@@ -36,7 +42,7 @@ impl Address {
             .filter(|entry| !entry.is_empty())
             .map(str::parse)
             .collect::<Result<Vec<_>, _>>()?;
-        if addresses.is_empty() { Err(ParseAddressError { text: text.to_owned() }) } else { Ok(addresses) }
+        if addresses.is_empty() { Err(ParseAddressError::new(text)) } else { Ok(addresses) }
     }
 }
 
@@ -54,7 +60,7 @@ impl FromStr for Address {
     type Err = ParseAddressError;
 
     fn from_str(text: &str) -> Result<Self, ParseAddressError> {
-        let error = || ParseAddressError { text: text.to_owned() };
+        let error = || ParseAddressError::new(text);
         let (host, port) = text.rsplit_once(':').ok_or_else(error)?;
         let port = port.parse().map_err(|_| error())?;
         let host = match host.strip_prefix('[') {

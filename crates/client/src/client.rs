@@ -5,6 +5,7 @@ mod options;
 mod retry;
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio::sync::Semaphore;
 
 use self::connections::Connections;
 pub use self::options::{ClientBuilder, ClientOptions};
+pub(crate) use self::retry::Deadline;
 use crate::address::Address;
 use crate::admin::Admin;
 use crate::cluster::{Broker, Cluster, Topic};
@@ -282,8 +284,10 @@ impl Client {
     }
 
     /// Sends `request` to the broker `id`, once.
+    ///
+    /// Errors: [`Error::UnknownBroker`] if the broker is fenced before it responds.
     pub async fn send_to<R: Request>(&self, id: BrokerId, request: &R) -> Result<R::Response, Error> {
-        Ok(self.connection(id).await?.send(request).await?)
+        self.unless_fenced(id, pin!(async { Ok(self.connection(id).await?.send(request).await?) })).await
     }
 
     /// Returns the connection to broker `id`, opening it if necessary.

@@ -241,7 +241,7 @@ pub enum Error {
         error: ApiError,
     },
     /// The broker id is not in the cluster metadata.
-    #[error("the cluster has no broker {0}")]
+    #[error("broker {0} is not among the live brokers of the cluster")]
     UnknownBroker(i32),
     /// The partition currently has no leader, or the client does not know it.
     #[error("partition {partition} of topic `{topic}` has no leader")]
@@ -302,7 +302,8 @@ impl Error {
 
     /// Returns `true` if the error is retriable, or is a timeout caused by a retriable error. Background
     /// tasks without a deadline keep retrying such errors.
-    pub(crate) fn is_transient(&self) -> bool {
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::TimedOut { last, .. } => last.is_transient(),
             other => other.is_retriable(),

@@ -43,6 +43,7 @@
 mod address;
 mod admin;
 mod backoff;
+mod bootstrap;
 mod client;
 mod cluster;
 mod connection;
@@ -73,6 +74,7 @@ pub use admin::{
     Reassignment, ResetError, ResetTo, ResourceType, ScramCredential, ShareGroupOffset,
     TransactionDescription, TransactionFilter, TransactionListing, UpgradeType,
 };
+pub use bootstrap::BootstrapList;
 pub use client::{AutoCreate, Client, ClientBuilder, ClientOptions};
 pub use cluster::{Broker, Cluster, Partition, Topic};
 pub use connection::{

@@ -18,7 +18,7 @@ mod sender;
 mod tests;
 mod transaction;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
@@ -29,6 +29,7 @@ pub use self::options::{Acks, ProducerBuilder, ProducerOptions};
 use self::transaction::TransactionState;
 pub use self::transaction::{GroupMetadata, Transaction, TransactionError, TransactionalProducer};
 use crate::client::{AutoCreate, Client};
+use crate::error::Error;
 use crate::record::Record;
 use crate::task::Task;
 
@@ -74,6 +75,13 @@ struct Shared {
     progress: Notify,
     /// Set if the producer is transactional.
     transactions: Option<TransactionState>,
+    last_error: Mutex<Option<Error>>,
+}
+
+impl Shared {
+    fn set_last_error(&self, error: Option<Error>) {
+        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
+    }
 }
 
 impl Producer {
@@ -93,6 +101,7 @@ impl Producer {
             client,
             options,
             transactions,
+            last_error: Mutex::default(),
         });
         let sender = Arc::new(Task::spawn(sender::run(Arc::clone(&shared))));
         Self { shared, sender }
@@ -140,6 +149,13 @@ impl Producer {
             }
             progress.await;
         }
+    }
+
+    /// Returns the latest error that a broker returned to this producer, unless a batch was delivered since.
+    /// It shows why records are being retried.
+    #[must_use]
+    pub fn last_error(&self) -> Option<Error> {
+        self.shared.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Fails every record that is not in flight with [`ProduceError::Aborted`].

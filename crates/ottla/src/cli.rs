@@ -5,6 +5,7 @@ mod change;
 mod cluster;
 mod config;
 mod connection;
+mod console_properties;
 mod consume;
 mod diagnose;
 mod doctor;
@@ -14,6 +15,7 @@ mod log;
 mod manual;
 mod perf;
 mod produce;
+mod profile;
 mod quota;
 mod serve;
 mod spellings;
@@ -30,7 +32,7 @@ pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOpti
 pub use self::change::{Confirmation, Mode};
 pub use self::cluster::{ClusterArgs, ClusterCommand, MoveOptions};
 pub use self::config::{ConfigArgs, ConfigCommand};
-pub use self::connection::ClusterOptions;
+pub use self::connection::{ClusterOptions, ConnectionSettings};
 pub use self::consume::{ConsumeOptions, Field};
 pub use self::diagnose::DiagnoseOptions;
 pub use self::doctor::DoctorOptions;
@@ -42,6 +44,7 @@ pub use self::perf::{
     LoadOptions, PerfArgs, PerfCommand, PerfConsumeOptions, PerfGroupsOptions, PerfProduceOptions,
 };
 pub use self::produce::{AcksOption, Codec, InputFormat, ProduceOptions};
+pub use self::profile::{ProfileArgs, ProfileCommand, ProfileOptions};
 pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
 pub use self::serve::{LogFormat, ServeOptions};
 pub use self::standard_form::standard_form;
@@ -102,6 +105,8 @@ pub enum Command {
     Acl(AclArgs),
     /// Set, list and delete the quotas of users, client IDs and IP addresses.
     Quota(QuotaArgs),
+    /// Save the connection options of clusters, and switch between them.
+    Profile(ProfileArgs),
     /// Inspect log files.
     Log(LogArgs),
     /// Check data directories for problems, and optionally repair them.

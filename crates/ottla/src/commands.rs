@@ -9,21 +9,27 @@ pub mod connection;
 pub mod consume;
 pub mod diagnose;
 pub mod doctor;
+pub mod explain;
 pub mod group;
 pub mod health;
 pub mod json_record;
+pub mod listing;
 pub mod log;
+pub mod lookup;
 pub mod manual;
+pub mod offsets;
 pub mod output;
 pub mod password;
 pub mod perf;
 pub mod produce;
+pub mod profile;
 pub mod quota;
 pub mod storage;
 pub mod time;
 pub mod topic;
 pub mod txn;
 pub mod user;
+pub mod watchdog;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -31,13 +37,17 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ottla_client::Error;
 
-use self::connection::connect;
+use self::connection::{close, connect};
 use crate::cli::Command;
 
 /// Runs a command to completion. The caller handles [`Command::Serve`] itself.
 ///
 /// Returns exit code 0 on success, and 1 after a partial failure whose reason has already been printed.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
+    output::or_broken_pipe(dispatch(command)).map_err(explain::with_remedy)
+}
+
+fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Serve(_) => Err(anyhow!("`serve` is not one of the client commands")),
         Command::Topic(args) => block_on(topic::run(args)),
@@ -51,6 +61,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::User(args) => block_on(user::run(args)),
         Command::Acl(args) => block_on(acl::run(args)),
         Command::Quota(args) => block_on(quota::run(args)),
+        Command::Profile(args) => profile::run(args),
         Command::Log(args) => log::run(&args),
         Command::Doctor(options) => doctor::run(&options),
         Command::Perf(args) => block_on(perf::run(args)),
@@ -78,7 +89,9 @@ const CREATION_WAIT: Duration = Duration::from_secs(3);
 /// Adds the likely cause to the timeout of an operation that needs the controller.
 fn explain_timeout(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref() {
-        Some(Error::TimedOut { .. }) => {
+        Some(Error::TimedOut { last, .. })
+            if !matches!(**last, Error::Connect(_) | Error::NoBroker { .. }) =>
+        {
             anyhow!("{error:#}\n  Is a majority of the controllers running? Check `ottla cluster`.")
         }
         _ => error,

@@ -1,5 +1,12 @@
 //! The `ottla` binary: the command line for running a broker, and for administering and using a cluster.
 
+/// Replaces the standard macro, which panics if the reader of standard error has exited (`2>&1 | head`).
+macro_rules! eprintln {
+    ($($argument:tt)*) => {{
+        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{}\n", format_args!($($argument)*)));
+    }};
+}
+
 mod cli;
 mod commands;
 

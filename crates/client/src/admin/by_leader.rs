@@ -1,13 +1,14 @@
 //! Routing of per-partition operations to partition leaders, with retries after leader changes.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use tokio::time::Instant;
 
 use super::EachResult;
-use crate::client::{AutoCreate, Client};
+use crate::client::{AutoCreate, Client, Deadline};
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 
@@ -26,9 +27,11 @@ pub(super) async fn send_to_leaders<A: Clone, V, F: Future<Output = Result<Parti
     let mut backoff = client.backoff();
     let mut results: BTreeMap<TopicPartition, Result<V, Error>> = BTreeMap::new();
     let mut remaining: Vec<(TopicPartition, A)> = items.to_vec();
+    let mut deadline = Deadline::start(client.options(), what);
     loop {
-        for (leader, group) in group_by_leader(client, &remaining, &mut results).await {
-            let response = send(leader, group.clone()).await;
+        let groups = deadline.run(pin!(group_by_leader(client, &remaining, &mut results))).await;
+        for (leader, group) in groups.unwrap_or_default() {
+            let Some(response) = deadline.run(pin!(send(leader, group.clone()))).await else { break };
             for (partition, _) in group {
                 let result = match &response {
                     Ok(_) => None,
@@ -48,21 +51,26 @@ pub(super) async fn send_to_leaders<A: Clone, V, F: Future<Output = Result<Parti
                 elapsed < client.options().unknown_topic_wait
             }
             Some(Err(error)) => error.is_retriable(),
-            _ => false,
+            Some(Ok(_)) => false,
+            None => true,
         });
         let wait = backoff.next_wait();
         if remaining.is_empty() || elapsed + wait >= client.options().api_timeout {
             return items
                 .iter()
                 .map(|(partition, _)| {
-                    let result = results.remove(partition).unwrap_or(Err(Error::MissingResult));
+                    let result = results.remove(partition);
+                    let result = result.unwrap_or_else(|| Err(deadline.timed_out(Error::NoResponse)));
                     (partition.clone(), result)
                 })
                 .collect();
         }
-        tokio::time::sleep(wait).await;
+        if let Some(Err(error)) = remaining.first().and_then(|(partition, _)| results.get(partition)) {
+            deadline.last = error.clone();
+        }
+        deadline.run(pin!(tokio::time::sleep(wait))).await;
         // A failed refresh shows up as an error in the next round.
-        let _ = client.refresh(&[], AutoCreate::Forbidden).await;
+        deadline.run(pin!(client.refresh(&[], AutoCreate::Forbidden))).await;
     }
 }
 

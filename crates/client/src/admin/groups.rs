@@ -96,24 +96,27 @@ impl Admin {
         let cluster = self.client.refresh(&[], AutoCreate::Forbidden).await?;
         let mut groups = Vec::new();
         for &broker in cluster.brokers.keys() {
-            let response = self
-                .client
-                .retry("list groups", || async {
-                    let response = self.client.send_to(broker, &ListGroupsRequest::default()).await?;
-                    let what = || format!("list the groups of broker {broker}");
-                    ApiError::check(response.error_code, None).map_err(|error| Error::api(what(), error))?;
-                    Ok(response)
-                })
-                .await?;
-            groups.extend(response.groups.into_iter().map(|group| GroupListing {
-                id: group.group_id,
-                protocol_type: group.protocol_type,
-                state: group.group_state,
-                group_type: group.group_type,
-            }));
+            groups.extend(self.list_groups_of(broker).await?);
         }
         groups.sort_by(|a, b| a.id.cmp(&b.id));
         Ok(groups)
+    }
+
+    /// Lists the groups that `broker` coordinates.
+    pub async fn list_groups_of(&self, broker: BrokerId) -> Result<Vec<GroupListing>, Error> {
+        let what = format!("list the groups of broker {broker}");
+        let response = self.client.retry(&what, || async {
+            let response = self.client.send_to(broker, &ListGroupsRequest::default()).await?;
+            ApiError::check(response.error_code, None).map_err(|error| Error::api(&what, error))?;
+            Ok(response)
+        });
+        let groups = response.await?.groups.into_iter().map(|group| GroupListing {
+            id: group.group_id,
+            protocol_type: group.protocol_type,
+            state: group.group_state,
+            group_type: group.group_type,
+        });
+        Ok(groups.collect())
     }
 
     /// Describes a group of any type, with its members.

@@ -100,6 +100,21 @@ impl Admin {
         &self,
         filter: &TransactionFilter,
     ) -> Result<Vec<TransactionListing>, Error> {
+        let cluster = self.client.refresh(&[], AutoCreate::Forbidden).await?;
+        let mut listed = Vec::new();
+        for &broker in cluster.brokers.keys() {
+            listed.extend(self.list_transactions_of(broker, filter).await?);
+        }
+        listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+        Ok(listed)
+    }
+
+    /// Lists the matching transactional ids that `broker` coordinates.
+    pub async fn list_transactions_of(
+        &self,
+        broker: BrokerId,
+        filter: &TransactionFilter,
+    ) -> Result<Vec<TransactionListing>, Error> {
         let request = ListTransactionsRequest {
             state_filters: filter.states.clone(),
             producer_id_filters: filter.producer_ids.iter().map(|id| id.0).collect(),
@@ -108,28 +123,22 @@ impl Admin {
         };
         // Older versions would silently drop the filter.
         let min = if filter.pattern.is_some() { 2 } else { i16::from(filter.longer_than.is_some()) };
-        let cluster = self.client.refresh(&[], AutoCreate::Forbidden).await?;
-        let mut listed = Vec::new();
-        for &broker in cluster.brokers.keys() {
-            let what = || format!("list the transactions of broker {broker}");
-            let retried = what();
-            let response = self.client.retry(&retried, || async {
-                let connection = self.client.connection(broker).await?;
-                let version = connection.versions().pick_within::<ListTransactionsRequest>(min, i16::MAX)?;
-                let timeout = connection.options().request_timeout;
-                let response = connection.enqueue(&request, version, timeout).await?.response().await?;
-                ApiError::check(response.error_code, None).map_err(|error| Error::api(what(), error))?;
-                Ok(response)
-            });
-            listed.extend(response.await?.transaction_states.into_iter().map(|state| TransactionListing {
-                transactional_id: state.transactional_id,
-                coordinator: broker,
-                producer_id: ProducerId(state.producer_id),
-                state: state.transaction_state,
-            }));
-        }
-        listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
-        Ok(listed)
+        let what = format!("list the transactions of broker {broker}");
+        let response = self.client.retry(&what, || async {
+            let connection = self.client.connection(broker).await?;
+            let version = connection.versions().pick_within::<ListTransactionsRequest>(min, i16::MAX)?;
+            let timeout = connection.options().request_timeout;
+            let response = connection.enqueue(&request, version, timeout).await?.response().await?;
+            ApiError::check(response.error_code, None).map_err(|error| Error::api(&what, error))?;
+            Ok(response)
+        });
+        let listed = response.await?.transaction_states.into_iter().map(|state| TransactionListing {
+            transactional_id: state.transactional_id,
+            coordinator: broker,
+            producer_id: ProducerId(state.producer_id),
+            state: state.transaction_state,
+        });
+        Ok(listed.collect())
     }
 
     /// Describes a transactional id and its last transaction.

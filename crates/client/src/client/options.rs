@@ -24,6 +24,14 @@ pub struct ClientOptions {
     /// Maximum time to wait for an unknown topic or partition to appear (5 s). It may have just been created,
     /// possibly by this client's own Metadata request.
     pub unknown_topic_wait: Duration,
+    /// A function that receives the name and the latest error of each call that is still in progress after
+    /// [`Self::SLOW_CALL`] (none).
+    pub on_slow_call: Option<fn(&str, &Error)>,
+}
+
+impl ClientOptions {
+    /// Duration after which a call is reported to [`Self::on_slow_call`].
+    pub const SLOW_CALL: Duration = Duration::from_secs(3);
 }
 
 impl Default for ClientOptions {
@@ -34,6 +42,7 @@ impl Default for ClientOptions {
             retry_backoff_max: Duration::from_secs(1),
             api_timeout: Duration::from_secs(60),
             unknown_topic_wait: Duration::from_secs(5),
+            on_slow_call: None,
         }
     }
 }

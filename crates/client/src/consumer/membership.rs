@@ -12,6 +12,7 @@
 //! `ConsumerCoordinator`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -553,7 +554,7 @@ impl Membership {
             let timeout = connection.options().request_timeout + extra_timeout;
             Ok(connection.enqueue(request, version, timeout).await?.response().await?)
         };
-        let result: Result<R::Response, Error> = exchange.await;
+        let result = self.client.unless_fenced(coordinator, pin!(exchange)).await;
         if result.is_err() {
             self.coordinator = None;
         }

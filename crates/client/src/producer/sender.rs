@@ -337,6 +337,7 @@ impl Sender {
             }
             Err(error) if error.is_transient() => {
                 tracing::debug!(%error, "failed to get a producer id; retrying");
+                self.shared.set_last_error(Some(error));
                 self.identity.end(Some(Instant::now() + self.backoff.next_wait()));
             }
             Err(error) => {
@@ -373,6 +374,10 @@ impl Sender {
                 Ok(ack) => (SendOutcome::Written, ProduceError::Closed, Some((partition, ack))),
                 Err((outcome, error)) => (outcome, error, None),
             };
+            shared.set_last_error(match &error {
+                ProduceError::Rejected(error) => Some(Error::api(batch.partition.to_string(), error.clone())),
+                _ => None,
+            });
             if ack.is_none() && needs_metadata(&error) {
                 self.metadata_due = Instant::now();
             }

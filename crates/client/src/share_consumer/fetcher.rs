@@ -2,6 +2,7 @@
 //! Source: Kafka `ShareConsumeRequestManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -128,7 +129,9 @@ impl Fetcher {
             Duration::ZERO
         };
         let limits = FetchLimits { records_max, bytes_max: self.options.fetch_bytes_max, wait };
-        match self.send_fetch(leader, partitions, limits).await {
+        let client = self.client.clone();
+        let result = client.unless_fenced(leader, pin!(self.send_fetch(leader, partitions, limits))).await;
+        match result {
             Ok((session, response)) => Ok(self.on_fetch_response(leader, session, partitions, response)),
             Err(error) => {
                 self.back_off(leader);
@@ -253,8 +256,12 @@ impl Fetcher {
     async fn acknowledge(&mut self, pending: Acknowledgements) -> Vec<(TopicPartition, Error)> {
         let mut failures = Vec::new();
         for (id, partitions) in pending.0 {
-            let result = match self.sessions.values_mut().find(|session| session.id == id) {
-                Some(session) => session.acknowledge(&self.member, &partitions).await,
+            let result = match self.sessions.iter_mut().find(|(_, session)| session.id == id) {
+                Some((&leader, session)) => {
+                    self.client
+                        .unless_fenced(leader, pin!(session.acknowledge(&self.member, &partitions)))
+                        .await
+                }
                 None => {
                     let error = ApiError { code: ErrorCode::SHARE_SESSION_NOT_FOUND, message: None };
                     Err(Error::api("share session", error))

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use ottla_client::{AcknowledgeType, IsolationLevel};
 
-use super::{ClusterOptions, OutputOptions, Start};
+use super::{ClusterOptions, KeyValue, OutputOptions, Seconds, Start};
 
 /// Options of `ottla consume`.
 #[derive(Debug, Args)]
@@ -46,6 +46,9 @@ pub struct ConsumeOptions {
     /// Exit after this number of records
     #[arg(long, short = 'n', value_name = "N")]
     pub count: Option<u64>,
+    /// Wait for new records, and exit once none has arrived for this time
+    #[arg(long, value_name = "SECONDS")]
+    pub idle_timeout: Option<Seconds>,
     /// Comma-separated list of fields to print before the value
     #[arg(long, value_enum, value_delimiter = ',', value_name = "FIELD,..", conflicts_with = "format")]
     pub print: Vec<Field>,
@@ -55,12 +58,20 @@ pub struct ConsumeOptions {
     /// Text to print for a null key or value
     #[arg(long, default_value = "", value_name = "TEXT")]
     pub null: String,
+    /// A property of the formatter of Kafka's console consumer, such as print.key=true
+    #[arg(long, alias = "formatter-property", hide = true, value_name = "KEY=VALUE")]
+    #[arg(conflicts_with_all = ["print", "format", "null", "json"])]
+    pub property: Vec<KeyValue>,
     /// Skip records of open and aborted transactions
     #[arg(long)]
-    pub read_committed: bool,
-    /// Consume as a member of this consumer group, starting at its committed offsets, and commit. Runs until
-    /// Ctrl-C or --count
-    #[arg(long, short, value_name = "GROUP", conflicts_with_all = ["partition", "from", "follow"])]
+    read_committed: bool,
+    /// Kafka's spelling of --read-committed
+    #[arg(long, hide = true, conflicts_with = "read_committed", ignore_case = true)]
+    #[arg(value_parser = ["read_committed", "read_uncommitted"])]
+    isolation_level: Option<String>,
+    /// Consume as a member of this consumer group, starting at its committed offsets, and commit. Without
+    /// an offset it starts at --from, or the beginning. Runs until Ctrl-C, --count or --idle-timeout
+    #[arg(long, short, value_name = "GROUP", conflicts_with_all = ["partition", "follow"])]
     pub group: Option<String>,
     /// Consume as a member of this share group, and accept each printed record. Runs until Ctrl-C or --count
     #[arg(long, value_name = "GROUP", conflicts_with = "group")]
@@ -93,7 +104,9 @@ impl ConsumeOptions {
     /// Returns the isolation level that `--read-committed` selects.
     #[must_use]
     pub fn isolation_level(&self) -> IsolationLevel {
-        if self.read_committed { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted }
+        let named = self.isolation_level.as_deref().unwrap_or_default();
+        let is_committed = self.read_committed || named.eq_ignore_ascii_case("read_committed");
+        if is_committed { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted }
     }
 }
 

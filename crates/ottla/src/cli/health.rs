@@ -17,7 +17,7 @@ Examples:
   ottla health --safe-to-stop --wait 600 && systemctl restart ottla
   ottla health --live --url https://node-1:9404 --tls-ca ottla-ca.pem")]
 pub struct HealthOptions {
-    /// The node's HTTP listener, as a URL or HOST:PORT; --tls-ca and --insecure imply https
+    /// The node's HTTP listener, as a URL or HOST[:PORT]; --tls-ca and --insecure imply https
     #[arg(long, short, env = "OTTLA_HTTP_URL", default_value = "localhost:9404", value_name = "URL")]
     pub url: String,
     /// Check that no thread is blocked; this also passes during startup and recovery

@@ -11,6 +11,7 @@ use super::{ClusterOptions, Escaped, KeyValue, OutputOptions};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each line is a record. Unless --acks is 0 or 1, the producer is idempotent: no duplicates, no reordering.
+A broker with auto.create.topics.enable creates a missing topic, and a note reports that.
 
 Examples:
   echo hello | ottla produce greetings
@@ -45,6 +46,10 @@ pub struct ProduceOptions {
     /// Text that represents a null key or value
     #[arg(long, value_name = "TEXT")]
     pub null: Option<String>,
+    /// A property of the reader of Kafka's console producer, such as parse.key=true
+    #[arg(long, alias = "reader-property", hide = true, value_name = "KEY=VALUE")]
+    #[arg(conflicts_with_all = ["key", "key_separator", "null"])]
+    pub property: Vec<KeyValue>,
     /// Partition to send to [default: by key hash, or each partition in rotation]
     #[arg(long, short, value_name = "N")]
     pub partition: Option<i32>,
@@ -52,7 +57,7 @@ pub struct ProduceOptions {
     #[arg(long, short = 'z', value_enum, default_value = "none")]
     pub compression: Codec,
     /// Required acknowledgements: 0, 1 or all
-    #[arg(long, short, value_enum, default_value = "all")]
+    #[arg(long, short, value_enum, default_value = "all", allow_negative_numbers = true)]
     pub acks: AcksOption,
     /// Maximum batch size in bytes
     #[arg(long, default_value_t = 64 << 10, value_name = "BYTES")]

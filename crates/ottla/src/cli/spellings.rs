@@ -9,6 +9,7 @@ pub const COMMANDS: &[(&str, &[&str])] = &[
     ("add", &["create"]),
     ("alter-config", &["alter"]),
     ("consumer-group", &["group"]),
+    ("context", &["profile"]),
     ("create", &["add"]),
     ("delete", &["remove"]),
     ("describe", &["show", "status"]),
@@ -17,7 +18,7 @@ pub const COMMANDS: &[(&str, &[&str])] = &[
     ("leader-election", &["elect-leaders"]),
     ("ls", &["list"]),
     ("remove", &["delete"]),
-    ("reset-offset", &["reset"]),
+    ("reset-offsets", &["reset"]),
     ("rm", &["delete", "remove"]),
     ("seek", &["reset"]),
     ("share-group", &["group"]),
@@ -38,7 +39,7 @@ pub enum Replacement {
     Fixed(&'static str, &'static str),
     /// The option with this name. The value is a number of milliseconds.
     Milliseconds(&'static str),
-    /// The positional argument with this value name.
+    /// The positional argument whose value name starts with this one.
     Positional(&'static str),
     /// Nothing, because this subcommand behaves like that by default.
     DefaultOf(&'static str),
@@ -48,7 +49,7 @@ pub enum Replacement {
 pub const OPTIONS: &[(&str, Replacement)] = &[
     ("add-config", Replacement::Option("set")),
     ("all-groups", Replacement::DefaultOf("describe")),
-    ("broker", Replacement::Positional("BROKER")),
+    ("broker", Replacement::Positional("ID")),
     ("broker", Replacement::Positional("NODE")),
     ("compression-codec", Replacement::Option("compression")),
     ("config", Replacement::Option("set")),
@@ -64,6 +65,7 @@ pub const OPTIONS: &[(&str, Replacement)] = &[
     ("partitions", Replacement::Option("partition")),
     ("replicas", Replacement::Option("replication-factor")),
     ("request-required-acks", Replacement::Option("acks")),
+    ("timeout", Replacement::Option("wait")),
     // Kafka's console consumer exits after this time without a record.
     ("timeout-ms", Replacement::Milliseconds("idle-timeout")),
     ("timeout-ms", Replacement::Milliseconds("timeout")),

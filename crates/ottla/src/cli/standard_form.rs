@@ -19,7 +19,14 @@ pub fn standard_form(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsStr
     root.build();
     let mut rest: VecDeque<_> = arguments.into_iter().collect();
     let mut line: Vec<_> = rest.pop_front().into_iter().collect();
+    let has = |option: &str| rest.iter().any(|word| word == option);
+    // Kafka's tool changes nothing without `--execute`, and its users rely on that.
+    let is_dry_run = (has("--reset-offsets") || has("reset-offsets"))
+        && !["--execute", "--dry-run", "--export"].into_iter().any(has);
     let command = take_command(&root, &mut rest, &mut line);
+    if is_dry_run && command.get_name() == "reset" {
+        line.push("--dry-run".into());
+    }
     take_options(command, rest, &mut line);
     line
 }
@@ -156,7 +163,7 @@ fn applies(replacement: Replacement, command: &Command) -> bool {
             command.get_arguments().any(|option| option.get_long() == Some(name))
         }
         Replacement::Positional(name) => command.get_positionals().any(|argument| {
-            argument.get_value_names().is_some_and(|names| names.iter().any(|it| it == name))
+            argument.get_value_names().is_some_and(|names| names.iter().any(|it| it.starts_with(name)))
         }),
         Replacement::DefaultOf(name) => command.get_name() == name,
     }
@@ -180,7 +187,8 @@ mod tests {
             "topic -b host consume t --from-beginning => consume -b host t --from=beginning",
             "topic --topic list --partitions 3 --create => topic create --partitions 3 -- list",
             "topic alter t --delete retention.ms => topic alter t --delete retention.ms",
-            "groups --reset-offsets --group g --topic t => group reset --topic t -- g",
+            "groups --reset-offsets --group g --topic t => group reset --dry-run --topic t -- g",
+            "group --reset-offsets g --execute => group reset g --execute",
             "group describe --all-groups --timeout-ms 500 => group describe --timeout=500ms",
             "consume --topic=a --max-messages 1 --null --topic => consume --count=1 --null --topic -- a",
             "consume --topic --json => consume --topic",

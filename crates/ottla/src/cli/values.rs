@@ -110,8 +110,11 @@ impl FromStr for Seconds {
         let seconds = text.parse::<f64>().ok().or_else(with_units);
         let seconds = seconds.ok_or_else(|| format!("`{text}` is not a duration such as 30, 5s or 500ms"))?;
         std::time::Duration::try_from_secs_f64(seconds)
+            .ok()
+            // A longer duration could overflow an `Instant`.
+            .filter(|duration| duration.as_secs() <= u64::from(u32::MAX))
             .map(Self)
-            .map_err(|_| format!("`{text}` is out of range for a number of seconds"))
+            .ok_or_else(|| format!("`{text}` is out of range for a number of seconds"))
     }
 }
 

@@ -27,7 +27,7 @@ pub async fn run(args: AclArgs) -> anyhow::Result<ExitCode> {
             }
             _ => super::explain_timeout(error),
         });
-    client.close().await;
+    super::close(&client).await;
     or_broken_pipe(result)
 }
 

@@ -2,6 +2,7 @@
 
 mod format;
 mod share;
+mod signals;
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -9,22 +10,34 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, ensure};
 use ottla_client::{
-    Client, Consumer, GroupOptions, ListedOffset, OffsetReset, OffsetSpec, StartOffset, Timestamp,
-    TopicPartition,
+    Client, ConsumeError, Consumer, GroupOptions, ListedOffset, OffsetReset, OffsetSpec, StartOffset,
+    Timestamp, TopicPartition,
 };
 use ottla_protocol::types::Offset;
 
 use self::format::Format;
-use super::output::or_broken_pipe;
+use self::signals::Signals;
+use super::lookup;
+use super::watchdog::{Needs, Watchdog};
 use crate::cli::{ConsumeOptions, Start};
 
 /// Maximum time to wait for records before checking whether the end has been reached.
 const POLL_WAIT: Duration = Duration::from_millis(50);
+/// Session timeout of a group member. It is below the default of `--timeout`, so that a consumer can wait for
+/// the removal of a predecessor that was killed.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum time to spend on leaving a group after a failure.
+const LEAVE_AFTER_FAILURE: Duration = Duration::from_millis(500);
 
 /// Runs `ottla consume`.
-pub async fn run(options: ConsumeOptions) -> anyhow::Result<ExitCode> {
+pub async fn run(mut options: ConsumeOptions) -> anyhow::Result<ExitCode> {
+    options.apply_properties()?;
+    ensure!(
+        options.group.is_none() || matches!(options.from, None | Some(Start::Beginning | Start::End)),
+        "--from must be `beginning` or `end` with --group\n  `ottla group reset` moves a group to another position."
+    );
     let format = Format::of(&options)?;
     if options.share_group.is_some() {
         share::check_options(&options)?;
@@ -34,15 +47,21 @@ pub async fn run(options: ConsumeOptions) -> anyhow::Result<ExitCode> {
         Some(group) => share::consume(&client, group, &options, &format).await,
         None => consume(&client, &options, &format).await,
     };
-    client.close().await;
-    or_broken_pipe(result)
+    super::close(&client).await;
+    result
 }
 
 async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> anyhow::Result<ExitCode> {
-    let plan = if options.group.is_some() { Plan::unbounded() } else { Plan::make(client, options).await? };
+    let partitions = partitions(client, options).await?;
+    let plan = if options.group.is_some() {
+        Plan::unbounded()
+    } else {
+        Plan::make(client, options, partitions).await?
+    };
+    let is_from_end = options.group.is_some() && options.from == Some(Start::End);
     let mut consumer = Consumer::builder(client)
         .isolation_level(options.isolation_level())
-        .offset_reset(OffsetReset::Earliest)
+        .offset_reset(if is_from_end { OffsetReset::Latest } else { OffsetReset::Earliest })
         .poll_records_max(10_000)
         .build();
     for (partition, start) in &plan.starts {
@@ -50,16 +69,45 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
     }
     if let Some(group) = &options.group {
         // Offsets are committed manually, so that a record is never committed before it is printed.
-        let group = GroupOptions { auto_commit: None, ..GroupOptions::new(group) };
+        let group =
+            GroupOptions { auto_commit: None, session_timeout: SESSION_TIMEOUT, ..GroupOptions::new(group) };
         consumer.subscribe(group, options.topics.clone()).await;
     }
-    let result = tokio::select! {
-        result = print(&mut consumer, &plan, options, format) => result,
-        // No output is lost, because `print` flushes whole batches.
-        _ = tokio::signal::ctrl_c() => Ok(ExitCode::SUCCESS),
+    let watchdog = watchdog(client, options);
+    // A member that does not leave delays the next rebalance, so it also handles SIGTERM.
+    let mut signals = options.group.as_ref().map(|_| Signals::install()).transpose()?;
+    let interrupted = async {
+        match &mut signals {
+            Some(signals) => signals.receive().await,
+            None => drop(tokio::signal::ctrl_c().await),
+        }
     };
-    consumer.close().await;
+    let result = tokio::select! {
+        // After the output was blocked, progress must be recorded before the watchdog checks the time.
+        biased;
+        result = print(&mut consumer, &plan, options, format, &watchdog) => result,
+        // No output is lost, because `print` flushes whole batches.
+        result = watchdog.idle(options.idle_timeout.map(|seconds| seconds.0)) => result.map(|()| ExitCode::SUCCESS),
+        () = interrupted => Ok(ExitCode::SUCCESS),
+    };
+    let _ = tokio::time::timeout(leave_timeout(options, result.is_ok()), consumer.close()).await;
     result
+}
+
+fn watchdog(client: &Client, options: &ConsumeOptions) -> Watchdog {
+    let needs = Needs {
+        topics: options.topics.clone(),
+        partitions: options.partition.clone(),
+        group: options.group.clone().or_else(|| options.share_group.clone()),
+        is_share_group: options.share_group.is_some(),
+        producer: None,
+    };
+    Watchdog::new(client, needs)
+}
+
+/// Returns the maximum time for closing the consumer.
+fn leave_timeout(options: &ConsumeOptions, is_success: bool) -> Duration {
+    if is_success { options.cluster.timeout.0 } else { LEAVE_AFTER_FAILURE }
 }
 
 async fn print(
@@ -67,15 +115,26 @@ async fn print(
     plan: &Plan,
     options: &ConsumeOptions,
     format: &Format,
+    watchdog: &Watchdog,
 ) -> anyhow::Result<ExitCode> {
     let mut out = BufWriter::with_capacity(256 << 10, io::stdout().lock());
     // The reader of a pipe may be waiting for single records too, so open-ended output is flushed after every
     // poll.
-    let is_eager = options.follow || options.group.is_some() || io::stdout().is_terminal();
+    let is_eager = plan.ends.is_none() || io::stdout().is_terminal();
     let mut left = options.count.unwrap_or(u64::MAX);
+    let mut progress = None;
     while left > 0 && !plan.is_done(consumer) {
         let mut last = BTreeMap::new();
-        for record in consumer.poll(POLL_WAIT).await? {
+        let records = match consumer.poll(POLL_WAIT).await {
+            // The consumer retries, and the watchdog decides for how long.
+            Err(ConsumeError::Cluster(error)) if error.is_transient() => Vec::new(),
+            records => records?,
+        };
+        // Positions also advance without records, over aborted transactions.
+        let positions = || consumer.assignment().filter_map(|it| consumer.position(it)).collect::<Vec<_>>();
+        let previous = std::mem::replace(&mut progress, records.is_empty().then(positions));
+        let has_advanced = progress.is_none() || previous != progress;
+        for record in records {
             let is_beyond =
                 plan.end_of(&record.topic, record.partition).is_some_and(|end| record.offset >= end);
             if left > 0 && !is_beyond {
@@ -88,8 +147,14 @@ async fn print(
             out.flush().context("cannot print")?;
         }
         if options.group.is_some() && !last.is_empty() {
+            watchdog.record_progress(Some("the group coordinator to store the offsets"));
             commit(consumer, last).await?;
         }
+        let expected = match &options.group {
+            Some(_) if consumer.group_metadata().is_none() => Some("the group to finish its rebalance"),
+            _ => plan.ends.as_ref().map(|_| "the leaders to return the remaining records"),
+        };
+        if has_advanced { watchdog.record_progress(expected) } else { watchdog.expect(expected) }
     }
     out.flush().context("cannot print")?;
     Ok(ExitCode::SUCCESS)
@@ -97,14 +162,18 @@ async fn print(
 
 /// Commits the offsets after the last records that were printed.
 async fn commit(consumer: &mut Consumer, last: BTreeMap<(Arc<str>, i32), Offset>) -> anyhow::Result<()> {
-    let positions = last
-        .into_iter()
-        .map(|((topic, partition), offset)| (TopicPartition::new(topic, partition), offset.next()));
-    match consumer.commit_offsets(positions).await {
-        // The group has rebalanced. The next owner of the partitions, which may be this consumer, reads the
-        // records again.
-        Err(error) if error.is_rebalance() => Ok(()),
-        result => Ok(result?),
+    let positions = last.iter().map(|((topic, partition), offset)| {
+        (TopicPartition::new(Arc::clone(topic), *partition), offset.next())
+    });
+    loop {
+        match consumer.commit_offsets(positions.clone()).await {
+            // The group has rebalanced. The next owner of the partitions, which may be this consumer, reads
+            // the records again.
+            Err(error) if error.is_rebalance() => return Ok(()),
+            // The coordinator may be failing over. The watchdog limits the retries.
+            Err(ConsumeError::Cluster(error)) if error.is_transient() => tokio::time::sleep(POLL_WAIT).await,
+            result => return Ok(result?),
+        }
     }
 }
 
@@ -120,10 +189,14 @@ impl Plan {
         Self { starts: Vec::new(), ends: None }
     }
 
-    async fn make(client: &Client, options: &ConsumeOptions) -> anyhow::Result<Self> {
-        let partitions = partitions(client, options).await?;
+    async fn make(
+        client: &Client,
+        options: &ConsumeOptions,
+        partitions: Vec<TopicPartition>,
+    ) -> anyhow::Result<Self> {
+        let is_bounded = !options.follow && options.idle_timeout.is_none();
         let from = options.from.unwrap_or(if options.follow { Start::End } else { Start::Beginning });
-        let needs_ends = !options.follow || matches!(from, Start::Last(_));
+        let needs_ends = is_bounded || matches!(from, Start::Last(_));
         let ends = if needs_ends {
             Some(offsets(client, options, &partitions, OffsetSpec::Latest).await?)
         } else {
@@ -156,7 +229,7 @@ impl Plan {
         });
         let starts = starts.collect();
         let ends = partitions.iter().map(|partition| (partition.clone(), end_of(partition))).collect();
-        Ok(Self { starts, ends: Some(ends).filter(|_| !options.follow) })
+        Ok(Self { starts, ends: Some(ends).filter(|_| is_bounded) })
     }
 
     fn end_of(&self, topic: &Arc<str>, partition: i32) -> Option<Offset> {
@@ -175,13 +248,7 @@ impl Plan {
 async fn partitions(client: &Client, options: &ConsumeOptions) -> anyhow::Result<Vec<TopicPartition>> {
     let mut partitions = Vec::new();
     for name in &options.topics {
-        let topic = client.topic(name).await?;
-        if let Some(missing) = options.partition.iter().find(|&&index| topic.partition(index).is_none()) {
-            bail!("topic `{name}` has no partition {missing}, only 0 to {}", topic.partition_count() - 1);
-        }
-        let wanted = |index: &i32| options.partition.is_empty() || options.partition.contains(index);
-        let indexes = topic.partitions.iter().map(|partition| partition.index).filter(wanted);
-        partitions.extend(indexes.map(|index| TopicPartition::new(Arc::clone(&topic.name), index)));
+        partitions.extend(lookup::partitions(client, name, &options.partition).await?);
     }
     Ok(partitions)
 }

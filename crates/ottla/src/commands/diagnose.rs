@@ -15,7 +15,7 @@ use crate::cli::DiagnoseOptions;
 pub async fn run(options: DiagnoseOptions) -> anyhow::Result<ExitCode> {
     let client = super::connect(&options.cluster, super::BRIEF_WAIT).await?;
     let result = diagnose(&Cluster::new(client.clone())).await;
-    client.close().await;
+    super::close(&client).await;
     let diagnosis = match result {
         Err(QueryError::Unsupported) => bail!(
             "the cluster runs Apache Kafka, whose nodes do not report findings\n  \

@@ -6,7 +6,6 @@ mod reset;
 
 use std::io::Write;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use ottla_client::{
     Admin, ApiError, ConfigChange, ConfigResource, EachResult, Error, GroupListing, TopicPartition,
@@ -14,7 +13,9 @@ use ottla_client::{
 use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
+use super::explain::print_error;
 use super::output::{or_broken_pipe, print_json, print_table, table};
+use super::{listing, lookup};
 use crate::cli::{GroupArgs, GroupCommand, KeyValue, Mode, TopicPartitions};
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
@@ -24,7 +25,7 @@ pub async fn run(args: GroupArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let groups = Groups { admin: client.admin(), is_json: args.output.json };
     let result = groups.run(args.command).await;
-    client.close().await;
+    super::close(&client).await;
     or_broken_pipe(result)
 }
 
@@ -51,18 +52,18 @@ impl Groups {
         let is_one_of = |wanted: &[String], value: &str| {
             wanted.is_empty() || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
         };
-        let mut groups = self.admin.list_groups().await?;
+        let (mut groups, exit) = listing::groups(self.admin.client()).await?.report();
         groups.retain(|group| is_one_of(states, &group.state) && is_one_of(types, &group.group_type));
         if self.is_json {
             print_json(&groups.iter().map(listing_json).collect::<Vec<_>>().into())?;
-            return Ok(ExitCode::SUCCESS);
+            return Ok(exit);
         }
         let mut table = table(&["GROUP", "TYPE", "PROTOCOL", "STATE"]);
         for GroupListing { id, protocol_type, state, group_type } in groups {
             table.add_row([id, group_type, protocol_type, state]);
         }
         print_table(&table)?;
-        Ok(ExitCode::SUCCESS)
+        Ok(exit)
     }
 
     async fn alter(
@@ -80,11 +81,12 @@ impl Groups {
                  `ottla cluster upgrade --release-version 4.4`"
             );
         }
+        let resource = ConfigResource::Group(group.to_owned());
+        lookup::config_keys(self.admin.client(), &resource, &delete).await?;
         let mut changes: Vec<ConfigChange> =
             set.into_iter().map(|config| ConfigChange::set(config.key, config.value)).collect();
         changes.extend(delete.into_iter().map(ConfigChange::delete));
         anyhow::ensure!(!changes.is_empty(), "nothing to change: use --set KEY=VALUE or --delete KEY");
-        let resource = ConfigResource::Group(group.to_owned());
         let altered = if mode.is_dry_run {
             self.admin.validate_configs(&resource, &changes).await
         } else {
@@ -111,7 +113,16 @@ impl Groups {
             results = self.admin.delete_groups(&names).await?;
         }
         let done = mode.select("deleted", "would delete");
-        self.report(mode, results, |group| (format!("{done} group {group}"), json!({ "group": group })))
+        let describe = |group: &String| (format!("{done} group {group}"), json!({ "group": group }));
+        self.report(mode, results, describe).await
+    }
+
+    /// Fails if `group` does not exist. Such a group has no offsets, which is no error to the brokers.
+    async fn check_exists(&self, group: &str) -> anyhow::Result<()> {
+        match self.admin.describe_group(group).await {
+            Err(error) => Err(lookup::group_error(self.admin.client(), group, error).await),
+            Ok(_) => Ok(()),
+        }
     }
 
     /// Returns the error with which the coordinator would reject the deletion of `group`, if any.
@@ -131,19 +142,24 @@ impl Groups {
     ) -> anyhow::Result<ExitCode> {
         // Use the committed offsets to find the partitions, because the topic may have been deleted.
         let committed = self.admin.list_group_offsets(group).await?;
+        if committed.is_empty() {
+            self.check_exists(group).await?;
+        }
         let mut partitions = Vec::new();
         for TopicPartitions { topic, partitions: indexes } in topics {
-            if indexes.is_empty() {
-                let known = committed.keys().filter(|partition| *partition.topic == **topic);
-                let before = partitions.len();
-                partitions.extend(known.cloned());
-                anyhow::ensure!(
-                    partitions.len() > before,
-                    "group {group} has no committed offsets for {topic}"
-                );
+            let known = committed.keys().filter(|partition| *partition.topic == **topic);
+            if known.clone().next().is_none() {
+                lookup::topic(self.admin.client(), topic).await?;
+                anyhow::ensure!(!indexes.is_empty(), "group {group} has no committed offsets for {topic}");
             }
-            let topic: Arc<str> = topic.as_str().into();
-            partitions.extend(indexes.iter().map(|&index| TopicPartition::new(Arc::clone(&topic), index)));
+            partitions.extend(known.filter(|_| indexes.is_empty()).cloned());
+            for &index in indexes {
+                let partition = TopicPartition::new(topic.as_str(), index);
+                if !committed.contains_key(&partition) {
+                    lookup::partitions(self.admin.client(), topic, &[index]).await?;
+                }
+                partitions.push(partition);
+            }
         }
         let results = if mode.is_dry_run {
             partitions.into_iter().map(|partition| (partition, Ok(()))).collect()
@@ -156,10 +172,11 @@ impl Groups {
                 json!({ "group": group, "topic": &*partition.topic, "partition": partition.partition });
             (format!("{done} the offset of group {group} for {partition}"), json)
         })
+        .await
     }
 
     /// Prints the result for each key: successes to standard output, and errors to standard error.
-    fn report<K: std::fmt::Display>(
+    async fn report<K: std::fmt::Display>(
         &self,
         mode: Mode,
         results: EachResult<K, ()>,
@@ -174,8 +191,9 @@ impl Groups {
                 Ok(()) => {}
                 Err(error) => {
                     exit = ExitCode::FAILURE;
-                    eprintln!("error: {error}");
                     json["error"] = error_json(&error);
+                    let group = json["group"].as_str().unwrap_or_default();
+                    print_error(lookup::group_error(self.admin.client(), group, error).await);
                 }
             }
             list.push(json);

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use ottla_client::Address;
 use ottla_console::report::{Health, Reason};
 use ottla_security::http::Endpoint;
 use ottla_security::tls::ClientTls;
@@ -12,6 +13,8 @@ use ottla_security::tls::ClientTls;
 use super::output;
 use crate::cli::HealthOptions;
 
+/// The default port of the HTTP listener.
+const DEFAULT_PORT: u16 = 9404;
 /// Timeout of one request. `/safe-to-stop` itself may wait for the controller for three seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two attempts of `--wait`.
@@ -48,8 +51,14 @@ pub fn run(options: &HealthOptions) -> anyhow::Result<ExitCode> {
 fn endpoint(options: &HealthOptions, path: &str) -> anyhow::Result<(String, Endpoint)> {
     let has_tls_option = options.insecure || options.tls_ca.is_some();
     let default_scheme = if has_tls_option { "https" } else { "http" };
-    let (scheme, address) = options.url.split_once("://").unwrap_or((default_scheme, &options.url));
-    let tls = match scheme {
+    let (scheme, address) = match options.url.split_once("://") {
+        Some((scheme, address)) => (scheme.to_lowercase(), address.to_owned()),
+        None => {
+            let address = Address::parse_with_default_port(&options.url, DEFAULT_PORT);
+            (default_scheme.to_owned(), address.map_or_else(|_| options.url.clone(), |it| it.to_string()))
+        }
+    };
+    let tls = match scheme.as_str() {
         "http" if has_tls_option => bail!("--tls-ca and --insecure need a URL that starts with https://"),
         "http" => None,
         "https" if options.insecure => Some(ClientTls::unverified()?),

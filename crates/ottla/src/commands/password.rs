@@ -23,6 +23,19 @@ pub fn for_login(user: &str, file: Option<&Path>) -> anyhow::Result<String> {
     }
 }
 
+/// Returns `true` if the environment has the password for a login.
+pub fn is_in_environment() -> bool {
+    std::env::var_os(VARIABLE).is_some()
+}
+
+/// Returns the password to save in a profile: from the environment, the terminal or standard input.
+pub fn for_profile(user: &str) -> anyhow::Result<String> {
+    if is_in_environment() || std::io::stdin().is_terminal() {
+        return for_login(user, None);
+    }
+    for_new_credential(user, None)
+}
+
 /// Returns a new password: from `file`, from two prompts on a terminal, or from standard input.
 pub fn for_new_credential(user: &str, file: Option<&Path>) -> anyhow::Result<String> {
     if let Some(path) = file {

@@ -17,6 +17,7 @@ mod wire;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use ottla_client::{Address, Client, IsolationLevel, NewTopic, OffsetSpec, Topic, TopicPartition};
@@ -27,18 +28,24 @@ use tokio::task::LocalSet;
 use self::meter::Meter;
 use self::process::ProcessTimes;
 use self::report::Report;
+use super::lookup;
+use super::watchdog::{Needs, Watchdog};
 use crate::cli::{PerfArgs, PerfCommand, PerfProduceOptions};
+
+/// Interval at which responses are reported to the watchdog.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs `ottla perf`.
 pub async fn run(args: PerfArgs) -> anyhow::Result<ExitCode> {
-    super::output::or_broken_pipe(run_load(args).await)
-}
-
-async fn run_load(args: PerfArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::CREATION_WAIT).await?;
     if let PerfCommand::Groups(options) = &args.command {
-        let result = groups::run(&client, options, args.pid, args.quiet).await;
-        client.close().await;
+        let watchdog =
+            Watchdog::new(&client, Needs { group: Some("perf-groups".to_owned()), ..Needs::default() });
+        let result = tokio::select! {
+            result = groups::run(&client, options, args.pid, args.quiet) => result,
+            error = watchdog.timed_out() => Err(error),
+        };
+        super::close(&client).await;
         let report = result?;
         if args.output.json {
             super::output::print_json(&report.to_json())?;
@@ -48,7 +55,7 @@ async fn run_load(args: PerfArgs) -> anyhow::Result<ExitCode> {
         return Ok(if report.errors() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
     let result = measure(&client, &args).await;
-    client.close().await;
+    super::close(&client).await;
     let report = result?;
     if args.output.json {
         super::output::print_json(&report.to_json())?;
@@ -88,12 +95,45 @@ async fn measure(client: &Client, args: &PerfArgs) -> anyhow::Result<Report> {
             PerfCommand::Ping(options) => repeat::run(&bench, &options.load, ping(&bench)?).await,
         }
     };
-    let mut report = LocalSet::new().run_until(load).await?;
+    let tasks = LocalSet::new();
+    let mut report = tokio::select! {
+        report = tasks.run_until(load) => report?,
+        error = watch(&bench, &args.command) => return Err(error),
+    };
     if let Some(pid) = args.pid {
         let after = ProcessTimes::of(pid).with_context(|| format!("--pid {pid}"))?;
         report.broker = bench.meter.broker_times().map(|before| after.since(before));
     }
     Ok(report)
+}
+
+/// Returns an error once the cluster has blocked the load for `--timeout`.
+async fn watch(bench: &Bench<'_>, command: &PerfCommand) -> anyhow::Error {
+    let (topic, rate) = match command {
+        PerfCommand::Produce(options) => (Some(&options.topic), options.load.rate),
+        PerfCommand::Consume(options) => (Some(&options.topic), None),
+        PerfCommand::Ping(options) => (None, options.load.rate),
+        PerfCommand::Groups(_) => (None, None),
+    };
+    let watchdog = Watchdog::new(
+        bench.client,
+        Needs { topics: topic.into_iter().cloned().collect(), ..Needs::default() },
+    );
+    let track_responses = async {
+        let mut count = 0;
+        loop {
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+            if std::mem::replace(&mut count, bench.meter.request_count()) != count {
+                // At a low rate, no request may be in flight.
+                watchdog.record_progress(rate.is_none().then_some("a successful response"));
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        error = track_responses => error,
+        error = watchdog.timed_out() => error,
+    }
 }
 
 /// A workload in which each connection repeats one request.
@@ -154,7 +194,7 @@ async fn topic(client: &Client, options: &PerfProduceOptions) -> anyhow::Result<
             _ => {}
         }
     }
-    let topic = client.topic(&options.topic).await.context("use --create to create it")?;
+    let topic = lookup::topic(client, &options.topic).await.context("cannot produce without --create")?;
     let topic = wait_for_leaders(client, &topic).await?;
     // A newly elected leader may not have applied its leadership yet. `list_offsets` retries until it has.
     let ends: Vec<_> = topic
@@ -170,7 +210,7 @@ async fn topic(client: &Client, options: &PerfProduceOptions) -> anyhow::Result<
 
 /// Waits until every partition has a leader, which takes a moment after a topic is created.
 async fn wait_for_leaders(client: &Client, topic: &Topic) -> anyhow::Result<Arc<Topic>> {
-    let mut wait = std::time::Duration::from_millis(10);
+    let mut wait = Duration::from_millis(10);
     for _ in 0..10 {
         let cluster = client.refresh(&[&topic.name], ottla_client::AutoCreate::Forbidden).await?;
         let topic = cluster.topics.get(&*topic.name).context("the topic was deleted")?;

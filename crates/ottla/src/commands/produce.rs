@@ -2,6 +2,7 @@
 
 mod input;
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -10,15 +11,17 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use ottla_client::{Client, Delivery, Producer, Record};
+use ottla_client::{AutoCreate, Client, Delivery, Producer, ProducerOptions, Record};
+use ottla_protocol::error::ErrorCode;
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use self::input::{Parser, Splitter};
-use super::output;
+use super::watchdog::{Needs, Watchdog};
+use super::{lookup, output};
 use crate::cli::ProduceOptions;
 
 /// Size in bytes of the chunks in which input is read.
@@ -27,17 +30,34 @@ const READ_SIZE: usize = 256 << 10;
 const READ_AHEAD: usize = 4;
 /// Number of records between two checks of the delivery results.
 const CHECK_INTERVAL: u64 = 1_024;
+/// Maximum time between two checks of the delivery results.
+const CHECK_PERIOD: Duration = Duration::from_millis(100);
+/// The producer's own timeouts. They would also expire in a long queue that moves, so the watchdog replaces
+/// them.
+const UNLIMITED: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// Runs `ottla produce`.
-pub async fn run(options: ProduceOptions) -> anyhow::Result<ExitCode> {
+pub async fn run(mut options: ProduceOptions) -> anyhow::Result<ExitCode> {
+    options.apply_properties()?;
+    let linger = Duration::from_millis(options.linger_ms);
+    ensure!(linger < options.cluster.timeout.0, "--timeout must be longer than --linger-ms");
     let client = super::connect(&options.cluster, super::CREATION_WAIT).await?;
     let result = produce(&client, &options).await;
-    client.close().await;
+    super::close(&client).await;
     result
 }
 
 async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<ExitCode> {
+    let defaults = ProducerOptions::default();
+    // After a request to a frozen leader, half of the timeout remains for its successor.
+    let request_timeout = defaults.request_timeout.min(options.cluster.timeout.0 / 2);
     let producer = Producer::builder(client)
+        .options(ProducerOptions {
+            request_timeout,
+            max_block: UNLIMITED,
+            delivery_timeout: UNLIMITED,
+            ..defaults
+        })
         .acks(options.acks.into())
         .compression(options.compression.into())
         .batch_size(options.batch_size)
@@ -45,17 +65,36 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         .request_size_max(options.request_size_max)
         .start();
     let progress = progress_bar(options);
-    let mut sender =
-        RecordSender { producer: &producer, deliveries: VecDeque::new(), sent: 0, delivered: 0, bytes: 0 };
+    let needs = Needs {
+        topics: vec![options.topic.clone()],
+        partitions: options.partition.into_iter().collect(),
+        producer: Some(producer.clone()),
+        ..Needs::default()
+    };
+    let watchdog = Watchdog::new(client, needs);
+    let sender = RecordSender { client, options, producer, totals: RefCell::default() };
     let started = Instant::now();
-    let result = sender.send_all(options, &progress).await;
-    producer.close().await;
-    // Even after an input error, the records that were read before it are delivered and counted.
-    let result = result.and(sender.check(true));
+    let send = async {
+        let result = sender.send_all(&progress).await;
+        // Even after an input error, the records that were read before it are delivered and counted.
+        sender.producer.close().await;
+        result.and(sender.totals.borrow_mut().check(true))
+    };
+    let result = tokio::select! {
+        result = send => result,
+        error = sender.track_deliveries(&watchdog) => Err(error),
+        error = watchdog.timed_out() => Err(error),
+    };
     progress.finish_and_clear();
-    let (delivered, bytes, seconds) = (sender.delivered, sender.bytes, started.elapsed().as_secs_f64());
-    if let Err(error) = result {
-        return Err(error.context(format!("{delivered} of {} records were delivered", sender.sent)));
+    let Totals { deliveries, sent, delivered, bytes } = sender.totals.take();
+    let seconds = started.elapsed().as_secs_f64();
+    match result {
+        Err(error) if sent > 0 => {
+            let later = deliveries.into_iter().filter_map(|mut delivery| delivery.try_result()?.ok());
+            return Err(error
+                .context(format!("{} of {sent} records were delivered", delivered + later.count() as u64)));
+        }
+        result => result?,
     }
     if options.output.json {
         let topic = &options.topic;
@@ -69,9 +108,39 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// The in-flight records and the totals of a run.
+/// Checks that the topic exists, or has the broker create it.
+async fn prepare_topic(client: &Client, options: &ProduceOptions) -> anyhow::Result<()> {
+    let name = &options.topic;
+    if !client.refresh(&[name], AutoCreate::Forbidden).await?.topics.contains_key(name) {
+        let found = client.find_topic(name, AutoCreate::Allowed).await;
+        let similar = async || {
+            let suggestion = lookup::suggestion(name, lookup::topic_names(client).await);
+            suggestion.map(|suggestion| format!("\n  {suggestion}")).unwrap_or_default()
+        };
+        match found {
+            Ok(_) if options.quiet => {}
+            Ok(_) => eprintln!("note: created topic `{name}`, which did not exist{}", similar().await),
+            Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => bail!(
+                "topic `{name}` does not exist, and the broker did not create it; use `ottla topic create`{}",
+                similar().await
+            ),
+            Err(error) => return Err(super::explain_timeout(error.into())),
+        }
+    }
+    lookup::partitions(client, name, options.partition.as_slice()).await.map(drop)
+}
+
+/// The sender of the input's records.
 struct RecordSender<'a> {
-    producer: &'a Producer,
+    client: &'a Client,
+    options: &'a ProduceOptions,
+    producer: Producer,
+    totals: RefCell<Totals>,
+}
+
+/// The in-flight records and the totals of a run.
+#[derive(Default)]
+struct Totals {
     deliveries: VecDeque<Delivery>,
     sent: u64,
     delivered: u64,
@@ -80,7 +149,8 @@ struct RecordSender<'a> {
 }
 
 impl RecordSender<'_> {
-    async fn send_all(&mut self, options: &ProduceOptions, progress: &ProgressBar) -> anyhow::Result<()> {
+    async fn send_all(&self, progress: &ProgressBar) -> anyhow::Result<()> {
+        let options = self.options;
         let (chunks, mut read) = mpsc::channel(READ_AHEAD);
         let files = options.file.clone();
         // Reading a terminal can block indefinitely, so the runtime does not wait for this task at shutdown.
@@ -108,21 +178,47 @@ impl RecordSender<'_> {
         }
     }
 
-    async fn send(&mut self, parser: &Parser, text: Bytes) -> anyhow::Result<()> {
-        let number = self.sent + 1;
+    async fn send(&self, parser: &Parser, text: Bytes) -> anyhow::Result<()> {
+        let number = self.totals.borrow().sent + 1;
         let Some(record) = parser.parse(text).with_context(|| format!("record {number}"))? else {
             return Ok(());
         };
-        self.bytes += size(&record);
+        if number == 1 {
+            prepare_topic(self.client, self.options).await?;
+        }
+        let size = size(&record);
         let delivery = self.producer.send(record).await.with_context(|| format!("record {number}"))?;
-        self.sent = number;
-        self.deliveries.push_back(delivery);
-        if self.sent.is_multiple_of(CHECK_INTERVAL) {
-            self.check(false)?;
+        let mut totals = self.totals.borrow_mut();
+        totals.bytes += size;
+        totals.sent = number;
+        totals.deliveries.push_back(delivery);
+        if number.is_multiple_of(CHECK_INTERVAL) {
+            totals.check(false)?;
         }
         Ok(())
     }
 
+    /// Reports deliveries to the watchdog, also while the input is idle. Returns the first failure.
+    async fn track_deliveries(&self, watchdog: &Watchdog) -> anyhow::Error {
+        let mut delivered = 0;
+        loop {
+            tokio::time::sleep(CHECK_PERIOD).await;
+            let mut totals = self.totals.borrow_mut();
+            if let Err(error) = totals.check(false) {
+                return error;
+            }
+            let expected =
+                (!totals.deliveries.is_empty()).then_some("the replicas to acknowledge the records");
+            if std::mem::replace(&mut delivered, totals.delivered) == totals.delivered {
+                watchdog.expect(expected);
+            } else {
+                watchdog.record_progress(expected);
+            }
+        }
+    }
+}
+
+impl Totals {
     /// Collects the delivery results that are available, oldest first. Once the producer is closed, a missing
     /// result is an error.
     fn check(&mut self, is_closed: bool) -> anyhow::Result<()> {

@@ -15,7 +15,7 @@ pub async fn run(args: QuotaArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let quotas = Quotas { admin: client.admin(), is_json: args.output.json };
     let result = quotas.run(args.command).await.map_err(super::explain_timeout);
-    client.close().await;
+    super::close(&client).await;
     or_broken_pipe(result.map(|()| ExitCode::SUCCESS))
 }
 

@@ -6,13 +6,16 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use ottla_client::{
-    Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, EachResult, Error, IsolationLevel,
-    NewTopic, OffsetSpec, Topic, TopicPartition,
+    Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, EachResult, Error, NewTopic, OffsetSpec,
+    Topic, TopicPartition,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
+use super::explain::print_error;
+use super::lookup;
+use super::offsets::OffsetReader;
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
 use crate::cli::{KeyValue, Mode, TopicArgs, TopicCommand};
 
@@ -99,6 +102,7 @@ impl Topics {
                 (text, json)
             },
         )
+        .await
     }
 
     async fn list(&self, internal: bool) -> anyhow::Result<ExitCode> {
@@ -142,12 +146,13 @@ impl Topics {
         };
         let mut list = Vec::new();
         let mut exit = ExitCode::SUCCESS;
-        for (index, (_, topic)) in described.into_iter().enumerate() {
+        let mut offset_reader = OffsetReader::new(self.admin.client());
+        for (index, (name, topic)) in described.into_iter().enumerate() {
             let topic = match topic {
                 Ok(topic) => topic,
                 Err(error) => {
                     exit = ExitCode::FAILURE;
-                    eprintln!("error: {error}");
+                    print_error(lookup::topic_error(self.admin.client(), &name, error).await);
                     continue;
                 }
             };
@@ -155,7 +160,7 @@ impl Topics {
                 self.admin.describe_configs(&ConfigResource::Topic(topic.name.to_string())).await?;
             configs.retain(|config| all_configs || config.source == ConfigSource::Topic);
             configs.sort_by(|a, b| a.name.cmp(&b.name));
-            let offsets = self.offsets(&topic).await;
+            let offsets = offsets(&mut offset_reader, &topic).await;
             if self.is_json {
                 list.push(describe_json(&topic, &configs, &offsets));
             } else {
@@ -165,26 +170,11 @@ impl Topics {
                 describe_text(&topic, &configs, &offsets)?;
             }
         }
+        let exit = offset_reader.report(exit);
         if self.is_json {
             print_json(&list.into())?;
         }
         Ok(exit)
-    }
-
-    /// Returns the earliest and latest offset of each partition, or `None` if they are unavailable.
-    async fn offsets(&self, topic: &Topic) -> Vec<(Option<i64>, Option<i64>)> {
-        let queries = |spec| {
-            let led = topic.partitions.iter().filter(|partition| partition.leader.is_some());
-            led.map(|p| (TopicPartition::new(Arc::clone(&topic.name), p.index), spec)).collect::<Vec<_>>()
-        };
-        let isolation_level = IsolationLevel::ReadUncommitted;
-        let earliest = self.admin.list_offsets(&queries(OffsetSpec::Earliest), isolation_level).await;
-        let latest = self.admin.list_offsets(&queries(OffsetSpec::Latest), isolation_level).await;
-        let find = |results: &EachResult<TopicPartition, ottla_client::ListedOffset>, index: i32| {
-            let (_, result) = results.iter().find(|(partition, _)| partition.partition == index)?;
-            result.as_ref().ok()?.offset.map(|offset| offset.0)
-        };
-        topic.partitions.iter().map(|p| (find(&earliest, p.index), find(&latest, p.index))).collect()
     }
 
     async fn alter(
@@ -195,13 +185,15 @@ impl Topics {
         delete: Vec<String>,
         mode: Mode,
     ) -> anyhow::Result<ExitCode> {
+        let resource = ConfigResource::Topic(topic.to_owned());
+        lookup::topic(self.admin.client(), topic).await?;
+        lookup::config_keys(self.admin.client(), &resource, &delete).await?;
         let mut changes: Vec<ConfigChange> =
             set.into_iter().map(|config| ConfigChange::set(config.key, config.value)).collect();
         changes.extend(delete.into_iter().map(ConfigChange::delete));
         if changes.is_empty() && partitions.is_none() {
             bail!("nothing to change: use --partitions, --set KEY=VALUE or --delete KEY");
         }
-        let resource = ConfigResource::Topic(topic.to_owned());
         if !changes.is_empty() {
             self.admin.validate_configs(&resource, &changes).await?;
         }
@@ -237,11 +229,12 @@ impl Topics {
         self.report(mode, results, if_exists.then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION), |name, ()| {
             (format!("{done} topic {name}"), json!({ "topic": name }))
         })
+        .await
     }
 
     /// Prints the result for each topic: successes to standard output, and errors other than `ignored` to
     /// standard error.
-    fn report<V>(
+    async fn report<V>(
         &self,
         mode: Mode,
         results: EachResult<String, V>,
@@ -265,8 +258,8 @@ impl Topics {
                 }
                 Err(error) => {
                     exit = ExitCode::FAILURE;
-                    eprintln!("error: {error}");
                     list.push(json!({ "topic": name, "error": error_json(&error) }));
+                    print_error(lookup::topic_error(self.admin.client(), &name, error).await);
                 }
             }
         }
@@ -276,6 +269,14 @@ impl Topics {
         mode.finish();
         Ok(exit)
     }
+}
+
+/// Returns the earliest and latest offset of each partition, or `None` if they are unavailable.
+async fn offsets(reader: &mut OffsetReader, topic: &Topic) -> Vec<(Option<i64>, Option<i64>)> {
+    let keys = topic.partitions.iter().map(|it| TopicPartition::new(Arc::clone(&topic.name), it.index));
+    let earliest = reader.read(keys.clone().collect(), OffsetSpec::Earliest).await;
+    let latest = reader.read(keys.clone().collect(), OffsetSpec::Latest).await;
+    keys.map(|key| (earliest.get(&key).map(|it| it.0), latest.get(&key).map(|it| it.0))).collect()
 }
 
 fn error_json(error: &Error) -> Value {

@@ -2,9 +2,9 @@
 
 use std::io::Write;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use ottla_client::{
     Admin, Error, HangingTransaction, TopicPartition, TransactionDescription, TransactionFilter,
 };
@@ -12,8 +12,10 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{Offset, ProducerId};
 use serde_json::{Value, json};
 
+use super::explain::print_error;
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
 use super::time::format_rfc3339;
+use super::{listing, lookup};
 use crate::cli::{Mode, TxnArgs, TxnCommand};
 
 /// Runs `ottla txn`.
@@ -21,7 +23,7 @@ pub async fn run(args: TxnArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let transactions = Transactions { admin: client.admin(), is_json: args.output.json };
     let result = transactions.run(args.command).await;
-    client.close().await;
+    super::close(&client).await;
     or_broken_pipe(result)
 }
 
@@ -47,13 +49,14 @@ impl Transactions {
                 self.find_hanging(&topics, partition, older_than.0).await
             }
             TxnCommand::Abort { topic, partition, start_offset, mode } => {
+                lookup::partitions(self.admin.client(), &topic, &[partition]).await?;
                 self.abort(TopicPartition::new(topic.as_str(), partition), Offset(start_offset), mode).await
             }
         }
     }
 
     async fn list(&self, filter: &TransactionFilter) -> anyhow::Result<ExitCode> {
-        let listed = self.admin.list_transactions(filter).await?;
+        let (listed, exit) = listing::transactions(self.admin.client(), filter).await?.report();
         if self.is_json {
             let list: Vec<Value> = listed
                 .iter()
@@ -67,7 +70,7 @@ impl Transactions {
                 })
                 .collect();
             print_json(&list.into())?;
-            return Ok(ExitCode::SUCCESS);
+            return Ok(exit);
         }
         let mut table = table(&["TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"]);
         for transaction in listed {
@@ -80,7 +83,7 @@ impl Transactions {
         }
         align_right(&mut table, &[2, 3]);
         print_table(&table)?;
-        Ok(ExitCode::SUCCESS)
+        Ok(exit)
     }
 
     async fn describe(&self, ids: &[String]) -> anyhow::Result<ExitCode> {
@@ -97,8 +100,8 @@ impl Transactions {
                 }
                 Err(error) => {
                     exit = ExitCode::FAILURE;
-                    eprintln!("error: {error}");
                     list.push(json!({ "transactional_id": id, "error": error_json(&error) }));
+                    print_error(lookup::transaction_error(self.admin.client(), id, error).await);
                 }
             }
         }
@@ -114,16 +117,18 @@ impl Transactions {
         partition: Option<i32>,
         older_than: Duration,
     ) -> anyhow::Result<ExitCode> {
-        let partitions = self.partitions(topics, partition).await?;
+        let (partitions, exit) = self.partitions(topics, partition).await?;
+        // Without its coordinator, a transaction in progress would look like a hanging one.
+        listing::check_transaction_coordinators(self.admin.client()).await?;
         let found = self.admin.find_hanging_transactions(&partitions, older_than).await?;
         if self.is_json {
             print_json(&found.iter().map(hanging_json).collect::<Vec<_>>().into())?;
-            return Ok(ExitCode::SUCCESS);
+            return Ok(exit);
         }
         if found.is_empty() {
             let count = partitions.len();
             writeln!(std::io::stdout(), "no hanging transactions on {count} partitions")?;
-            return Ok(ExitCode::SUCCESS);
+            return Ok(exit);
         }
         let mut table = table(&[
             "TOPIC",
@@ -147,30 +152,32 @@ impl Transactions {
         }
         align_right(&mut table, &[1, 2, 3, 4, 5]);
         print_table(&table)?;
-        Ok(ExitCode::SUCCESS)
+        Ok(exit)
     }
 
-    /// Returns the partitions of `topics` (of all topics if empty) that have a leader, optionally restricted
-    /// to one index.
+    /// Returns the partitions of `topics` (of all topics if empty), optionally restricted to one index. Those
+    /// without a leader are reported instead, and make the exit code a failure.
     async fn partitions(
         &self,
         topics: &[String],
-        partition: Option<i32>,
-    ) -> anyhow::Result<Vec<TopicPartition>> {
-        let described = if topics.is_empty() {
-            self.admin.list_topics().await?
-        } else {
-            let names: Vec<&str> = topics.iter().map(String::as_str).collect();
-            let described = self.admin.describe_topics(&names).await?;
-            described.into_iter().map(|(_, topic)| topic).collect::<Result<Vec<_>, _>>()?
-        };
-        let mut all = Vec::new();
-        for topic in described {
-            let led = topic.partitions.iter().filter(|partition| partition.leader.is_some());
-            let wanted = led.filter(|found| partition.is_none_or(|wanted| wanted == found.index));
-            all.extend(wanted.map(|found| TopicPartition::new(Arc::clone(&topic.name), found.index)));
+        index: Option<i32>,
+    ) -> anyhow::Result<(Vec<TopicPartition>, ExitCode)> {
+        let client = self.admin.client();
+        let mut names = topics.to_vec();
+        if names.is_empty() {
+            names.extend(self.admin.list_topics().await?.iter().map(|topic| topic.name.to_string()));
         }
-        Ok(all)
+        let mut all = Vec::new();
+        for name in &names {
+            all.extend(lookup::partitions(client, name, index.as_slice()).await?);
+        }
+        let cluster = client.cluster();
+        let (led, offline): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|it| cluster.leader(&it.topic, it.partition).is_some());
+        let Some(first) = offline.first() else { return Ok((led, ExitCode::SUCCESS)) };
+        let error = Error::NoLeader { topic: first.topic.to_string(), partition: first.partition };
+        print_error(anyhow!(error).context(format!("{} partitions were not searched", offline.len())));
+        Ok((led, ExitCode::FAILURE))
     }
 
     async fn abort(

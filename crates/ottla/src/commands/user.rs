@@ -10,7 +10,7 @@ use ottla_client::{AclFilter, Admin, ScramCredential, ScramMechanism};
 use serde_json::{Value, json};
 
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
-use super::password;
+use super::{lookup, password};
 use crate::cli::{PasswordOptions, UserArgs, UserCommand};
 
 /// Runs `ottla user`.
@@ -18,7 +18,7 @@ pub async fn run(args: UserArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let users = Users { admin: client.admin(), is_json: args.output.json };
     let result = users.run(args.command).await.map_err(super::explain_timeout);
-    client.close().await;
+    super::close(&client).await;
     or_broken_pipe(result.map(|()| ExitCode::SUCCESS))
 }
 
@@ -33,6 +33,7 @@ impl Users {
         let mechanisms_of = |user: &str| -> Vec<ScramMechanism> {
             credentials.iter().filter(|it| it.user == user).map(|it| it.mechanism).collect()
         };
+        let unknown = |user: &str| lookup::unknown("user", user, credentials.iter().map(|it| &it.user));
         match command {
             UserCommand::Create(options) => {
                 let user = &options.user;
@@ -46,7 +47,7 @@ impl Users {
             }
             UserCommand::Alter { options, .. } => {
                 let (user, existing) = (&options.user, mechanisms_of(&options.user));
-                ensure!(!existing.is_empty(), "user `{user}` does not exist; `ottla user create` creates it");
+                ensure!(!existing.is_empty(), "{}\n  `ottla user create` creates a user.", unknown(user));
                 let verb = options.mode.select("Changed the password of", "Would change the password of");
                 self.set_password(&options, &existing, verb).await?;
                 let is_kept =
@@ -59,7 +60,7 @@ impl Users {
             UserCommand::List => self.list(&credentials),
             UserCommand::Delete { users, mode } => {
                 if let Some(user) = users.iter().find(|user| mechanisms_of(user).is_empty()) {
-                    bail!("user `{user}` does not exist");
+                    return Err(unknown(user));
                 }
                 for credential in credentials.iter().filter(|it| !mode.is_dry_run && users.contains(&it.user))
                 {

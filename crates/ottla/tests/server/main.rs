@@ -5,6 +5,9 @@ mod command;
 mod harness;
 mod http_client;
 
+mod command_line;
+mod command_line_outages;
+mod command_line_profiles;
 mod config;
 mod connections;
 mod cost;

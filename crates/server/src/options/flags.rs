@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use anyhow::{Context, ensure};
 use ottla_broker::node::format::MetadataVersion;
-use ottla_client::Address;
+use ottla_client::{Address, BootstrapList};
 
 use super::environment::parse_boolean;
 use super::listeners::HostPort;
@@ -82,10 +82,11 @@ impl Flags {
             ("node.id", given("--node-id", options.node_id.map(|id| id.to_string()))),
             ("ottla.http.listener", http_listen),
         ];
-        let seeds = given("--join", options.join.clone()).map(|Given { value, source }| {
-            Address::parse_list(&value).with_context(|| format!("invalid {source}"))
-        });
         let secure = environment.get("OTTLA_SECURE").map_or(Some(false), parse_boolean);
+        let secure = secure.context("OTTLA_SECURE must be true or false")? || options.secure;
+        let join_file = path(&options.join_file, "OTTLA_JOIN_FILE");
+        let seeds =
+            given("--join", options.join.clone()).map(|list| seeds(list, secure || join_file.is_some()));
         let cluster_id = match of_flag("--cluster-id", options.cluster_id.clone()) {
             None => cluster_id_of(environment)?,
             flag => flag,
@@ -101,12 +102,24 @@ impl Flags {
             default_advertise: parsed(variable(environment, "OTTLA_DEFAULT_ADVERTISE"))?,
             cluster_id,
             seeds: seeds.transpose()?,
-            secure: secure.context("OTTLA_SECURE must be true or false")? || options.secure,
-            join_file: path(&options.join_file, "OTTLA_JOIN_FILE"),
+            secure,
+            join_file,
             release_version: parsed(given("--release-version", options.release_version.clone()))?
                 .map(|given| given.value),
         })
     }
+}
+
+/// Parses the seeds of `--join`. A secure seed is named by its inter-broker listener, which is two ports after
+/// its client listener.
+fn seeds(Given { value, source }: Given<String>, is_secure: bool) -> anyhow::Result<Vec<Address>> {
+    let default_port = BootstrapList::DEFAULT_PORT + if is_secure { 2 } else { 0 };
+    let list = BootstrapList::parse(&value, default_port).with_context(|| format!("invalid {source}"))?;
+    ensure!(
+        is_secure || !list.requires_tls,
+        "invalid {source}: a prefix such as SSL:// does not configure TLS; add --join-file, or remove the prefix"
+    );
+    Ok(list.addresses)
 }
 
 /// Returns the value of a variable that is not blank.

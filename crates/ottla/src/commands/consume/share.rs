@@ -13,15 +13,16 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use ottla_client::{
-    AcknowledgeType, Client, ConfigResource, ConsumeError, OffsetSpec, ShareConsumer, ShareRecord,
-    TopicPartition,
+    AcknowledgeType, Client, ConfigResource, ConsumeError, IsolationLevel, OffsetSpec, ShareConsumer,
+    ShareRecord, TopicPartition,
 };
 use ottla_protocol::error::ErrorCode;
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::format::Format;
+use super::signals::Signals;
 use crate::cli::{ConsumeOptions, Start};
+use crate::commands::watchdog::Watchdog;
 
 /// Maximum duration of one poll. Signals interrupt it.
 const POLL_WAIT: Duration = Duration::from_secs(60);
@@ -29,8 +30,6 @@ const POLL_WAIT: Duration = Duration::from_secs(60);
 const BATCH_RECORDS_MAX: usize = 500;
 /// Time after which the output of one batch counts as blocked.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
-/// Maximum time from a signal to the exit, if a broker does not respond.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Rejects the options that a share group cannot honor.
 pub fn check_options(options: &ConsumeOptions) -> anyhow::Result<()> {
@@ -40,7 +39,7 @@ pub fn check_options(options: &ConsumeOptions) -> anyhow::Result<()> {
     if options.follow {
         bail!("--follow cannot be used with --share-group, which always waits for new records");
     }
-    if options.read_committed {
+    if options.isolation_level() == IsolationLevel::ReadCommitted {
         bail!(
             "--read-committed cannot be used with --share-group: the isolation level is a group config\n  \
              Set it with `ottla group alter GROUP --set share.isolation.level=read_committed`."
@@ -68,15 +67,18 @@ pub async fn consume(
         signals: Signals::install().context("cannot handle signals")?,
         consumer: ShareConsumer::builder(client, group).subscribe(&options.topics),
         acknowledge_type: options.acknowledge_type(),
+        watchdog: super::watchdog(client, options),
+        idle_timeout: options.idle_timeout.map(|seconds| seconds.0),
     };
     let result = member.run(options.count.unwrap_or(u64::MAX), format).await;
     let closed = tokio::select! {
-        closed = member.consumer.close() => warn_if_not_acknowledged(closed),
-        () = member.signals.expire() => {
-            eprintln!("warning: timed out leaving the group; printed records may be delivered again");
-            Ok(())
-        }
+        closed = timeout(super::leave_timeout(options, result.is_ok()), member.consumer.close()) => closed.ok(),
+        () = member.signals.expire() => None,
     };
+    if closed.is_none() {
+        eprintln!("warning: timed out leaving the group; printed records may be delivered again");
+    }
+    let closed = closed.map_or(Ok(()), warn_if_not_acknowledged);
     result?;
     closed?;
     Ok(ExitCode::SUCCESS)
@@ -134,6 +136,8 @@ struct Member {
     consumer: ShareConsumer,
     acknowledge_type: AcknowledgeType,
     signals: Signals,
+    watchdog: Watchdog,
+    idle_timeout: Option<Duration>,
 }
 
 impl Member {
@@ -146,11 +150,15 @@ impl Member {
                 biased;
                 () = self.signals.receive() => break,
                 polled = self.consumer.poll(POLL_WAIT) => polled,
+                idle = self.watchdog.idle(self.idle_timeout) => return idle,
             };
             let records = warn_if_not_acknowledged(polled)?;
             let (count, started) = (records.len(), Instant::now());
             left -= count as u64;
             self.print(records, format).await?;
+            if count > 0 {
+                self.watchdog.record_progress(None);
+            }
             if started.elapsed() >= BLOCKED_AFTER {
                 batch_records = 1;
             } else if count == batch_records {
@@ -207,35 +215,5 @@ fn warn_if_not_acknowledged<T: Default>(result: Result<T, ConsumeError>) -> Resu
             Ok(T::default())
         }
         result => result,
-    }
-}
-
-/// The handlers of SIGINT and SIGTERM. A signal is kept until it is received.
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-    has_received: bool,
-}
-
-impl Signals {
-    fn install() -> io::Result<Self> {
-        let (interrupt, terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-        Ok(Self { interrupt, terminate, has_received: false })
-    }
-
-    async fn receive(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-        self.has_received = true;
-    }
-
-    /// Waits for a signal, unless one was received, and then for [`SHUTDOWN_TIMEOUT`].
-    async fn expire(&mut self) {
-        if !self.has_received {
-            self.receive().await;
-        }
-        sleep(SHUTDOWN_TIMEOUT).await;
     }
 }

@@ -11,7 +11,10 @@ use serde_json::{Value, json};
 
 use super::lag::{self, Lag};
 use super::{Groups, error_json};
+use crate::commands::explain::print_error;
+use crate::commands::offsets::OffsetReader;
 use crate::commands::output::{align_right, print_json, print_table, table};
+use crate::commands::{listing, lookup};
 
 /// The result of describing one group ID.
 struct Described {
@@ -53,15 +56,17 @@ impl Groups {
         groups: Vec<String>,
         with_time_lag: bool,
     ) -> anyhow::Result<ExitCode> {
-        let groups = if groups.is_empty() {
-            self.admin.list_groups().await?.into_iter().map(|group| group.id).collect()
+        let client = self.admin.client();
+        let (groups, mut exit) = if groups.is_empty() {
+            let (listed, exit) = listing::groups(client).await?.report();
+            (listed.into_iter().map(|group| group.id).collect(), exit)
         } else {
-            groups
+            (groups, ExitCode::SUCCESS)
         };
-        let mut exit = ExitCode::SUCCESS;
+        let mut offsets = OffsetReader::new(client);
         let mut list = Vec::new();
         for (index, id) in groups.iter().enumerate() {
-            match self.describe_one(id, with_time_lag).await {
+            match self.describe_one(id, &mut offsets, with_time_lag).await {
                 Ok(described) if self.is_json => list.push(described.to_json(id)),
                 Ok(described) => {
                     if index > 0 {
@@ -71,18 +76,24 @@ impl Groups {
                 }
                 Err(error) => {
                     exit = ExitCode::FAILURE;
-                    eprintln!("error: {error}");
                     list.push(json!({ "group": id, "error": error_json(&error) }));
+                    print_error(lookup::group_error(client, id, error).await);
                 }
             }
         }
+        let exit = offsets.report(exit);
         if self.is_json {
             print_json(&list.into())?;
         }
         Ok(exit)
     }
 
-    async fn describe_one(&self, id: &str, with_time_lag: bool) -> Result<Described, Error> {
+    async fn describe_one(
+        &self,
+        id: &str,
+        offsets: &mut OffsetReader,
+        with_time_lag: bool,
+    ) -> Result<Described, Error> {
         let configs = self.config_overrides(id).await?;
         let group = match self.admin.describe_group(id).await {
             Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) && !configs.is_empty() => {
@@ -90,7 +101,7 @@ impl Groups {
             }
             result => result?,
         };
-        let lags = lag::find(&self.admin, &group, with_time_lag).await?;
+        let lags = lag::find(&self.admin, &group, offsets, with_time_lag).await?;
         Ok(Described { group: Some((group, lags)), configs })
     }
 

@@ -8,10 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ottla_client::{
-    Admin, CommittedOffset, Consumer, Error, GroupDescription, IsolationLevel, OffsetReset, OffsetSpec,
-    ShareGroupOffset, StartOffset, TopicPartition,
+    Admin, CommittedOffset, Consumer, Error, GroupDescription, OffsetReset, OffsetSpec, ShareGroupOffset,
+    StartOffset, TopicPartition,
 };
 use ottla_protocol::types::Offset;
+
+use crate::commands::connection::CLOSE_TIMEOUT;
+use crate::commands::offsets::OffsetReader;
 
 /// Timeout for fetching the timestamps of all partitions. The time lag of the remaining partitions stays
 /// unknown.
@@ -25,7 +28,7 @@ const PARTITION_BYTES_MAX: i32 = 16 << 10;
 pub struct Lag {
     /// The next offset that the group reads.
     pub committed: Option<Offset>,
-    /// The end offset of the partition, or `None` if it has no leader.
+    /// The end offset of the partition, or `None` if its leader is unavailable.
     pub end: Option<Offset>,
     /// The lag that a share group reports. Such a group consumes out of order, so records after `committed`
     /// may already be acknowledged.
@@ -57,6 +60,7 @@ impl From<&ShareGroupOffset> for Lag {
 pub async fn find(
     admin: &Admin,
     group: &GroupDescription,
+    offset_reader: &mut OffsetReader,
     with_time_lag: bool,
 ) -> Result<BTreeMap<TopicPartition, Lag>, Error> {
     let assigned = group.members.iter().flat_map(|member| &member.assignment);
@@ -69,11 +73,9 @@ pub async fn find(
         let offsets = admin.list_group_offsets(&group.id).await?;
         lags.extend(offsets.iter().map(|(partition, offset)| (partition.clone(), offset.into())));
     }
-    let queries: Vec<_> = lags.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
-    for (partition, result) in admin.list_offsets(&queries, IsolationLevel::ReadUncommitted).await {
-        if let (Some(lag), Ok(listed)) = (lags.get_mut(&partition), result) {
-            lag.end = listed.offset;
-        }
+    let ends = offset_reader.read(lags.keys().cloned().collect(), OffsetSpec::Latest).await;
+    for (partition, lag) in &mut lags {
+        lag.end = ends.get(partition).copied();
     }
     if with_time_lag {
         read_time_lags(admin, &mut lags).await;
@@ -96,7 +98,7 @@ async fn read_time_lags(admin: &Admin, lags: &mut BTreeMap<TopicPartition, Lag>)
             ends.insert(partition.clone(), end);
         }
     }
-    let deadline = tokio::time::Instant::now() + READ_TIMEOUT;
+    let deadline = tokio::time::Instant::now() + READ_TIMEOUT.min(admin.client().options().api_timeout);
     while !ends.is_empty() && tokio::time::Instant::now() < deadline {
         // Fetch errors are not reported: the time lag of such a partition stays unknown.
         let records = consumer.poll(Duration::from_millis(100)).await.unwrap_or_default();
@@ -122,5 +124,5 @@ async fn read_time_lags(admin: &Admin, lags: &mut BTreeMap<TopicPartition, Lag>)
             consumer.unassign(&partition);
         }
     }
-    consumer.close().await;
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, consumer.close()).await;
 }

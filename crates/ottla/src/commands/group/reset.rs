@@ -8,18 +8,32 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail, ensure};
 use comfy_table::Table;
-use ottla_client::{EachResult, GroupReset, PlannedOffset, ResetTo, Timestamp, TopicPartition};
+use ottla_client::{Client, EachResult, GroupReset, PlannedOffset, ResetTo, Timestamp, TopicPartition};
 use ottla_protocol::types::Offset;
 use serde_json::json;
 
 use super::{Groups, error_json};
 use crate::cli::{ResetOptions, ResetTarget, TopicPartitions};
+use crate::commands::explain::print_error;
+use crate::commands::lookup;
 use crate::commands::output::{align_right, print_json, print_table, table};
 
 impl Groups {
     pub(super) async fn reset(&self, options: &ResetOptions) -> anyhow::Result<ExitCode> {
         let reset = self.admin.begin_reset(&options.group).await?;
-        let plan = reset.plan(&targets(&reset, options).await?).await?;
+        for TopicPartitions { topic, partitions } in &options.scope.topic {
+            lookup::partitions(self.admin.client(), topic, partitions).await?;
+        }
+        // A reset creates a group, so that its first consumer starts at these offsets.
+        if reset.committed_partitions().is_empty()
+            && let Err(error) = self.check_exists(&options.group).await
+        {
+            if options.scope.all_topics {
+                return Err(error);
+            }
+            eprintln!("note: {error:#}\n  The reset creates it.");
+        }
+        let plan = reset.plan(&targets(self.admin.client(), &reset, options).await?).await?;
         for PlannedOffset { partition, requested, new, .. } in &plan {
             if new != requested {
                 eprintln!("warning: offset {requested} of {partition} is out of range: using {new}");
@@ -65,7 +79,7 @@ impl Groups {
             });
             if let Some(Err(error)) = results.get(partition) {
                 exit = ExitCode::FAILURE;
-                eprintln!("error: {error}");
+                print_error(error.clone());
                 json["error"] = error_json(error);
                 json["is_done"] = false.into();
             } else {
@@ -94,12 +108,17 @@ fn offsets_table<'a>(plan: impl IntoIterator<Item = &'a PlannedOffset>) -> Table
 
 /// Returns the selected partitions, each with its target.
 async fn targets(
+    client: &Client,
     reset: &GroupReset,
     options: &ResetOptions,
 ) -> anyhow::Result<BTreeMap<TopicPartition, ResetTo>> {
     let ResetOptions { group, scope, target, .. } = options;
     if let Some(file) = &scope.from_file {
-        let offsets = read_file(file)?.into_iter();
+        let offsets = read_file(file)?;
+        for (partition, _) in &offsets {
+            lookup::partitions(client, &partition.topic, &[partition.partition]).await?;
+        }
+        let offsets = offsets.into_iter();
         return Ok(offsets.map(|(partition, offset)| (partition, ResetTo::Offset(offset))).collect());
     }
     let mut partitions = Vec::new();

@@ -45,7 +45,7 @@ struct Span {
 
 /// Runs the workload.
 pub async fn run(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Result<Report> {
-    let topic = bench.client.topic(&options.topic).await?;
+    let topic = crate::commands::lookup::topic(bench.client, &options.topic).await?;
     let topic = wait_for_leaders(bench.client, &topic).await?;
     let spans = spans(bench, options).await?;
     let count = options.connections.unwrap_or(u32::try_from(spans.len())?);

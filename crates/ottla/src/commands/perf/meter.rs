@@ -118,6 +118,11 @@ impl Meter {
         recent
     }
 
+    /// Returns the number of requests that have succeeded since the start of the measurement.
+    pub fn request_count(&self) -> u64 {
+        self.counts.borrow().requests + self.recent.borrow().requests
+    }
+
     /// Returns the total counts and the elapsed time.
     pub fn total(&self) -> (Counts, Duration) {
         self.take_recent();

@@ -32,14 +32,15 @@ impl Wire {
     /// Writes the rest of `frame`. The caller must pass the same frame until this returns `Ready`.
     pub fn poll_write_frame(&mut self, context: &mut Context<'_>, frame: &[u8]) -> Poll<io::Result<()>> {
         while self.written < frame.len() {
-            let size = ready!(Pin::new(&mut self.writer).poll_write(context, &frame[self.written..]))?;
+            let size = ready!(Pin::new(&mut self.writer).poll_write(context, &frame[self.written..]));
+            let size = size.map_err(send_error)?;
             if size == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.written += size;
             self.bytes_out += size as u64;
         }
-        ready!(Pin::new(&mut self.writer).poll_flush(context))?;
+        ready!(Pin::new(&mut self.writer).poll_flush(context)).map_err(send_error)?;
         self.written = 0;
         Poll::Ready(Ok(()))
     }
@@ -90,4 +91,9 @@ impl Wire {
         }
         Poll::Ready(Ok(()))
     }
+}
+
+/// Hides the kind of `error`, because a broken pipe counts as the end of the command's output.
+fn send_error(error: io::Error) -> io::Error {
+    io::Error::other(format!("cannot send to the broker: {error}"))
 }

@@ -1,0 +1,86 @@
+//! The command-line definition of `ottla profile`.
+
+use clap::{Args, Subcommand};
+
+use super::{ConnectionSettings, OutputOptions};
+
+/// Arguments of `ottla profile`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A profile stores connection options in ~/.config/ottla/profiles.toml (or under XDG_CONFIG_HOME). Commands use
+the profile that --profile or OTTLA_PROFILE names, and otherwise the current one, unless --bootstrap-server
+selects another cluster. Options and environment variables override the profile.
+
+Examples:
+  ottla profile create prod -b kafka-1:9093 --tls-ca ca.pem --sasl-user alice --save-password
+  ottla --profile prod topic list
+  ottla profile use prod
+  ottla profile set prod --client-id alice-laptop --unset tls-ca
+  ottla profile use none")]
+pub struct ProfileArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: ProfileCommand,
+    /// Output options.
+    #[command(flatten)]
+    pub output: OutputOptions,
+}
+
+/// Subcommands of `ottla profile`.
+#[derive(Debug, Subcommand)]
+pub enum ProfileCommand {
+    /// Save connection options under a name.
+    Create {
+        /// The name and the settings.
+        #[command(flatten)]
+        options: ProfileOptions,
+        /// Also make it the current profile
+        #[arg(long = "use")]
+        is_current: bool,
+    },
+    /// List the profiles.
+    List,
+    /// Select the current profile.
+    Use {
+        /// Name of the profile, or `none`
+        #[arg(value_name = "PROFILE")]
+        name: String,
+    },
+    /// Show the settings of a profile, without its secrets.
+    Show {
+        /// Name of the profile [default: the current one]
+        #[arg(value_name = "PROFILE", env = "OTTLA_PROFILE")]
+        name: Option<String>,
+    },
+    /// Change settings of a profile.
+    Set {
+        /// The name and the settings to change.
+        #[command(flatten)]
+        options: ProfileOptions,
+        /// Remove a setting, named as by `ottla profile show`; repeatable
+        #[arg(long, value_name = "SETTING")]
+        unset: Vec<String>,
+    },
+    /// Delete a profile.
+    Delete {
+        /// Name of the profile
+        #[arg(value_name = "PROFILE")]
+        name: String,
+    },
+}
+
+/// The name and the settings of a profile. Environment variables do not apply, so that only the options on
+/// the command line are saved.
+#[derive(Debug, Args)]
+#[command(mut_args(|option| option.env(None)))]
+pub struct ProfileOptions {
+    /// Name of the profile
+    #[arg(value_name = "PROFILE")]
+    pub name: String,
+    /// Save the password of --sasl-user, unencrypted, from OTTLA_SASL_PASSWORD, a prompt or standard input
+    #[arg(long, conflicts_with_all = ["sasl_password_file", "sasl_token_file"])]
+    pub save_password: bool,
+    /// The settings.
+    #[command(flatten)]
+    pub settings: ConnectionSettings,
+}
