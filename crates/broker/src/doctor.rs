@@ -23,7 +23,7 @@ use ottla_storage::log::ScanDepth;
 
 pub use finding::{Finding, Repair, Severity};
 
-use crate::node::read_image;
+use crate::node::{StoredMetadata, read_stored};
 
 /// Summary of one log directory.
 #[derive(Clone, Debug)]
@@ -119,8 +119,8 @@ fn read_metadata(
 ) -> Option<MetadataImage> {
     let dir = paths.iter().map(|path| path.join(CLUSTER_METADATA_DIR)).find(|dir| disk.list(dir).is_ok())?;
     let overlay = OverlayDisk::new(Arc::clone(disk)).shared();
-    match read_image(&overlay, &dir, now) {
-        Ok((image, report)) => {
+    match read_stored(&overlay, &dir, now) {
+        Ok(StoredMetadata { image, report, .. }) => {
             diagnosis.findings.extend(replica::torn_tail(&dir, &report));
             Some(image)
         }

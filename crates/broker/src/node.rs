@@ -20,6 +20,7 @@
 //! * [`lifecycle`]: the broker's registration, heartbeats, directory reports and shutdown.
 //! * `metadata_log`: the Raft log with its snapshots.
 //! * [`forward`]: forwarding of requests to the active controller.
+//! * [`quorum_recovery`]: the offline replacement of a quorum that has lost its majority.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -77,6 +78,7 @@ mod job;
 pub mod lifecycle;
 mod messages;
 mod metadata_log;
+pub mod quorum_recovery;
 pub mod status;
 #[cfg(test)]
 mod tests;
@@ -88,7 +90,7 @@ pub use event_log::CLUSTER_EVENT_TARGET;
 pub use job::{NodeJob, NodeJobDone};
 pub use lifecycle::registration::{JoiningNode, claim};
 pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput};
-pub(crate) use metadata_log::read_image;
+pub(crate) use metadata_log::{StoredMetadata, read_stored};
 
 /// Stage of the node between startup and shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -61,9 +61,9 @@ use snapshots::{SnapshotTask, Snapshots};
 pub use batch::MetadataReadError;
 pub(crate) use batch::{BatchContent, content as batch_content};
 pub(crate) use job::{QuorumJob, QuorumJobDone};
-pub(crate) use offline::read_image;
+pub(crate) use offline::{StoredMetadata, read_stored};
 pub use open::OpenMetadataLogError;
-pub(crate) use open::{LoadedBatch, MetadataLogOptions};
+pub(crate) use open::{LoadedBatch, MetadataLogOptions, read_quorum_state};
 pub(crate) use snapshots::BOOTSTRAP_SNAPSHOT;
 #[cfg(test)]
 pub(crate) use snapshots::SnapshotWritten;

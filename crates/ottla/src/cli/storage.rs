@@ -30,6 +30,30 @@ Examples:
     Info(StorageInfoOptions),
     /// Print a random UUID for use as --cluster-id.
     RandomUuid,
+    /// Make this stopped node the only voter, after a majority of the voters is lost for good. Metadata
+    /// changes that had not reached this node are lost.
+    #[command(after_help = "\
+Stop all nodes first. Compare them with --dry-run, and run the command on one only: the one whose metadata log
+ends at the highest epoch and, within that epoch, at the highest offset. See docs/guide/recovery.md.
+
+Examples:
+  ottla storage recover-quorum --config /etc/ottla/server.properties --dry-run
+  ottla storage recover-quorum --data-dir ottla-data")]
+    RecoverQuorum(RecoverQuorumOptions),
+}
+
+/// Options of `ottla storage recover-quorum`.
+#[derive(Clone, Debug, Args)]
+pub struct RecoverQuorumOptions {
+    /// The node's server.properties file
+    #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub config: Option<PathBuf>,
+    /// The node's data directory; overrides log.dirs
+    #[arg(long, short = 'd', value_name = "DIR", value_hint = ValueHint::DirPath)]
+    pub data_dir: Option<PathBuf>,
+    /// Print the state of the metadata log and the consequences, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 /// Options of `ottla storage format`, which match those of `kafka-storage format`.

@@ -1,5 +1,7 @@
 //! `ottla storage`: the equivalent of `kafka-storage`.
 
+mod recover_quorum;
+
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
@@ -27,6 +29,7 @@ pub fn run(args: StorageArgs) -> anyhow::Result<ExitCode> {
     match args.command {
         StorageCommand::Format(options) => format(options),
         StorageCommand::Info(options) => info(options),
+        StorageCommand::RecoverQuorum(options) => recover_quorum::run(options),
         StorageCommand::RandomUuid => {
             writeln!(std::io::stdout(), "{}", random_uuid()?)?;
             Ok(ExitCode::SUCCESS)

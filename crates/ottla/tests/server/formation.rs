@@ -29,7 +29,7 @@ fn listen(node: &mut Server, host: &str) {
 }
 
 /// Three nodes with the same seed list, not started.
-fn seeded() -> [Server; 3] {
+pub fn seeded() -> [Server; 3] {
     let mut nodes = nodes();
     let seeds = nodes.each_ref().map(Server::address).join(",");
     nodes.iter_mut().for_each(|node| join(node, &seeds));
@@ -50,7 +50,7 @@ async fn wait_for_log(node: &Server, text: &str) {
 }
 
 /// Waits until the voters are 1 to `count`, each with a directory that has caught up.
-async fn wait_for_voters(client: &Client, count: i32) {
+pub async fn wait_for_voters(client: &Client, count: i32) {
     eventually("all nodes vote", async || {
         let quorum = client.admin().describe_quorum().await.ok()?;
         let voters = quorum.voters.iter().filter(|voter| voter.log_end_offset >= Some(quorum.high_watermark));
@@ -61,7 +61,7 @@ async fn wait_for_voters(client: &Client, count: i32) {
     .await;
 }
 
-async fn wait_for_three_in_sync_replicas(client: &Client, topic: &str) {
+pub async fn wait_for_three_in_sync_replicas(client: &Client, topic: &str) {
     eventually("the topic has three in-sync replicas", async || {
         let topics = client.admin().list_topics().await.ok()?;
         let topic = topics.iter().find(|it| &*it.name == topic)?;

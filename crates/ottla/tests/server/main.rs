@@ -15,6 +15,7 @@ mod dynamic_listeners;
 mod formation;
 mod login;
 mod monitoring;
+mod quorum_recovery;
 mod quotas;
 mod request_limits;
 mod restart;

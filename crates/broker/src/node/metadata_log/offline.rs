@@ -7,7 +7,8 @@ use ottla_metadata::delta::MetadataDelta;
 use ottla_metadata::image::{MetadataImage, Provenance};
 use ottla_protocol::record::batches;
 use ottla_protocol::time::Now;
-use ottla_protocol::types::{Offset, TopicId};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
+use ottla_replication::quorum::{ControlRecord, OffsetAndEpoch, VoterSet};
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::{Disk, read_exact_at};
 use ottla_storage::log::{Log, OpenContext, ReadError, ReadRequest};
@@ -20,19 +21,34 @@ use super::snapshots::Snapshots;
 /// Size of one read of the log, in bytes.
 const READ_SIZE: u32 = 1 << 20;
 
-/// Returns the image of all records of the metadata log in `dir`, committed or not, and the recovery report.
-/// Opening recovers the log, so pass an overlay disk to leave it unchanged.
-pub(crate) fn read_image(
+/// The content of a metadata log, including records that may not be committed.
+pub(crate) struct StoredMetadata {
+    /// The image of all records.
+    pub(crate) image: MetadataImage,
+    /// The log end offset, and the epoch of the last record.
+    pub(crate) end: OffsetAndEpoch,
+    /// The latest voters of a dynamic quorum; `None` for a static one.
+    pub(crate) voters: Option<VoterSet>,
+    /// The repairs that opening the log made.
+    pub(crate) report: RecoveryReport,
+}
+
+/// Reads the metadata log in `dir`. Opening recovers the log, so pass an overlay disk to leave it unchanged.
+pub(crate) fn read_stored(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     now: Now,
-) -> Result<(MetadataImage, RecoveryReport), OpenMetadataLogError> {
+) -> Result<StoredMetadata, OpenMetadataLogError> {
     let mut snapshots = Snapshots::open(Arc::clone(disk), dir)?;
     let newest = snapshots.newest();
-    let image = match newest {
-        Some(name) => snapshot_image(&snapshots.read(name)?, name, &snapshots.path(name))?,
-        None => MetadataImage::default(),
+    let (image, mut voters) = match newest {
+        Some(name) => {
+            let snapshot = snapshots.read(name)?;
+            (snapshot_image(&snapshot, name, &snapshots.path(name))?, snapshot.voters)
+        }
+        None => (MetadataImage::default(), None),
     };
+    let mut epoch = LeaderEpoch(newest.map_or(0, |name| name.epoch));
     let covered = newest.map_or(Offset::ZERO, |name| name.offset);
     let context = OpenContext {
         topic_id: Some(TopicId::METADATA),
@@ -64,7 +80,14 @@ pub(crate) fn read_image(
             let header = *batch.header();
             let records = match content(&batch, region.file.path())? {
                 BatchContent::Data(records) => records,
-                BatchContent::Control(_) => Vec::new(),
+                BatchContent::Control(records) => {
+                    for record in records {
+                        if let ControlRecord::Voters(record) = record {
+                            voters = Some(record);
+                        }
+                    }
+                    Vec::new()
+                }
             };
             for (at, record) in &records {
                 let provenance = Provenance {
@@ -74,11 +97,12 @@ pub(crate) fn read_image(
                 };
                 delta.replay(provenance, record).map_err(|error| corrupt(error.to_string()))?;
             }
-            offset = header.next_offset();
+            (offset, epoch) = (header.next_offset(), header.leader_epoch);
         }
         if offset == before {
             return Err(corrupt("incomplete batch".into()).into());
         }
     }
-    Ok((delta.apply(), report))
+    let voters = voters.as_ref().map(VoterSet::from_record);
+    Ok(StoredMetadata { image: delta.apply(), end: OffsetAndEpoch { epoch, offset }, voters, report })
 }

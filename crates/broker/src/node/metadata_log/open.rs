@@ -326,7 +326,8 @@ fn log_state(log: &Log, snapshots: &Snapshots) -> LogState {
     LogState::new((log.log_start_offset(), log.log_end_offset()), epochs.collect(), snapshots.collect())
 }
 
-fn read_quorum_state(
+/// Returns the election state in `quorum-state`, and the voters that it lists for a static quorum.
+pub(crate) fn read_quorum_state(
     disk: &dyn Disk,
     dir: &Path,
 ) -> Result<(Option<ElectionState>, Vec<BrokerId>), OpenMetadataLogError> {
