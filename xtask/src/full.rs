@@ -124,6 +124,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/console -m full"],
     ),
     long(
+        "guide",
+        "the guide's procedures for operations and recovery, under load (needs root)",
+        &["pytest compat/ottla_compat/guide -m full"],
+    ),
+    long(
         "examples",
         "the examples of the six use cases",
         &[

@@ -13,19 +13,26 @@ RETRY_TIMEOUT_S = 90
 
 
 class Runner:
-    """`shells` maps host names to shells, and the first is the default. `actions` serve the `do` comments."""
+    """`shells` maps host names to shells; the first is the default. `do` calls the methods of `actions`."""
 
     def __init__(self, checks, shells, actions=None):
-        self.checks, self.shells, self.actions = checks, shells, actions or {}
+        self.checks, self.shells, self.actions = checks, shells, actions
         self.hosts, self.terminals = list(shells)[:1], {}
 
-    def run(self, path):
-        """Runs the page at `path` in the checkout. Stops at the first failure: later steps depend on it."""
+    def run(self, path, sections=None, hosts=None):
+        """Runs the page at `path` in the checkout. Stops at the first failure: later steps depend on it.
+
+        `sections` selects numbered sections by their digits, and `hosts` replaces the hosts that they name.
+        """
         with open(os.path.join(paths.ROOT, path)) as file:
-            steps = page.parse(file.read())
-        for step in steps:
+            text = file.read()
+        for step in page.parse(text):
             where = f"{path}:{step.line}"
-            if isinstance(step, page.Directive):
+            if isinstance(step, page.Directive) and step.name == "on":
+                self.hosts = hosts or step.arguments
+            elif sections and _section(text, step.line) not in sections:
+                continue
+            elif isinstance(step, page.Directive):
                 self._follow(where, step)
             elif "not run" not in step.options:
                 self._run_on_hosts(where, step)
@@ -35,13 +42,11 @@ class Runner:
             self._stop(name)
 
     def _follow(self, where, directive):
-        if directive.name == "on":
-            self.hosts = directive.arguments
-        elif directive.name == "stop":
+        if directive.name == "stop":
             self._stop(*directive.arguments)
         else:
             started = time.monotonic()
-            self.actions[directive.arguments[0]](*directive.arguments[1:])
+            getattr(self.actions, directive.arguments[0].replace("-", "_"))(*directive.arguments[1:])
             self.checks.expect(f"{where} ({' '.join(directive.arguments)})", time.monotonic() - started)
 
     def _stop(self, name, number=None):
@@ -81,6 +86,11 @@ class Runner:
             if not terminal.wait_for(re.compile("^ready", re.MULTILINE)):
                 return f"`{terminal.command}` did not become ready:\n{terminal.output()}"
         return _compare(block, started[-1].output())
+
+
+def _section(text, line):
+    """Returns the first character of the heading above `line`."""
+    return re.findall(r"^##? (.)", "\n".join(text.splitlines()[:line]), re.MULTILINE)[-1]
 
 
 def _attempt(shell, block):

@@ -104,7 +104,8 @@ class Host:
     """One host. `USER` can log in to it, and use sudo."""
 
     def __init__(self, network, name, address):
-        self.network, self.name, self.process, self.pid = network, name, None, None
+        self.network, self.name, self.address = network, name, address
+        self.process, self.pid = None, None
         disk = f"{network.directory}/{name}"
         self.root = f"{disk}/root"
         network.run(f"""
@@ -138,10 +139,13 @@ class Host:
         self.pid = int(found.stdout) if found.stdout else None
         return self.pid and self.run("systemctl is-active --quiet basic.target").returncode == 0
 
+    def disconnect(self):
+        self.network.run(f"ip -n {self.name} link set eth0 down")
+
     def power_off(self):
         """Disconnects the host and kills all its processes. Unsynced data survives, unlike on a real host."""
         if self.process:
-            self.network.run(f"ip -n {self.name} link set eth0 down")
+            self.disconnect()
             if self.pid and self.process.poll() is None:
                 os.kill(self.pid, signal.SIGKILL)
             else:
