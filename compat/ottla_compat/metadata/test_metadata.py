@@ -7,11 +7,12 @@ changes. After each broker, DumpLogSegments reads the metadata log, its snapshot
 import glob
 import os
 import re
+import subprocess
 import time
 
 import pytest
 
-from ottla_compat.lib import broker, javatools
+from ottla_compat.lib import broker, javatools, paths
 
 TOPICS = "org.apache.kafka.tools.TopicCommand"
 CONFIGS = "kafka.admin.ConfigCommand"
@@ -36,6 +37,7 @@ CASES = {
     "ottla-first": [OTTLA, KAFKA, OTTLA],
     "kafka-first": [KAFKA, OTTLA, KAFKA],
     "kafka-first-standalone": ["standalone", KAFKA, OTTLA, KAFKA],
+    "recovered-quorum": ["standalone", OTTLA, "recover-quorum", KAFKA],
     "snapshots": [
         Incarnation("ottla", configs=SNAPSHOTS),
         Incarnation("kafka", configs=SNAPSHOTS),
@@ -205,5 +207,7 @@ def test_next_broker_finds_same_metadata(name, options, tools, work_dir):
     for incarnation in CASES[name]:
         if incarnation == "standalone":
             case.format_standalone()
+        elif incarnation == "recover-quorum":
+            subprocess.run([paths.ottla_binary(), "storage", incarnation, "-d", case.data], check=True)
         else:
             expected = case.run_incarnation(incarnation, expected)

@@ -48,7 +48,9 @@ pub use self::profile::{ProfileArgs, ProfileCommand, ProfileOptions};
 pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
 pub use self::serve::{LogFormat, ServeOptions};
 pub use self::standard_form::standard_form;
-pub use self::storage::{FormatOptions, RecoverQuorumOptions, StorageArgs, StorageCommand, StorageInfoOptions};
+pub use self::storage::{
+    FormatOptions, RecoverQuorumOptions, StorageArgs, StorageCommand, StorageInfoOptions,
+};
 pub use self::topic::{TopicArgs, TopicCommand};
 pub use self::txn::{TxnArgs, TxnCommand};
 pub use self::user::{PasswordOptions, UserArgs, UserCommand};

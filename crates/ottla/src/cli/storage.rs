@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueHint};
 use ottla_server::InitialController;
 
-use super::{KeyValue, OutputOptions};
+use super::{Confirmation, KeyValue, OutputOptions};
 
 /// Arguments of `ottla storage`.
 #[derive(Debug, Args)]
@@ -51,9 +51,9 @@ pub struct RecoverQuorumOptions {
     /// The node's data directory; overrides log.dirs
     #[arg(long, short = 'd', value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub data_dir: Option<PathBuf>,
-    /// Print the state of the metadata log and the consequences, and change nothing
-    #[arg(long)]
-    pub dry_run: bool,
+    /// The choice of a dry run, and the confirmation.
+    #[command(flatten)]
+    pub confirmation: Confirmation,
 }
 
 /// Options of `ottla storage format`, which match those of `kafka-storage format`.

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::bail;
+use ottla_broker::config::BrokerConfig;
 use ottla_broker::node::quorum_recovery::QuorumRecovery;
 use ottla_client::Timestamp;
 use ottla_protocol::time::Now;
+use ottla_server::{Configuration, Options};
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 
-use super::{BrokerConfig, ConfigLayers, own_endpoint};
 use crate::cli::RecoverQuorumOptions;
 use crate::commands::time::format_rfc3339;
 
@@ -21,25 +22,25 @@ use crate::commands::time::format_rfc3339;
 const NAMED_PARTITIONS_MAX: usize = 20;
 
 pub(super) fn run(options: RecoverQuorumOptions) -> anyhow::Result<ExitCode> {
-    let RecoverQuorumOptions { config, data_dir, dry_run } = options;
-    let static_config = ottla_server::Options { config, data_dir, ..Default::default() }.into_config()?;
-    let static_config = Arc::new(static_config);
-    let config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::clone(&static_config)))?;
+    let RecoverQuorumOptions { config, data_dir, confirmation } = options;
+    let configuration = super::load(Options { config, data_dir, ..Options::default() })?;
+    let (static_config, config) = (Arc::new(configuration.static_config()), configuration.resolve()?);
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let now = Now { wall: Timestamp(i64::try_from(wall).unwrap_or(i64::MAX)), ..Now::default() };
     let disk: Arc<dyn Disk> = Arc::new(PosixDisk);
     let path = Path::new(&config.node.metadata_log_dir);
-    // A dry run also compares the copies on nodes that cannot become voters, which need no endpoint.
-    let endpoint = own_endpoint(&config).ok();
+    let endpoint = Configuration::controller_endpoint(&config);
     let recovery = QuorumRecovery::plan(&disk, path, static_config, endpoint, now)?;
     let mut out = std::io::stdout().lock();
     describe(&mut out, &recovery)?;
-    if dry_run {
+    if confirmation.mode.is_dry_run {
         writeln!(out, "dry run: nothing was changed")?;
         return Ok(ExitCode::SUCCESS);
     }
     check_configuration(&config)?;
     let (node, backup) = (recovery.node_id, recovery.backup_path());
+    confirmation
+        .confirm(&format!("Are all other nodes stopped, and shall node {node} be the only voter?"))?;
     recovery.apply(now.wall)?;
     writeln!(out, "node {node} is now the only voter; its previous log is in {}", backup.display())?;
     writeln!(out, "start node {node} first, and run this command on no other node")?;
