@@ -16,7 +16,7 @@ _LOAD = f"""
 rm -f stop; touch acknowledged
 until [ -e stop ]; do
   batch=$(date +%s%N)
-  seq -f "$batch-%g" {BATCH_RECORDS} | ottla produce ledger --timeout 10 && echo $batch >> acknowledged
+  seq -f "$batch-%g" {BATCH_RECORDS} | ottla produce payments --timeout 10 && echo $batch >> acknowledged
   sleep 0.3
 done > load.log 2>&1 &
 """
@@ -51,7 +51,7 @@ class Deployment:
     def print_journals(self):
         for name, host in self.hosts.items():
             if host.process:
-                print(f"--- {name}\n{host.run('journalctl --no-pager -o cat -n 60 -u ottla').stdout}")
+                print(f"--- {name}\n{host.run('journalctl --no-pager -o cat -n 25 -u ottla').stdout}")
 
     def set_up(self, name, address):
         """Adds a node as the cluster guide describes, and makes all names known to all hosts."""
@@ -64,7 +64,7 @@ class Deployment:
 
     def start_load(self, name):
         self.loaded_host = name
-        self.shells[name].check("ottla topic create ledger --partitions 6")
+        self.shells[name].check("ottla topic create payments --partitions 6")
         self.shells[name].check(_LOAD)
         self._wait_for_acknowledgement()
 
@@ -72,7 +72,7 @@ class Deployment:
         """Checks that writes succeed, and that the topic has every acknowledged record exactly once."""
         self._wait_for_acknowledgement()
         expected = [f"{batch}-{n + 1}" for batch in self._acknowledged() for n in range(BATCH_RECORDS)]
-        records = self.shells[self.loaded_host].check("ottla consume ledger 2>/dev/null").split()
+        records = self.shells[self.loaded_host].check("ottla consume payments 2>/dev/null").split()
         assert len(records) == len(set(records)), "records are duplicated"
         missing = set(expected) - set(records)
         assert not missing, f"{len(missing)} of {len(expected)} acknowledged records are lost: {min(missing)}"
@@ -153,6 +153,6 @@ class LaggingSurvivor(Deployment):
     def lose_majority(self, *names):
         survivor = self.shells[self.loaded_host]
         survivor.check("touch stop; wait; sudo systemctl stop ottla")
-        self.shells[names[0]].check("seq 1000 | ottla produce ledger")
+        self.shells[names[0]].check("seq 1000 | ottla produce payments")
         self.power_off(*names)
         survivor.check(_LOAD)

@@ -26,12 +26,16 @@ pub(crate) struct QuorumState {
     pub caught_up: BTreeSet<BrokerId>,
     /// The end of the committed metadata.
     pub high_watermark: Offset,
+    /// The end of the metadata that this node had applied before the request. It is ahead of the image if
+    /// the last records changed nothing, as after an election or a change of the voters.
+    pub applied: Offset,
 }
 
 impl QuorumState {
     /// Returns the number of committed records that `image` lacks.
     pub fn lag_of(&self, image: &MetadataImage) -> i64 {
-        self.high_watermark.0.saturating_sub(image.provenance.last_contained_offset.next().0).max(0)
+        let applied = self.applied.max(image.provenance.last_contained_offset.next());
+        self.high_watermark.0.saturating_sub(applied.0).max(0)
     }
 }
 
@@ -46,10 +50,12 @@ pub(crate) fn describe_quorum(
     // A single node has no thread for a controller listener, and needs no request.
     let is_alone = quorum.voters.iter().map(|voter| voter.id).eq([config.node.id])
         && image.cluster.brokers.keys().all(|id| *id == config.node.id);
+    let applied = quorum.high_watermark.unwrap_or(Offset::ZERO);
     let alone = is_alone.then(|| QuorumState {
         voters: vec![config.node.id],
         caught_up: BTreeSet::from([config.node.id]),
         high_watermark: image.provenance.last_contained_offset.next(),
+        applied,
     });
     let target = quorum.leader.map(|id| (id, controller_address(sources, &image, id)));
     let lag_ms_max = i64::from(config.quorum.fetch_timeout_ms);
@@ -62,7 +68,7 @@ pub(crate) fn describe_quorum(
         let (address, options) = address.ok_or_else(|| format!("controller {id} has not registered yet"))?;
         let state = match tokio::time::timeout(REQUEST_TIMEOUT, request(&address, options, lag_ms_max)).await
         {
-            Ok(Ok(state)) => state,
+            Ok(Ok(state)) => QuorumState { applied, ..state },
             Ok(Err(error)) => {
                 // The error names addresses, and the probe needs no login.
                 tracing::debug!(%address, error = format!("{error:#}"), "failed to describe the quorum");
@@ -112,5 +118,6 @@ async fn request(
         voters: partition.current_voters.iter().map(|it| BrokerId(it.replica_id)).collect(),
         caught_up: caught_up.map(|it| BrokerId(it.replica_id)).collect(),
         high_watermark: Offset(partition.high_watermark),
+        applied: Offset::ZERO,
     })
 }

@@ -108,7 +108,8 @@ mod tests {
 
     fn quorum(voter_count: i32, caught_up: &[i32]) -> QuorumState {
         let (voters, caught_up) = ((1..=voter_count).map(BrokerId), caught_up.iter().copied().map(BrokerId));
-        QuorumState { voters: voters.collect(), caught_up: caught_up.collect(), high_watermark: Offset(0) }
+        let (high_watermark, applied) = (Offset(0), Offset(0));
+        QuorumState { voters: voters.collect(), caught_up: caught_up.collect(), high_watermark, applied }
     }
 
     #[test]
@@ -126,5 +127,7 @@ mod tests {
         assert_eq!(check(4, Err("timed out")), ["no_controller"]);
         let ahead = QuorumState { high_watermark: Offset(1), ..quorum(3, &[1, 2, 3]) };
         assert_eq!(check(4, Ok(&ahead)), ["stale_metadata"]);
+        // A control record, such as a change of the voters, is applied without a new image.
+        assert!(check(4, Ok(&QuorumState { applied: Offset(1), ..ahead })).is_empty());
     }
 }
