@@ -101,7 +101,10 @@ class Deployment:
         self.power_on(*names)
 
     def lose_majority(self, *names):
+        """Switches voters off, and waits until the survivor has noticed, which precedes any operator."""
         self.power_off(*names)
+        probe = "curl --silent localhost:9404/safe-to-stop"
+        assert cluster.wait(lambda: "no_controller" in self.shells[self.loaded_host].check(probe)) is not None
 
     def lose_separate_controller(self):
         """Replaces the cluster by a controller and a broker under load, and erases the controller's disk."""

@@ -1,4 +1,4 @@
-//! Offline recovery of a quorum that has lost its majority for good (docs/decisions/0048).
+//! Offline recovery of a quorum that has lost its majority for good (docs/decisions/0049).
 //!
 //! The recovery writes one snapshot, which holds the node's metadata and lists the node as the only voter.
 //! The next start restarts the log at that snapshot. The lost voters may have committed records that this
