@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use ottla_client::{NewTopic, TopicPartition};
+use ottla_client::{ConfigChange, ConfigResource, NewTopic, TopicPartition};
 use ottla_console::Cluster;
 use ottla_console::report::{ClusterQuery, Health, SafeToStopQuery};
 use ottla_protocol::error::ErrorCode;
@@ -131,21 +131,23 @@ async fn blocked_shard_fails_liveness_and_readiness_until_it_runs_again() {
 #[tokio::test]
 async fn restarted_node_is_ready_but_not_in_sync_until_it_is_back_in_the_isr() {
     let (third, http) = with_http(node());
-    let mut nodes = [node().set("leader.replication.throttled.rate", "1"), node(), third];
+    let mut nodes = [node(), node(), third];
     let client = form_cluster(&mut nodes).await;
     create_on(&client, "orders", &[1, 2, 3], 2).await;
     wait_for(&http, "/in-sync", &[]).await;
 
     let shell = Shell::default().with("OTTLA_BOOTSTRAP", nodes[0].address());
     shell.run("topic alter orders --set leader.replication.throttled.replicas=*", "").unwrap();
+    let rate = [ConfigChange::set("leader.replication.throttled.rate", "1")];
+    client.admin().alter_configs(&ConfigResource::BrokerDefault, &rate).await.unwrap();
     nodes[2].stop(Signal::TERM).await;
-    shell.run("produce orders", &format!("{}\n", "x".repeat(100_000)).repeat(50)).unwrap();
+    shell.run("produce orders", &format!("{}\n", "x".repeat(100_000)).repeat(100)).unwrap();
     nodes[2].spawn();
     let health = wait_for(&http, "/in-sync", &["out_of_sync"]).await;
     assert_eq!(health.reasons[0].message, "the broker is not in the ISR of 1 partition");
     wait_for(&http, "/readyz", &[]).await;
     let probe = shell.with("OTTLA_HTTP_URL", &http.address);
-    probe.fails("health --in-sync", "not in sync");
+    probe.fails("health --in-sync --wait 1", "not in sync");
 
     shell.run("topic alter orders --delete leader.replication.throttled.replicas", "").unwrap();
     assert_eq!(probe.run("health --in-sync --wait 60", ""), Ok("in sync\n".into()));
