@@ -58,6 +58,12 @@ const SUITES: &[Suite] = &[
         "Kafka Streams under kill -9, and its group tool",
         &["pytest compat/ottla_compat/streams -m compat"],
     ),
+    Suite::new(
+        "helm",
+        15,
+        "the Helm chart on a real Kubernetes control plane (needs root)",
+        &["pytest compat/ottla_compat/helm -m compat"],
+    ),
     Suite::new("share", 15, "share groups", &["pytest compat/ottla_compat/share -m compat"]),
     Suite::new(
         "text-matrix",

@@ -104,6 +104,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/cluster -m full"],
     ),
     long(
+        "helm",
+        "the Helm chart, also with lost volumes, scaling, a cold start and load balancers (needs root)",
+        &["pytest compat/ottla_compat/helm -m full"],
+    ),
+    long(
         "cluster-faults",
         "30 minutes of kills, pauses, full disks and network partitions (needs root)",
         &["pytest compat/ottla_compat/cluster_faults -m full"],

@@ -1,0 +1,1 @@
+"""Suite `helm`: the Helm chart."""
