@@ -96,6 +96,12 @@ const SUITES: &[Suite] = &[
         "the web console in headless Chromium",
         &["pytest compat/ottla_compat/console -m compat"],
     ),
+    Suite::new(
+        "image",
+        15,
+        "the container image and the Compose files (needs root)",
+        &["pytest compat/ottla_compat/image -m compat"],
+    ),
     Suite::new("oracle", 15, "the codec against Kafka's message classes", &["cargo xtask oracle"]),
     Suite::new(
         "monitoring",

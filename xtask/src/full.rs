@@ -124,6 +124,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/packaging -m full"],
     ),
     long(
+        "image",
+        "the container image, compiled by the Dockerfile's build stage (needs root)",
+        &["pytest compat/ottla_compat/image -m full"],
+    ),
+    long(
         "console",
         "the console's lists with 10,000 groups and 50,000 partitions",
         &["pytest compat/ottla_compat/console -m full"],

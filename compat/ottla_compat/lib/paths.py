@@ -33,6 +33,8 @@ HINTS = {
     "fish": "fish (Debian: apt-get install fish)",
     "man": "man (Debian: apt-get install man-db)",
     "readelf": "GNU binutils (Debian: apt-get install binutils)",
+    "buildah": "buildah (Debian: apt-get install buildah)",
+    "debootstrap": "debootstrap (Debian: apt-get install debootstrap)",
     "cargo": "the Rust toolchain (https://rustup.rs)",
     "micromamba": "micromamba, which installs programs from conda-forge (https://mamba.readthedocs.io)",
 }
