@@ -13,7 +13,7 @@
 //! defaults, and its directories are formatted only with a cluster id. Any other is *partial*: it keeps the
 //! zero-configuration defaults.
 //!
-//! A package, such as the container image, changes the defaults with four variables. Every layer overrides
+//! A package, such as the container image, changes the defaults with these variables. Every layer overrides
 //! them, and they never turn a partial configuration into a Kafka configuration:
 //!
 //! * `OTTLA_DEFAULTS`: a properties file with defaults for both kinds, such as `log.dirs`.
@@ -22,11 +22,14 @@
 //!   `--join`.
 //! * `OTTLA_DEFAULT_CLUSTER_ID`: the id with which a Kafka configuration formats empty directories. Unlike
 //!   `CLUSTER_ID`, it accepts directories of any cluster.
+//! * `OTTLA_DEFAULT_CONFIG_FILES` and `OTTLA_DEFAULT_DATA_DIRS`: candidates for `--config` and `--data-dir`,
+//!   separated by colons (`discovery`). A file that is found counts as given by the operator.
 
 mod bitnami;
 mod check;
 mod configuration;
 mod confluent;
+mod discovery;
 mod environment;
 mod flags;
 mod formatting;

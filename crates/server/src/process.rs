@@ -12,8 +12,9 @@ use crate::service_manager;
 /// Runs a broker on the calling thread until SIGTERM or SIGINT has shut it down.
 ///
 /// Prints `console URL` to standard output if there is an HTTP listener, and then
-/// `ready NAME://ADDRESS,.. after N ms` when the broker starts to accept clients. With GSSAPI, the process
-/// may first execute itself again, to pass the key table to the Kerberos library.
+/// `ready NAME://ADDRESS,.. after N ms` when the broker starts to accept clients, followed by the variable
+/// `OTTLA_READY_MESSAGE` if it is set. With GSSAPI, the process may first execute itself again, to pass the
+/// key table to the Kerberos library.
 ///
 /// Errors: the broker cannot start, or has failed. The caller should then exit the process, because some of
 /// the broker's threads may still be running.
@@ -42,14 +43,16 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
             _ = interrupt.recv() => {}
         }
     };
-    supervisor.run(stop_requested, |ready| print_ready_line(&ready))
+    supervisor
+        .run(stop_requested, |ready| print_ready_line(&ready, options.environment.get("OTTLA_READY_MESSAGE")))
 }
 
 /// Prints the `ready` line, which scripts wait for.
-fn print_ready_line(ready: &Ready) -> std::io::Result<()> {
+fn print_ready_line(ready: &Ready, message: Option<&str>) -> std::io::Result<()> {
     let addresses: Vec<_> =
         ready.listeners.iter().map(|(name, address)| format!("{name}://{address}")).collect();
     let mut out = std::io::stdout().lock();
     writeln!(out, "ready {} after {} ms", addresses.join(","), ready.elapsed.as_millis())?;
+    message.iter().try_for_each(|message| writeln!(out, "{message}"))?;
     out.flush()
 }

@@ -17,7 +17,7 @@ use super::formatting::InitialController;
 use super::listeners::{self, Defaults};
 use super::review::{self, Warning};
 use super::settings::{Settings, Source};
-use super::{Environment, Options, confluent, providers, variables};
+use super::{Environment, Options, confluent, discovery, providers, variables};
 use crate::secure_mode::{SecureMode, SecureOptions};
 
 /// The defaults of a partial configuration: a combined broker and controller, whose default replication
@@ -187,6 +187,7 @@ fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyho
             settings.set(key, value, &Source::Default("zero-configuration default"));
         }
     }
+    discovery::set_data_dir(&options.environment, &mut settings)?;
     Ok((settings, is_kafka_configuration))
 }
 

@@ -10,10 +10,10 @@ use ottla_client::{Address, BootstrapList};
 use super::environment::parse_boolean;
 use super::listeners::HostPort;
 use super::settings::Source;
-use super::{Environment, Options};
+use super::{Environment, Options, discovery};
 
 /// The variables that stand for flags, or that change the defaults.
-pub(super) const VARIABLES: [&str; 18] = [
+pub(super) const VARIABLES: [&str; 21] = [
     "OTTLA_ADVERTISE",
     "OTTLA_CLUSTER_ID",
     "OTTLA_CONFIG",
@@ -22,6 +22,8 @@ pub(super) const VARIABLES: [&str; 18] = [
     "OTTLA_DEFAULTS",
     "OTTLA_DEFAULT_ADVERTISE",
     "OTTLA_DEFAULT_CLUSTER_ID",
+    "OTTLA_DEFAULT_CONFIG_FILES",
+    "OTTLA_DEFAULT_DATA_DIRS",
     "OTTLA_DEFAULT_LISTEN",
     "OTTLA_HTTP_LISTEN",
     "OTTLA_JOIN",
@@ -30,6 +32,7 @@ pub(super) const VARIABLES: [&str; 18] = [
     "OTTLA_LOG",
     "OTTLA_LOG_FORMAT",
     "OTTLA_NODE_ID",
+    "OTTLA_READY_MESSAGE",
     "OTTLA_RELEASE_VERSION",
     "OTTLA_SECURE",
 ];
@@ -93,7 +96,7 @@ impl Flags {
         };
         cluster_id.iter().try_for_each(check_cluster_id)?;
         Ok(Self {
-            config: path(&options.config, "OTTLA_CONFIG"),
+            config: path(&options.config, "OTTLA_CONFIG").or_else(|| discovery::config_file(environment)),
             keys: keys.into_iter().filter_map(|(key, given)| Some((key, given?))).collect(),
             listen: parsed(given("--listen", options.listen.clone()))?,
             controller_listen: parsed(given("--controller-listen", options.controller_listen.clone()))?,
