@@ -71,8 +71,8 @@ fn check_owner(dir: &Path) -> anyhow::Result<()> {
         && rustix::fs::access(&file, Access::WRITE_OK).is_err()
     {
         bail!(
-            "the data in {} belongs to user {owner}, and user {user} cannot write it: add `user: \"{owner}\"` to \
-             the Compose service, or `--user {owner}` to `docker run`",
+            "the data in {} belongs to user {owner}, and user {user} cannot write it: add \
+             `user: \"{owner}\"` to the Compose service, or `--user {owner}` to `docker run`",
             dir.display()
         );
     }
