@@ -20,11 +20,11 @@ CLONE_NEWNET = 0x40000000
 TIMEOUT_S = 90
 
 
-def wait(description, condition):
-    """Polls `condition` until it returns a true value, and returns that."""
+def wait(description, condition, details=str):
+    """Polls `condition` until it returns a true value, and returns that. `details` explains a timeout."""
     deadline = time.monotonic() + TIMEOUT_S
     while not (value := condition()):
-        assert time.monotonic() < deadline, f"timed out waiting until {description}"
+        assert time.monotonic() < deadline, f"timed out waiting until {description}\n{details()}"
         time.sleep(0.05)
     return value
 
@@ -57,12 +57,10 @@ class Host:
         os.chmod(self.hosts_file, 0o644)
         return self
 
-    def __exit__(self, kind, *_):
+    def __exit__(self, *_):
         with self._exit:
             for container in self.containers:
                 container.kill()
-                if kind:
-                    print(f"--- output of {container.name}\n{container.logs()}")
 
     def volume(self, name):
         """Returns the directory of a named volume. It does not exist until a container mounts it."""
@@ -166,25 +164,29 @@ class Container:
 
     def logs(self):
         """Returns the output since the last start."""
-        with contextlib.suppress(FileNotFoundError), open(os.path.join(self.directory, "output")) as file:
+        with open(os.path.join(self.directory, "output")) as file:
             return file.read()
 
     def wait_for_log(self, text):
-        wait(f"{self.name} prints {text!r}", lambda: self.process.poll() is not None or text in self.logs())
-        assert text in self.logs(), f"{self.name} has exited"
+        wait(
+            f"{self.name} prints {text!r}",
+            lambda: self.process.poll() is not None or text in self.logs(),
+            self.logs,
+        )
+        assert text in self.logs(), f"{self.name} has exited:\n{self.logs()}"
         return self
 
     def wait_until_healthy(self):
         """Waits until the image's health check passes."""
         kind, *command = self.host.image.config["Healthcheck"]["Test"]
         assert kind == "CMD"
-        wait(f"{self.name} is healthy", lambda: self.exec(*command).returncode == 0)
+        wait(f"{self.name} is healthy", lambda: self.exec(*command).returncode == 0, self.logs)
         return self
 
     def exec(self, *command, input=""):
         """Runs a program in the running container, and returns its `CompletedProcess`."""
         pid = wait(f"{self.name} is running", lambda: self.process.poll() is not None or self._pid())
-        assert self.process.poll() is None, f"{self.name} has exited"
+        assert self.process.poll() is None, f"{self.name} has exited:\n{self.logs()}"
         enter = ["nsenter", f"--target={pid}", "--mount", "--uts", "--net", "--pid", "--root", "--wd"]
         command = [*enter, *self._user, *self._env, *command]
         return subprocess.run(command, input=input, capture_output=True, text=True, timeout=TIMEOUT_S)
