@@ -3,7 +3,8 @@
 /// Replaces the standard macro, which panics if the reader of standard error has exited (`2>&1 | head`).
 macro_rules! eprintln {
     ($($argument:tt)*) => {{
-        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{}\n", format_args!($($argument)*)));
+        let line = format!($($argument)*) + "\n";
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
     }};
 }
 

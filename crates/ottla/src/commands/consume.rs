@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use ottla_client::{
-    Client, ConsumeError, Consumer, GroupOptions, ListedOffset, OffsetReset, OffsetSpec, StartOffset,
-    Timestamp, TopicPartition,
+    Client, ConsumeError, Consumer, ConsumerOptions, GroupOptions, ListedOffset, OffsetReset, OffsetSpec,
+    StartOffset, Timestamp, TopicPartition,
 };
 use ottla_protocol::types::Offset;
 
@@ -36,7 +36,8 @@ pub async fn run(mut options: ConsumeOptions) -> anyhow::Result<ExitCode> {
     options.apply_properties()?;
     ensure!(
         options.group.is_none() || matches!(options.from, None | Some(Start::Beginning | Start::End)),
-        "--from must be `beginning` or `end` with --group\n  `ottla group reset` moves a group to another position."
+        "--from must be `beginning` or `end` with --group\n  \
+         `ottla group reset` moves a group to another position."
     );
     let format = Format::of(&options)?;
     if options.share_group.is_some() {
@@ -62,6 +63,7 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
     let mut consumer = Consumer::builder(client)
         .isolation_level(options.isolation_level())
         .offset_reset(if is_from_end { OffsetReset::Latest } else { OffsetReset::Earliest })
+        .fetch_wait_max(ConsumerOptions::default().fetch_wait_max.min(options.cluster.timeout.0 / 4))
         .poll_records_max(10_000)
         .build();
     for (partition, start) in &plan.starts {
@@ -73,7 +75,7 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
             GroupOptions { auto_commit: None, session_timeout: SESSION_TIMEOUT, ..GroupOptions::new(group) };
         consumer.subscribe(group, options.topics.clone()).await;
     }
-    let watchdog = watchdog(client, options);
+    let (watchdog, idle_timeout) = (watchdog(client, options), options.idle_timeout.map(|seconds| seconds.0));
     // A member that does not leave delays the next rebalance, so it also handles SIGTERM.
     let mut signals = options.group.as_ref().map(|_| Signals::install()).transpose()?;
     let interrupted = async {
@@ -87,7 +89,7 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
         biased;
         result = print(&mut consumer, &plan, options, format, &watchdog) => result,
         // No output is lost, because `print` flushes whole batches.
-        result = watchdog.idle(options.idle_timeout.map(|seconds| seconds.0)) => result.map(|()| ExitCode::SUCCESS),
+        result = watchdog.idle(idle_timeout) => result.map(|()| ExitCode::SUCCESS),
         () = interrupted => Ok(ExitCode::SUCCESS),
     };
     let _ = tokio::time::timeout(leave_timeout(options, result.is_ok()), consumer.close()).await;
@@ -122,7 +124,7 @@ async fn print(
     // poll.
     let is_eager = plan.ends.is_none() || io::stdout().is_terminal();
     let mut left = options.count.unwrap_or(u64::MAX);
-    let mut progress = None;
+    let (mut progress, mut has_fetched) = (None, false);
     while left > 0 && !plan.is_done(consumer) {
         let mut last = BTreeMap::new();
         let records = match consumer.poll(POLL_WAIT).await {
@@ -150,9 +152,14 @@ async fn print(
             watchdog.record_progress(Some("the group coordinator to store the offsets"));
             commit(consumer, last).await?;
         }
-        let expected = match &options.group {
-            Some(_) if consumer.group_metadata().is_none() => Some("the group to finish its rebalance"),
-            _ => plan.ends.as_ref().map(|_| "the leaders to return the remaining records"),
+        let is_joining = options.group.is_some() && consumer.group_metadata().is_none();
+        // Before the first response for each partition, the topic is not known to be idle.
+        has_fetched =
+            has_fetched || !is_joining && consumer.assignment().all(|it| consumer.end_offset(it).is_some());
+        let expected = if is_joining {
+            Some("the group to finish its rebalance")
+        } else {
+            (plan.ends.is_some() || !has_fetched).then_some("the leaders to return the records")
         };
         if has_advanced { watchdog.record_progress(expected) } else { watchdog.expect(expected) }
     }

@@ -117,7 +117,7 @@ async fn cluster(replica_count: &str) -> ([Server; 3], Shell) {
         (voters.len() == 3 && brokers.iter().filter(|it| !it.is_fenced).count() == 3).then_some(brokers)
     })
     .await;
-    nodes.sort_by_key(|node| brokers.iter().position(|broker| broker.address.port == node.port));
+    nodes.sort_by_key(|node| brokers.iter().position(|broker| broker.port == i32::from(node.port)));
     (nodes, Shell::default().with("OTTLA_BOOTSTRAP", seeds))
 }
 

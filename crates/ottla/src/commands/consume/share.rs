@@ -71,8 +71,9 @@ pub async fn consume(
         idle_timeout: options.idle_timeout.map(|seconds| seconds.0),
     };
     let result = member.run(options.count.unwrap_or(u64::MAX), format).await;
+    let leave_timeout = super::leave_timeout(options, result.is_ok());
     let closed = tokio::select! {
-        closed = timeout(super::leave_timeout(options, result.is_ok()), member.consumer.close()) => closed.ok(),
+        closed = timeout(leave_timeout, member.consumer.close()) => closed.ok(),
         () = member.signals.expire() => None,
     };
     if closed.is_none() {
