@@ -69,7 +69,7 @@ def test_health_checks_and_topic_setup_of_compose_files_work(host):
         f"kafka-metadata-quorum.sh {server} describe --status": "1",
         f"kafka-cluster cluster-id {server}": f"Cluster ID: {DEFAULT_CLUSTER_ID}\n",
         "nc -z localhost 9092": "",
-        "bash -c '</dev/tcp/localhost/9092'": "",
+        "</dev/tcp/localhost/9092": "",
     }.items():
         assert expected in client.output(container.exec("sh", "-c", line)), line
     for line, hint in {

@@ -219,7 +219,7 @@ impl Joiner<'_> {
                 bail!("{source} belongs to the cluster {cluster_id}, but the configured cluster id is {id}");
             }
             self.responder.cluster_id.replace(running.cluster_id.clone());
-            check_reachable(self.local, &running)?;
+            check_reachable(self.local, &self.config.node.inter_broker_listener, &running)?;
             match self.try_join(&running, config).await? {
                 Ok(()) => return Ok(()),
                 Err(reason) => self.keep_waiting(&reason)?,
@@ -416,11 +416,16 @@ fn has_metadata(metadata_log_dir: &Path) -> bool {
     })
 }
 
-/// Checks that the other nodes can reach the advertised addresses of this node.
+/// Checks that the other nodes can reach this node. They use only the listeners for brokers and controllers,
+/// so another one may advertise `localhost`, as for a port that a container publishes.
 ///
 /// Errors: this node advertises a loopback address, and the active controller is on another machine.
-fn check_reachable(local: &LocalNode<'_>, running: &RunningCluster) -> anyhow::Result<()> {
-    let own = local.listeners.iter().chain(local.controller_listeners);
+fn check_reachable(
+    local: &LocalNode<'_>,
+    inter_broker: &str,
+    running: &RunningCluster,
+) -> anyhow::Result<()> {
+    let own = local.listeners.iter().filter(|it| it.name == inter_broker).chain(local.controller_listeners);
     let controller_host = &running.active_controller.host;
     match find_unreachable_host(own.map(|listener| &*listener.host), controller_host, &host_name()) {
         Some(host) => bail!(
