@@ -250,7 +250,7 @@ def drain_voter(run, node):
     """Drains a voter. Returns the node that joined to take its replicas."""
     leaving = node.node_id
     run.expect_output("a node with replicas is not removed", ["remove", leaving], 1, f"drain {leaving}")
-    run.expect_output("a node that is needed is not drained", ["drain", leaving], 1, "only 2 other brokers")
+    run.expect_output("a node that is needed is not drained", ["drain", leaving], 1, "only 2 brokers")
     run.check("a failed drain does not cordon the node", run.states()[leaving] == "up", run.states())
     spare = run.add("spare")[0]
     cluster.wait(lambda: run.states().get(spare.node_id) == "up")
@@ -285,7 +285,7 @@ def replace_voter(run):
     _, second, third = run.members
     leaving = third.node_id
     spare = drain_voter(run, third)
-    run.expect_output("a node that runs is not removed", ["remove", leaving], 1, "stop it first")
+    run.expect_output("a node that runs is not removed", ["remove", leaving], 1, "Stop it first")
     third.stop()
     run.check(
         "the stopped voter is reported",
@@ -299,7 +299,7 @@ def replace_voter(run):
         "the stopped voter is removed, and a successor is named",
         ["remove", leaving],
         0,
-        f"no failure: node {spare.node_id} votes once",
+        f"ottla cluster quorum add-voter {spare.node_id}",
     )
     run.check(
         "it is neither voter nor broker",

@@ -1,6 +1,7 @@
 //! The command-line definition: every command and option, with its help text.
 
 mod acl;
+mod broker;
 mod change;
 mod cluster;
 mod config;
@@ -29,8 +30,12 @@ mod values;
 use clap::{Args, Parser, Subcommand};
 
 pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
+pub use self::broker::{BrokerAlterOptions, BrokerArgs, BrokerCommand, BrokerDescribeOptions};
 pub use self::change::{Confirmation, Mode};
-pub use self::cluster::{ClusterArgs, ClusterCommand, MoveOptions};
+pub use self::cluster::{
+    ClusterArgs, ClusterCommand, ElectionOptions, FeatureOptions, MoveOptions, NodeOptions, QuorumCommand,
+    ReassignmentsCommand,
+};
 pub use self::config::{ConfigArgs, ConfigCommand};
 pub use self::connection::{ClusterOptions, ConnectionSettings};
 pub use self::consume::{ConsumeOptions, Field};
@@ -51,7 +56,7 @@ pub use self::standard_form::standard_form;
 pub use self::storage::{
     FormatOptions, RecoverQuorumOptions, StorageArgs, StorageCommand, StorageInfoOptions,
 };
-pub use self::topic::{TopicArgs, TopicCommand};
+pub use self::topic::{DeleteRecordsOptions, RecordBound, TopicAlterOptions, TopicArgs, TopicCommand};
 pub use self::txn::{TxnArgs, TxnCommand};
 pub use self::user::{PasswordOptions, UserArgs, UserCommand};
 pub use self::values::{ByteCount, Escaped, KeyValue, ReplicaAssignment, Seconds, Start};
@@ -85,7 +90,7 @@ impl Cli {
 pub enum Command {
     /// Run a broker until it receives SIGTERM or Ctrl-C.
     Serve(ServeOptions),
-    /// Create, list, describe, alter and delete topics.
+    /// Create, list, describe, alter and delete topics, and delete records.
     Topic(TopicArgs),
     /// Send lines or JSON objects as records to a topic.
     Produce(ProduceOptions),
@@ -95,8 +100,10 @@ pub enum Command {
     Group(GroupArgs),
     /// List and describe transactions, and find and abort hanging ones.
     Txn(TxnArgs),
-    /// Show the cluster status, rebalance replicas, drain or remove nodes, and upgrade features.
+    /// Show the cluster status, and manage replicas, leaders, nodes, the quorum and features.
     Cluster(ClusterArgs),
+    /// List and describe brokers, and change their configs and log levels.
+    Broker(BrokerArgs),
     /// Find problems in a running cluster, such as stalled consumers or missing replicas, and their remedies.
     Diagnose(DiagnoseOptions),
     /// Check whether a node is live, ready or safe to stop, and set the exit code.

@@ -2,6 +2,7 @@
 
 pub mod acl;
 pub mod base64;
+pub mod broker;
 pub mod change;
 pub mod cluster;
 pub mod config;
@@ -56,6 +57,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Group(args) => block_on(group::run(args)),
         Command::Txn(args) => block_on(txn::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),
+        Command::Broker(args) => block_on(broker::run(args)),
         Command::Diagnose(options) => block_on(diagnose::run(options)),
         Command::Health(options) => health::run(&options),
         Command::User(args) => block_on(user::run(args)),

@@ -2,23 +2,24 @@
 
 use clap::{Args, Subcommand};
 use ottla_broker::node::format::MetadataVersion;
+use ottla_client::Address;
 
-use super::{ByteCount, ClusterOptions, Mode, OutputOptions};
+use super::{ByteCount, ClusterOptions, Confirmation, KeyValue, Mode, OutputOptions, TopicPartitions};
 
 /// Arguments of `ottla cluster`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  ottla cluster                    show brokers, leaders and problems
-  ottla cluster rebalance --dry-run   show which replicas would move
-  ottla cluster rebalance          move them
-  ottla cluster rebalance --bandwidth 50MB    limit each broker to 50 MB per second
-  ottla cluster rebalance --replicas 3        also give every partition three replicas
-  ottla cluster drain 3      move everything off broker 3, and keep it empty
-  ottla cluster uncordon 3         allow new replicas on it again
-  ottla cluster remove 3           or, once it is stopped, remove it from the cluster
-  ottla cluster features           show the feature levels
-  ottla cluster upgrade --release-version 4.4       enable the features of Kafka 4.4")]
+  ottla cluster                                  show brokers, leaders and problems
+  ottla cluster rebalance --dry-run              show which replicas and leaderships would move
+  ottla cluster rebalance --bandwidth 50MB       move them, with at most 50 MB per second and broker
+  ottla cluster quorum                           show the controllers and their lag
+  ottla cluster upgrade --release-version 4.4    enable the features of Kafka 4.4
+
+Replace node 3, after starting a new node 4 with `ottla serve --join`:
+  ottla cluster drain 3                          move everything off broker 3, and keep it empty
+  ottla cluster quorum add-voter 4
+  ottla cluster remove 3                         once it is stopped")]
 pub struct ClusterArgs {
     /// The subcommand. The default is `status`.
     #[command(subcommand)]
@@ -34,9 +35,17 @@ pub struct ClusterArgs {
 /// Subcommands of `ottla cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Show the brokers and their load, unavailable voters, and offline or under-replicated partitions.
+    /// Show the brokers and their load, and every problem with its remedy. Exits with 1 if there is one.
     Status,
-    /// Spread replicas and leaderships evenly over the brokers.
+    /// Spread replicas and leaderships evenly over the brokers and their racks.
+    #[command(after_help = "\
+Ctrl-C stops after the reassignments in progress, and a second Ctrl-C cancels those. To resume, run the
+command again.
+
+Examples:
+  ottla cluster rebalance --dry-run           show which replicas and leaderships would move
+  ottla cluster rebalance --bandwidth 50MB    move them, with at most 50 MB per second and broker
+  ottla cluster rebalance --replicas 3        also give every partition at least three replicas")]
     Rebalance {
         /// Raise the replication factor of all partitions to at least this number
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
@@ -46,47 +55,161 @@ pub enum ClusterCommand {
         options: MoveOptions,
     },
     /// Move all replicas off a broker, and cordon it so that it gets no new ones.
+    #[command(after_help = "\
+Each replica needs a broker that does not have its partition yet. So a cluster of three brokers with three
+replicas per partition needs a fourth broker first, or --replicas 2.
+
+Examples:
+  ottla cluster drain 3 --dry-run
+  ottla cluster drain 3 --bandwidth 50MB
+  ottla cluster drain 3 --replicas 2")]
     Drain {
         /// ID of the broker
         #[arg(value_name = "NODE")]
         node: i32,
+        /// Delete a replica that no other broker can take, if its partition keeps at least this many
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+        replicas: Option<u16>,
         /// Reassignment options.
         #[command(flatten)]
         options: MoveOptions,
     },
     /// Allow new replicas on a drained broker again.
-    Uncordon {
-        /// ID of the broker
-        #[arg(value_name = "NODE")]
-        node: i32,
-    },
+    Uncordon(NodeOptions),
     /// Remove a node from the quorum and unregister it. Drain and stop the node first.
-    Remove {
-        /// ID of the node
-        #[arg(value_name = "NODE")]
-        node: i32,
+    Remove(NodeOptions),
+    /// List the partition reassignments in progress, or cancel them.
+    #[command(after_help = "\
+Examples:
+  ottla cluster reassignments
+  ottla cluster reassignments cancel --topic orders:0,2")]
+    Reassignments {
+        /// The subcommand. The default is `list`.
+        #[command(subcommand)]
+        command: Option<ReassignmentsCommand>,
+    },
+    /// Make the preferred replicas the leaders, or bring offline partitions back with --unclean.
+    #[command(after_help = "\
+Examples:
+  ottla cluster elect-leaders
+  ottla cluster elect-leaders --topic orders:0,2
+  ottla cluster elect-leaders --unclean --dry-run         list the offline partitions
+  ottla cluster elect-leaders --unclean --topic orders")]
+    ElectLeaders(ElectionOptions),
+    /// Show the controller quorum, or add or remove a voter. Exits with 1 if a voter is away or lagging.
+    #[command(after_help = "\
+Examples:
+  ottla cluster quorum
+  ottla cluster quorum add-voter 4
+  ottla cluster quorum remove-voter 3")]
+    Quorum {
+        /// The subcommand. The default is `status`.
+        #[command(subcommand)]
+        command: Option<QuorumCommand>,
     },
     /// Show the feature levels, such as metadata.version.
     Features,
-    /// Raise the feature levels to those of a Kafka release. Nodes of older releases can then no longer join,
-    /// and most upgrades cannot be undone.
-    Upgrade {
-        /// The release, such as 4.4 or 4.4-IV0
-        #[arg(long, short, value_name = "VERSION")]
-        release_version: MetadataVersion,
+    /// Raise feature levels. Nodes of older releases can then no longer join, and most upgrades of
+    /// metadata.version cannot be undone.
+    #[command(after_help = "\
+Examples:
+  ottla cluster upgrade --release-version 4.4 --dry-run
+  ottla cluster upgrade --release-version 4.4
+  ottla cluster upgrade --feature kraft.version=1")]
+    Upgrade(FeatureOptions),
+    /// Lower feature levels. metadata.version cannot be lowered across a change of the metadata's format.
+    #[command(after_help = "\
+Examples:
+  ottla cluster downgrade --feature share.version=1
+  ottla cluster downgrade --release-version 4.3 --dry-run")]
+    Downgrade(FeatureOptions),
+}
+
+/// Subcommands of `ottla cluster reassignments`.
+#[derive(Debug, Subcommand)]
+pub enum ReassignmentsCommand {
+    /// List the reassignments in progress.
+    List,
+    /// Cancel reassignments, so that their partitions keep the previous replicas. Stop a running `rebalance`
+    /// or `drain` first, or it starts further ones.
+    Cancel {
+        /// Only this topic, or some of its partitions; repeatable [default: all]
+        #[arg(long, short, value_name = "TOPIC[:N,..]")]
+        topic: Vec<TopicPartitions>,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
+}
+
+/// Subcommands of `ottla cluster quorum`.
+#[derive(Debug, Subcommand)]
+pub enum QuorumCommand {
+    /// Show the leader, the voters and the observers, with their lag.
+    Status,
+    /// Make a running controller that observes the quorum a voter.
+    AddVoter {
+        /// The node.
+        #[command(flatten)]
+        options: NodeOptions,
+        /// Address of its controller listener [default: the one that it has registered]
+        #[arg(long, value_name = "HOST:PORT")]
+        address: Option<Address>,
+    },
+    /// Make a voter an observer. Its broker is not affected.
+    RemoveVoter(NodeOptions),
+}
+
+/// Options of a command that changes one node.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct NodeOptions {
+    /// ID of the node
+    #[arg(value_name = "NODE")]
+    pub node: i32,
+    /// The mode.
+    #[command(flatten)]
+    pub mode: Mode,
+}
+
+/// Options of `ottla cluster elect-leaders`.
+#[derive(Debug, Args)]
+pub struct ElectionOptions {
+    /// Only this topic, or some of its partitions; repeatable [default: all]
+    #[arg(long, short, value_name = "TOPIC[:N,..]")]
+    pub topic: Vec<TopicPartitions>,
+    /// Elect a replica that is out of sync for each offline partition of --topic. The records that it lacks
+    /// are lost forever, even if they were acknowledged
+    #[arg(long)]
+    pub unclean: bool,
+    /// The mode and the confirmation.
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+}
+
+/// Options of `ottla cluster upgrade` and `ottla cluster downgrade`.
+#[derive(Debug, Args)]
+pub struct FeatureOptions {
+    /// Change all features to their levels in this Kafka release, such as 4.4 or 4.4-IV0
+    #[arg(long, short, value_name = "VERSION", required_unless_present = "feature")]
+    pub release_version: Option<MetadataVersion>,
+    /// Change one feature, such as share.version=2 or metadata.version=4.4; repeatable
+    #[arg(long, short, value_name = "NAME=LEVEL", conflicts_with = "release_version")]
+    pub feature: Vec<KeyValue>,
+    /// The mode.
+    #[command(flatten)]
+    pub mode: Mode,
 }
 
 /// Options for executing a reassignment plan.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct MoveOptions {
-    /// The mode.
-    #[command(flatten)]
-    pub mode: Mode,
-    /// Maximum number of concurrent partition reassignments
+    /// Maximum number of partitions that are copied concurrently
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub at_a_time: u16,
     /// Replication throttle per broker in bytes per second, such as 50MB
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, alias = "throttle", value_name = "BYTES")]
     pub bandwidth: Option<ByteCount>,
+    /// The mode.
+    #[command(flatten)]
+    pub mode: Mode,
 }

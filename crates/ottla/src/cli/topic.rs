@@ -2,7 +2,11 @@
 
 use clap::{Args, Subcommand};
 
-use super::{ClusterOptions, KeyValue, Mode, OutputOptions, ReplicaAssignment};
+use super::group::{Instant, Span};
+use super::{
+    ClusterOptions, Confirmation, KeyValue, Mode, MoveOptions, OutputOptions, ReplicaAssignment,
+    TopicPartitions,
+};
 
 /// Arguments of `ottla topic`.
 #[derive(Debug, Args)]
@@ -70,28 +74,26 @@ Examples:
         #[arg(long)]
         all_configs: bool,
     },
-    /// Change configs, or add partitions.
+    /// Change configs or the replication factor, or add partitions.
     #[command(after_help = "\
+A new replication factor spreads the replicas over the racks, and waits until they are in sync.
+
 Examples:
   ottla topic alter orders --set retention.ms=3600000 --delete max.message.bytes
-  ottla topic alter orders --partitions 12")]
-    Alter {
-        /// Name of the topic
-        #[arg(value_name = "TOPIC")]
-        topic: String,
-        /// New number of partitions; must be greater than the current number
-        #[arg(long, short, value_name = "N")]
-        partitions: Option<i32>,
-        /// Set a config; repeatable
-        #[arg(long, short, value_name = "KEY=VALUE")]
-        set: Vec<KeyValue>,
-        /// Reset a config to its default; repeatable
-        #[arg(long, short, value_name = "KEY")]
-        delete: Vec<String>,
-        /// The mode.
-        #[command(flatten)]
-        mode: Mode,
-    },
+  ottla topic alter orders --partitions 12
+  ottla topic alter orders --replication-factor 3 --bandwidth 50MB")]
+    Alter(TopicAlterOptions),
+    /// Delete the oldest records of partitions, up to an offset, a time or the end.
+    #[command(after_help = "\
+The records cannot be restored, so the command requests a confirmation on a terminal. With a time, it keeps
+the first record of that time or later, and all records after it.
+
+Examples:
+  ottla topic delete-records orders --older-than 7d --dry-run
+  ottla topic delete-records orders --before-time 2026-11-24T08:00:00Z
+  ottla topic delete-records orders:0,2 --before-offset 1742
+  ottla topic delete-records orders returns --all")]
+    DeleteRecords(DeleteRecordsOptions),
     /// Delete topics with all their records.
     Delete {
         /// Names of the topics
@@ -104,4 +106,59 @@ Examples:
         #[command(flatten)]
         mode: Mode,
     },
+}
+
+/// Options of `ottla topic alter`.
+#[derive(Debug, Args)]
+pub struct TopicAlterOptions {
+    /// Name of the topic
+    #[arg(value_name = "TOPIC")]
+    pub topic: String,
+    /// New number of partitions; must be greater than the current number
+    #[arg(long, short, value_name = "N")]
+    pub partitions: Option<i32>,
+    /// New number of replicas per partition; must be at least min.insync.replicas
+    #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    pub replication_factor: Option<u16>,
+    /// Set a config; repeatable
+    #[arg(long, short, value_name = "KEY=VALUE")]
+    pub set: Vec<KeyValue>,
+    /// Reset a config to its default; repeatable
+    #[arg(long, short, value_name = "KEY")]
+    pub delete: Vec<String>,
+    /// Reassignment options, and the mode.
+    #[command(flatten)]
+    pub moves: MoveOptions,
+}
+
+/// Options of `ottla topic delete-records`.
+#[derive(Debug, Args)]
+pub struct DeleteRecordsOptions {
+    /// Topics, or some of their partitions
+    #[arg(required = true, value_name = "TOPIC[:N,..]")]
+    pub topics: Vec<TopicPartitions>,
+    /// The first record to keep.
+    #[command(flatten)]
+    pub bound: RecordBound,
+    /// The mode and the confirmation.
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+}
+
+/// Options that select the first record that a deletion keeps.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub struct RecordBound {
+    /// Delete the records below this offset
+    #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
+    pub before_offset: Option<i64>,
+    /// Delete the records before this time (RFC 3339, or milliseconds since the epoch)
+    #[arg(long, value_name = "TIME")]
+    pub before_time: Option<Instant>,
+    /// Delete the records that are older than this, such as 90s, 15m, 36h or 7d
+    #[arg(long, value_name = "DURATION")]
+    pub older_than: Option<Span>,
+    /// Delete all records up to the current end
+    #[arg(long)]
+    pub all: bool,
 }

@@ -1,13 +1,16 @@
 //! `ottla topic`: creates, lists, describes, alters and deletes topics.
 
+mod alter;
+mod delete_records;
+
 use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::bail;
 use ottla_client::{
-    Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, EachResult, Error, NewTopic, OffsetSpec,
-    Topic, TopicPartition,
+    Admin, ConfigEntry, ConfigResource, ConfigSource, EachResult, Error, NewTopic, OffsetSpec, Topic,
+    TopicPartition,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
@@ -17,7 +20,7 @@ use super::explain::print_error;
 use super::lookup;
 use super::offsets::OffsetReader;
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
-use crate::cli::{KeyValue, Mode, TopicArgs, TopicCommand};
+use crate::cli::{Mode, TopicArgs, TopicCommand};
 
 /// Runs `ottla topic`.
 pub async fn run(args: TopicArgs) -> anyhow::Result<ExitCode> {
@@ -38,9 +41,8 @@ impl Topics {
             command @ TopicCommand::Create { .. } => self.create(command).await,
             TopicCommand::List { internal } => self.list(internal).await,
             TopicCommand::Describe { topics, all_configs } => self.describe(topics, all_configs).await,
-            TopicCommand::Alter { topic, partitions, set, delete, mode } => {
-                self.alter(&topic, partitions, set, delete, mode).await
-            }
+            TopicCommand::Alter(options) => self.alter(&options).await,
+            TopicCommand::DeleteRecords(options) => self.delete_records(&options).await,
             TopicCommand::Delete { topics, if_exists, mode } => self.delete(&topics, if_exists, mode).await,
         }
     }
@@ -175,46 +177,6 @@ impl Topics {
             print_json(&list.into())?;
         }
         Ok(exit)
-    }
-
-    async fn alter(
-        &self,
-        topic: &str,
-        partitions: Option<i32>,
-        set: Vec<KeyValue>,
-        delete: Vec<String>,
-        mode: Mode,
-    ) -> anyhow::Result<ExitCode> {
-        let resource = ConfigResource::Topic(topic.to_owned());
-        lookup::topic(self.admin.client(), topic).await?;
-        lookup::config_keys(self.admin.client(), &resource, &delete).await?;
-        let mut changes: Vec<ConfigChange> =
-            set.into_iter().map(|config| ConfigChange::set(config.key, config.value)).collect();
-        changes.extend(delete.into_iter().map(ConfigChange::delete));
-        if changes.is_empty() && partitions.is_none() {
-            bail!("nothing to change: use --partitions, --set KEY=VALUE or --delete KEY");
-        }
-        if !changes.is_empty() {
-            self.admin.validate_configs(&resource, &changes).await?;
-        }
-        if let Some(total) = partitions {
-            self.admin.validate_partitions(topic, total).await?;
-        }
-        if !changes.is_empty() && !mode.is_dry_run {
-            self.admin.alter_configs(&resource, &changes).await?;
-        }
-        if let Some(total) = partitions.filter(|_| !mode.is_dry_run) {
-            self.admin.create_partitions(topic, total).await?;
-        }
-        if self.is_json {
-            print_json(
-                &json!({ "topic": topic, "configs_changed": changes.len(), "partitions": partitions }),
-            )?;
-        } else {
-            writeln!(std::io::stdout(), "{} topic {topic}", mode.select("altered", "would alter"))?;
-        }
-        mode.finish();
-        Ok(ExitCode::SUCCESS)
     }
 
     async fn delete(&self, names: &[String], if_exists: bool, mode: Mode) -> anyhow::Result<ExitCode> {

@@ -5,6 +5,10 @@ mod command;
 mod harness;
 mod http_client;
 
+mod admin;
+mod admin_changes;
+mod admin_nodes;
+mod admin_status;
 mod command_line;
 mod command_line_outages;
 mod command_line_profiles;

@@ -1,14 +1,17 @@
-//! `ottla cluster features` and `ottla cluster upgrade`: the equivalent of `kafka-features`.
+//! `ottla cluster features`, `upgrade` and `downgrade`: the equivalent of `kafka-features`.
 
 use std::process::ExitCode;
 
-use anyhow::bail;
+use anyhow::{Context, anyhow, bail, ensure};
 use ottla_broker::node::format::{METADATA_VERSION, MetadataVersion};
-use ottla_client::FeatureDescription;
+use ottla_client::{Error, FeatureDescription, UpgradeType};
+use ottla_protocol::error::ErrorCode;
 use serde_json::json;
 
 use super::super::output::{print_json, print_table, table};
 use super::ClusterAdmin;
+use crate::cli::{FeatureOptions, KeyValue};
+use crate::commands::lookup;
 
 impl ClusterAdmin {
     pub(super) async fn features(&self) -> anyhow::Result<ExitCode> {
@@ -29,33 +32,38 @@ impl ClusterAdmin {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Raises each feature that is below its default level in `release`. `kraft.version` is left unchanged,
-    /// because raising it turns a static quorum into a dynamic one.
-    pub(super) async fn upgrade(&self, release: MetadataVersion) -> anyhow::Result<ExitCode> {
-        let features = self.admin.describe_features().await?;
+    /// Changes the features that `options` select in the direction `direction`.
+    pub(super) async fn update_features(
+        &self,
+        options: &FeatureOptions,
+        direction: UpgradeType,
+    ) -> anyhow::Result<ExitCode> {
+        let (features, mode) = (self.admin.describe_features().await?, options.mode);
         let current = |name: &str| level_of(&features, name);
-        if release.level() < current(METADATA_VERSION) {
-            bail!(
-                "the cluster is at {}, which is newer than {release}: `kafka-features.sh downgrade` lowers levels",
-                level_name(METADATA_VERSION, current(METADATA_VERSION))
-            );
-        }
-        let raised: Vec<_> =
-            release.default_levels().filter(|(name, level)| current(name) < *level).collect();
-        if raised.is_empty() {
-            self.print_message(&format!("nothing to do: the cluster has the features of {release}"))?;
+        let changes = changes(&features, options, direction)?;
+        if changes.is_empty() {
+            self.print_message("nothing to do: the cluster has these feature levels")?;
         } else {
-            self.admin.update_features(&raised, ottla_client::UpgradeType::Upgrade).await?;
+            let result = match mode.is_dry_run {
+                true => self.admin.validate_features(&changes, direction).await,
+                false => self.admin.update_features(&changes, direction).await,
+            };
+            result.map_err(|error| add_remedy(error, direction))?;
         }
-        for &(name, level) in &raised {
+        let done = match direction {
+            UpgradeType::Upgrade => mode.select("upgraded", "would upgrade"),
+            UpgradeType::SafeDowngrade => mode.select("downgraded", "would downgrade"),
+        };
+        for &(name, level) in &changes {
             let (from, to) = (level_name(name, current(name)), level_name(name, level));
-            self.print_message(&format!("upgraded {name} from {from} to {to}"))?;
+            self.print_message(&format!("{done} {name} from {from} to {to}"))?;
         }
         if self.is_json {
             let row =
                 |&(name, level): &(&str, i16)| json!({ "name": name, "from": current(name), "to": level });
-            print_json(&raised.iter().map(row).collect())?;
+            print_json(&changes.iter().map(row).collect())?;
         }
+        mode.finish();
         Ok(ExitCode::SUCCESS)
     }
 
@@ -64,6 +72,71 @@ impl ClusterAdmin {
         let level = level_of(&self.admin.describe_features().await?, METADATA_VERSION);
         Ok(level >= MetadataVersion::IBP_4_4_IV2.level())
     }
+}
+
+/// Returns the new levels. A release changes the features that differ from it in `direction`, except
+/// `kraft.version`, because raising that turns a static quorum into a dynamic one.
+///
+/// Errors: a feature or a level is unknown, or in the other direction.
+fn changes<'a>(
+    features: &[FeatureDescription],
+    options: &'a FeatureOptions,
+    direction: UpgradeType,
+) -> anyhow::Result<Vec<(&'a str, i16)>> {
+    let mut levels = Vec::new();
+    for KeyValue { key, value } in &options.feature {
+        levels.push((key.as_str(), parse_level(features, key, value)?));
+    }
+    levels.extend(options.release_version.map(|release| (METADATA_VERSION, release.level())));
+    let is_in_direction = |&(name, level): &(&str, i16)| match direction {
+        UpgradeType::Upgrade => level > level_of(features, name),
+        UpgradeType::SafeDowngrade => level < level_of(features, name),
+    };
+    if let Some(&(name, level)) =
+        levels.iter().find(|it| it.1 != level_of(features, it.0) && !is_in_direction(it))
+    {
+        let (current, level) = (level_name(name, level_of(features, name)), level_name(name, level));
+        let (relation, command) = match direction {
+            UpgradeType::Upgrade => ("newer", "downgrade"),
+            UpgradeType::SafeDowngrade => ("older", "upgrade"),
+        };
+        bail!("{name} is at {current}, which is {relation} than {level}\n  Use `ottla cluster {command}`.");
+    }
+    if let Some(release) = options.release_version {
+        levels = release.default_levels().collect();
+    }
+    levels.retain(is_in_direction);
+    Ok(levels)
+}
+
+/// Parses a number, or the name of a `metadata.version`.
+fn parse_level(features: &[FeatureDescription], name: &str, text: &str) -> anyhow::Result<i16> {
+    let Some(FeatureDescription { supported, .. }) = features.iter().find(|feature| feature.name == name)
+    else {
+        let error = lookup::unknown("feature", name, features.iter().map(|feature| &feature.name));
+        bail!("{error}\n  `ottla cluster features` lists the features.");
+    };
+    let (min, max) = (level_name(name, *supported.start()), level_name(name, *supported.end()));
+    let invalid = || format!("{name} has no level `{text}`\n  Use one from {min} to {max}.");
+    let named = text.parse::<MetadataVersion>().ok().filter(|_| name == METADATA_VERSION);
+    let level = text.parse().ok().or(named.map(MetadataVersion::level)).with_context(invalid)?;
+    ensure!(supported.contains(&level), invalid());
+    Ok(level)
+}
+
+fn add_remedy(error: Error, direction: UpgradeType) -> anyhow::Error {
+    let remedy = match direction {
+        _ if error.code() != Some(ErrorCode::INVALID_UPDATE_VERSION) => return error.into(),
+        UpgradeType::Upgrade => {
+            "Upgrade every node to a release with this level, and `ottla cluster remove` the nodes that are \
+             gone. If the level depends on another feature, raise that first."
+        }
+        UpgradeType::SafeDowngrade => {
+            "Keep this level: metadata.version cannot be lowered across a change of the metadata's format, \
+             and kraft.version never. Other features can be lowered with --feature."
+        }
+    };
+    anyhow!("{error}\n  {remedy}")
 }
 
 fn level_of(features: &[FeatureDescription], name: &str) -> i16 {

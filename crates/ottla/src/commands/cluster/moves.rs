@@ -2,19 +2,21 @@
 //! computing a new plan.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
-use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_client::{Admin, Reassignment, TopicPartition};
+use ottla_client::{Admin, ElectionType, Reassignment, Topic, TopicPartition};
 use ottla_protocol::types::BrokerId;
-use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::super::output::{bytes, print_json};
-use super::bandwidth;
+use super::outcome::Outcome;
 use super::plan::Move;
+use super::progress::Progress;
+use super::{bandwidth, elections, find_partition, wait_for_metadata};
 use crate::cli::MoveOptions;
+
+/// Maximum number of partitions in one request. Only moves that copy nothing reach it.
+const BATCH_MAX: usize = 500;
 
 /// Interval between checks for completed reassignments.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -22,14 +24,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time for which a broker may be down before reassignments to it are canceled. It may only be restarting.
 const DOWN_MAX: Duration = Duration::from_secs(30);
 
-/// Waits for reassignments that are already in progress, because a new plan depends on their result. Does
-/// nothing in a dry run. Reassignments to `leaving`, a broker that is being drained, are canceled.
+/// Waits for reassignments that are already in progress, because a new plan depends on their result. A dry
+/// run only warns. Reassignments to `leaving`, a broker that is being drained, are canceled.
 pub async fn wait_for_existing(
     admin: &Admin,
     options: MoveOptions,
     leaving: Option<BrokerId>,
 ) -> anyhow::Result<()> {
     if options.mode.is_dry_run {
+        if !admin.list_reassignments().await?.is_empty() {
+            eprintln!("warning: reassignments are in progress, and their result may change this plan");
+        }
         return Ok(());
     }
     let mut is_first = true;
@@ -42,7 +47,11 @@ pub async fn wait_for_existing(
             return Ok(bandwidth::remove_stale_throttles(admin).await?);
         }
         if std::mem::take(&mut is_first) {
-            eprintln!("waiting for {} reassignments already in progress", ongoing.len());
+            eprintln!(
+                "waiting for {} reassignments already in progress; `ottla cluster reassignments` lists or \
+                 cancels them",
+                ongoing.len()
+            );
         }
         down_brokers.cancel_stuck(admin, &ongoing, leaving).await?;
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -94,8 +103,10 @@ impl DownBrokers {
                 }
                 Err(error) => {
                     eprintln!(
-                        "{partition}: broker {broker} {reason}, and the reassignment cannot be canceled: {error}"
+                        "{partition}: broker {broker} {reason}, and the reassignment cannot be canceled: \
+                         {error}"
                     );
+                    eprintln!("  Start the brokers that `ottla cluster` shows as down.");
                     self.uncancelable.insert(partition);
                 }
             }
@@ -104,179 +115,133 @@ impl DownBrokers {
     }
 }
 
-/// Executes the plan. Ctrl-C stops after the reassignments in progress, and a second Ctrl-C cancels them.
+/// Executes the plan, and elects the preferred leaders of its partitions. Ctrl-C stops after the
+/// reassignments in progress, and a second Ctrl-C cancels them.
 pub async fn run(
     admin: &Admin,
     plan: Vec<Move>,
     options: MoveOptions,
     is_json: bool,
-) -> anyhow::Result<ExitCode> {
-    let sizes = sizes(admin, &plan).await;
-    let total_bytes = plan.iter().map(|step| copied_bytes(step, &sizes)).sum();
-    let mut progress = Progress {
-        total: plan.len(),
-        done: 0,
-        failed: 0,
-        canceled: 0,
-        bytes: 0,
-        total_bytes,
-        started: Instant::now(),
-        is_json,
-    };
-    if let Some(bandwidth) = options.bandwidth {
-        bandwidth::set_throttles(admin, &plan, bandwidth.0).await?;
+) -> anyhow::Result<Outcome> {
+    let (elections, mut plan): (Vec<_>, Vec<_>) = plan.into_iter().partition(|step| step.from == step.to);
+    plan.sort_by_key(|step| step.copies() > 0);
+    let mut progress = Progress::start(admin, &plan, is_json).await;
+    let copying: Vec<Move> = plan.iter().filter(|step| step.copies() > 0).cloned().collect();
+    let bandwidth = options.bandwidth.filter(|_| !copying.is_empty());
+    if let Some(bandwidth) = bandwidth {
+        bandwidth::set_throttles(admin, &copying, bandwidth.0).await?;
     }
-    let moved = execute(admin, &plan, usize::from(options.at_a_time), &sizes, &mut progress).await;
-    if options.bandwidth.is_some() {
-        bandwidth::remove_throttles(admin, &plan).await?;
+    let executed = execute(admin, &plan, usize::from(options.at_a_time), &mut progress).await;
+    if bandwidth.is_some() {
+        bandwidth::remove_throttles(admin, &copying).await?;
     }
-    let is_interrupted = moved?;
-    progress.finish(is_interrupted)
+    let (ended, failed) = executed?;
+    let mut outcome = Outcome { failed, left: plan.len() - ended.len() - failed, ..Outcome::default() };
+    verify_and_elect(admin, &ended, &elections, &mut outcome).await?;
+    (outcome.copied_bytes, outcome.elapsed) = (progress.copied_bytes, progress.started.elapsed());
+    if outcome.left > 0 {
+        eprintln!("stopped; {} partitions were not moved: run it again to resume", outcome.left);
+    } else if outcome.failed > 0 {
+        let count = outcome.failed;
+        eprintln!(
+            "error: {count} partitions failed\n  Fix what `ottla cluster` reports, and run this command \
+             again."
+        );
+    }
+    Ok(outcome)
 }
 
-/// Runs the reassignments, and returns `true` if a signal interrupted them.
-async fn execute(
+/// Runs the reassignments. Returns those that have ended, and the number of those that have failed.
+async fn execute<'a>(
     admin: &Admin,
-    plan: &[Move],
+    plan: &'a [Move],
     at_a_time: usize,
-    sizes: &BTreeMap<TopicPartition, u64>,
     progress: &mut Progress,
-) -> anyhow::Result<bool> {
-    let mut waiting = plan.iter();
-    let mut moving: Vec<&Move> = Vec::new();
-    let mut completed = Vec::new();
+) -> anyhow::Result<(Vec<&'a Move>, usize)> {
+    let mut waiting = plan.iter().peekable();
+    let (mut moving, mut ended, mut failed): (Vec<&Move>, _, _) = (Vec::new(), Vec::new(), 0);
     let [mut interrupt, mut terminate, mut hangup] =
         [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
-    let mut interrupts = 0;
+    let mut is_interrupted = false;
     let mut down_brokers = DownBrokers::default();
     loop {
-        let free_slots = if interrupts > 0 { 0 } else { at_a_time - moving.len() };
-        let next: Vec<&Move> = waiting.by_ref().take(free_slots).collect();
-        if !next.is_empty() {
-            let targets: Vec<_> =
-                next.iter().map(|step| (step.partition.clone(), Some(step.to.clone()))).collect();
-            for (partition, result) in admin.reassign_partitions(&targets).await? {
-                match result {
-                    Ok(()) => moving.extend(next.iter().find(|step| step.partition == partition)),
-                    Err(error) => progress.fail(&error),
-                }
-            }
-        }
-        if moving.is_empty() && (interrupts > 0 || waiting.len() == 0) {
-            break;
+        let is_free = waiting.peek().is_some_and(|step| step.copies() == 0);
+        let slots = if is_free { BATCH_MAX } else { at_a_time }.saturating_sub(moving.len());
+        let next =
+            std::iter::from_fn(|| waiting.next_if(|step| !is_interrupted && (step.copies() == 0) == is_free));
+        let next: Vec<&Move> = next.take(slots).collect();
+        let started = start(admin, &next).await?;
+        failed += next.len() - started.len();
+        moving.extend(started);
+        if moving.is_empty() && (is_interrupted || waiting.peek().is_none()) {
+            return Ok((ended, failed));
         }
         let stop = async {
             tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {}, _ = hangup.recv() => {} }
         };
         tokio::select! {
             () = stop => {
-                interrupts += 1;
-                if interrupts == 1 {
-                    eprintln!("waiting for {} reassignments in progress; Ctrl-C cancels them", moving.len());
+                if std::mem::replace(&mut is_interrupted, true) {
+                    let targets: Vec<_> = moving.drain(..).map(|it| (it.partition.clone(), None)).collect();
+                    admin.reassign_partitions(&targets).await?;
                 } else {
-                    let cancellations: Vec<_> = moving.iter().map(|step| (step.partition.clone(), None)).collect();
-                    admin.reassign_partitions(&cancellations).await?;
-                    progress.canceled = cancellations.len();
-                    moving.clear();
+                    eprintln!("waiting for {} reassignments in progress; Ctrl-C cancels them", moving.len());
                 }
             }
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
-        let ongoing = admin.list_reassignments().await?;
-        let is_ongoing = |step: &&Move| ongoing.iter().any(|moving| moving.partition == step.partition);
-        let (still, done): (Vec<_>, Vec<_>) = moving.into_iter().partition(is_ongoing);
-        moving = still;
-        let is_own = |it: &Reassignment| moving.iter().any(|step| step.partition == it.partition);
-        let own: Vec<_> = ongoing.into_iter().filter(is_own).collect();
-        let lost = down_brokers.cancel_stuck(admin, &own, None).await?;
-        progress.failed += moving.extract_if(.., |step| lost.contains(&step.partition)).count();
-        for step in done {
-            progress.complete(&step.partition, copied_bytes(step, sizes))?;
-            completed.push(step.partition.clone());
+        let mut ongoing = admin.list_reassignments().await?;
+        ongoing.retain(|it| moving.iter().any(|step| step.partition == it.partition));
+        for step in moving.extract_if(.., |step| ongoing.iter().all(|it| it.partition != step.partition)) {
+            progress.complete(step)?;
+            ended.push(step);
         }
+        let lost = down_brokers.cancel_stuck(admin, &ongoing, None).await?;
+        failed += moving.extract_if(.., |step| lost.contains(&step.partition)).count();
+        progress.maybe_report(admin, &moving).await;
     }
-    if !completed.is_empty() {
-        // Elect the new preferred leaders now, without waiting for the controller's next leader rebalance.
-        admin.elect_leaders(ottla_client::ElectionType::Preferred, &completed).await?;
-    }
-    Ok(interrupts > 0)
 }
 
-/// Returns the size in bytes of the largest replica of each partition in the plan. Brokers that do not
-/// respond are ignored.
-async fn sizes(admin: &Admin, plan: &[Move]) -> BTreeMap<TopicPartition, u64> {
-    let mut sizes: BTreeMap<TopicPartition, u64> =
-        plan.iter().map(|step| (step.partition.clone(), 0)).collect();
-    let brokers: std::collections::BTreeSet<_> = plan.iter().flat_map(|step| &step.from).copied().collect();
-    for broker in brokers {
-        let dirs = admin.describe_log_dirs(broker).await.unwrap_or_default();
-        for replica in dirs.into_iter().flat_map(|dir| dir.replicas) {
-            if let Some(size) = sizes.get_mut(&replica.partition) {
-                *size = (*size).max(u64::try_from(replica.size_bytes).unwrap_or(0));
-            }
+/// Starts reassignments, and returns those that the controller has accepted.
+async fn start<'a>(admin: &Admin, steps: &[&'a Move]) -> anyhow::Result<Vec<&'a Move>> {
+    let targets: Vec<_> = steps.iter().map(|step| (step.partition.clone(), Some(step.to.clone()))).collect();
+    let results = if steps.is_empty() { Vec::new() } else { admin.reassign_partitions(&targets).await? };
+    let mut started = Vec::new();
+    for (partition, result) in results {
+        match result {
+            Ok(()) => started.extend(steps.iter().copied().find(|step| step.partition == partition)),
+            Err(error) => eprintln!("error: {error}"),
         }
     }
-    sizes
+    Ok(started)
 }
 
-fn copied_bytes(step: &Move, sizes: &BTreeMap<TopicPartition, u64>) -> u64 {
-    sizes.get(&step.partition).copied().unwrap_or(0) * step.copies() as u64
-}
-
-struct Progress {
-    total: usize,
-    done: usize,
-    failed: usize,
-    canceled: usize,
-    bytes: u64,
-    total_bytes: u64,
-    started: Instant,
-    is_json: bool,
-}
-
-impl Progress {
-    fn fail(&mut self, error: &ottla_client::Error) {
-        self.failed += 1;
-        eprintln!("error: {error}");
+/// Checks that the reassignments `ended` have reached their targets, because another client may have canceled
+/// them. Then elects the preferred leaders of those and of `elections`, without waiting for the controller's
+/// next leader rebalance.
+async fn verify_and_elect(
+    admin: &Admin,
+    ended: &[&Move],
+    elections: &[Move],
+    outcome: &mut Outcome,
+) -> anyhow::Result<()> {
+    // A topic that was deleted meanwhile needs nothing more.
+    let is_done = |topics: &[Arc<Topic>], step: &Move| {
+        find_partition(topics, &step.partition).is_none_or(|found| found.replicas == step.to)
+    };
+    let topics = wait_for_metadata(admin, |topics| ended.iter().all(|step| is_done(topics, step))).await?;
+    let (moved, undone): (Vec<&Move>, Vec<&Move>) =
+        ended.iter().copied().partition(|step| is_done(&topics, step));
+    for step in &undone {
+        eprintln!("error: the reassignment of {} was canceled or replaced", step.partition);
     }
-
-    fn complete(&mut self, partition: &TopicPartition, size: u64) -> std::io::Result<()> {
-        self.done += 1;
-        self.bytes += size;
-        if self.is_json {
-            return Ok(());
-        }
-        let (copied, all) = (bytes(self.bytes), bytes(self.total_bytes));
-        let seconds = self.started.elapsed().as_secs();
-        writeln!(
-            std::io::stdout(),
-            "{}/{} {partition}  {copied} of {all} in {seconds} s",
-            self.done,
-            self.total
-        )
-    }
-
-    fn finish(&self, is_interrupted: bool) -> anyhow::Result<ExitCode> {
-        let left = self.total - self.done - self.failed;
-        if self.is_json {
-            print_json(&json!({
-                "moved": self.done,
-                "failed": self.failed,
-                "left": left,
-                "copied_bytes": self.bytes,
-                "seconds": self.started.elapsed().as_secs_f64(),
-            }))?;
-        } else if is_interrupted && left > 0 {
-            let canceled = if self.canceled > 0 {
-                format!(", {} of them canceled in progress", self.canceled)
-            } else {
-                String::new()
-            };
-            writeln!(
-                std::io::stdout(),
-                "stopped; {left} partitions were not moved{canceled}: run it again to resume"
-            )?;
-        }
-        Ok(if self.failed == 0 && left == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-    }
+    let planned: BTreeSet<_> = moved.iter().copied().chain(elections).map(|step| &step.partition).collect();
+    let possible = elections::not_preferred(&topics).filter(elections::can_elect_preferred);
+    let partitions: Vec<_> = possible.map(|step| step.partition).filter(|it| planned.contains(it)).collect();
+    let results = elections::elect(admin, ElectionType::Preferred, &partitions).await?;
+    let errors: Vec<String> = results.into_values().filter_map(Result::err).collect();
+    errors.iter().for_each(|error| eprintln!("error: {error}"));
+    (outcome.moved, outcome.elected) = (moved.len(), partitions.len() - errors.len());
+    outcome.failed += undone.len() + errors.len();
+    Ok(())
 }

@@ -1,30 +1,42 @@
-//! Computes reassignment plans that balance the brokers or drain one of them.
+//! Computes reassignment plans that balance the brokers, drain one of them, or change a replication factor.
 //!
-//! Load is measured in replicas. A plan moves as few replicas as necessary, and never reduces the number of
-//! racks of a partition. Leaderships are balanced by reordering replicas, which copies no data.
+//! Load is measured in replicas. A plan spreads each partition over as many racks as possible, and otherwise
+//! copies as few replicas as it can. Leaderships are balanced by reordering replicas, which copies no data.
 
+mod chain;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
-use anyhow::bail;
 use ottla_client::{Topic, TopicPartition};
+use ottla_console::view::format::plural;
 use ottla_protocol::types::BrokerId;
 
-/// An unfenced broker.
+use self::chain::{Transfer, find_chain};
+
+/// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerInfo {
     /// The broker id.
     pub id: BrokerId,
     /// The rack (`broker.rack`).
     pub rack: Option<String>,
-    /// `true` if the broker accepts no new replicas.
-    pub is_cordoned: bool,
+    /// `false` if the broker is down or cordoned.
+    pub accepts_replicas: bool,
 }
 
-/// The reassignment of one partition.
+/// The reassignment of one partition. If `from` equals `to`, only the leadership moves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The partition.
     pub partition: TopicPartition,
+    /// The current leader, or `None` if the partition is offline.
+    pub leader: Option<BrokerId>,
+    /// The current in-sync replicas.
+    pub isr: Vec<BrokerId>,
     /// The current replicas, with the preferred leader first.
     pub from: Vec<BrokerId>,
     /// The target replicas.
@@ -39,150 +51,219 @@ impl Move {
     }
 }
 
+/// The error of a plan in which a partition needs more replicas than there are brokers for it.
+#[derive(Debug)]
+pub struct TooFewBrokers {
+    /// The partition that is left with the fewest replicas.
+    pub partition: TopicPartition,
+    /// Number of replicas that it needs.
+    pub needed: usize,
+    /// Number of replicas that it can have.
+    pub possible: usize,
+}
+
+impl fmt::Display for TooFewBrokers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (needed, possible) = (plural(self.needed, "replica"), plural(self.possible, "broker"));
+        write!(f, "{} needs {needed}, and only {possible} can hold one", self.partition)
+    }
+}
+
+/// Balances replicas and preferred leaders. Brokers that are down or cordoned keep their replicas. Partitions
+/// with fewer than `replicas` replicas get additional ones.
+pub fn rebalance<'a>(
+    brokers: &[BrokerInfo],
+    topics: impl IntoIterator<Item = &'a Topic>,
+    replicas: usize,
+) -> Result<Vec<Move>, TooFewBrokers> {
+    let mut planner = Planner::new(brokers, topics);
+    for index in 0..planner.partitions.len() {
+        planner.grow(index, replicas)?;
+        while planner.add_rack(index) {}
+    }
+    while planner.move_one_replica() {}
+    while planner.move_chain_of_replicas() {}
+    planner.balance_leaders();
+    Ok(planner.finish())
+}
+
+/// Moves all replicas off `node`. A replica that no other broker can take is deleted, if its partition keeps
+/// at least `replicas_min`.
+pub fn drain<'a>(
+    node: BrokerId,
+    brokers: &[BrokerInfo],
+    topics: impl IntoIterator<Item = &'a Topic>,
+    replicas_min: Option<usize>,
+) -> Result<Vec<Move>, TooFewBrokers> {
+    let mut planner = Planner::new(brokers, topics);
+    planner.load.remove(&node);
+    let mut errors = Vec::new();
+    for index in 0..planner.partitions.len() {
+        let Move { partition, to, .. } = &planner.partitions[index];
+        let (needed, possible) = (to.len(), to.len().saturating_sub(1));
+        if !to.contains(&node) {
+            continue;
+        }
+        match planner.best_target(index, Some(node)) {
+            Some(to) => planner.transfer(Transfer { index, from: node, to }),
+            None if replicas_min.is_some_and(|min| possible >= min) => planner.remove(index, node),
+            None => errors.push(TooFewBrokers { partition: partition.clone(), needed, possible }),
+        }
+    }
+    errors.into_iter().min_by_key(|error| error.possible).map_or_else(|| Ok(planner.finish()), Err)
+}
+
+/// Gives each partition of `topic` exactly `factor` replicas. The other topics only count as load.
+pub fn resize<'a>(
+    topic: &str,
+    factor: usize,
+    brokers: &[BrokerInfo],
+    topics: impl IntoIterator<Item = &'a Topic>,
+) -> Result<Vec<Move>, TooFewBrokers> {
+    let mut planner = Planner::new(brokers, topics);
+    planner.partitions.retain(|step| &*step.partition.topic == topic);
+    for index in 0..planner.partitions.len() {
+        planner.grow(index, factor)?;
+        planner.shrink(index, factor);
+    }
+    Ok(planner.finish())
+}
+
+/// Returns a move without any change for each partition of `topic`.
+pub fn unchanged(topic: &Topic) -> impl Iterator<Item = Move> {
+    topic.partitions.iter().map(|partition| Move {
+        partition: TopicPartition::new(topic.name.clone(), partition.index),
+        leader: partition.leader,
+        isr: partition.isr.clone(),
+        from: partition.replicas.clone(),
+        to: partition.replicas.clone(),
+    })
+}
+
 struct Planner {
-    racks: BTreeMap<BrokerId, Option<String>>,
+    racks: BTreeMap<BrokerId, String>,
     /// Replica count of each broker that accepts new replicas.
     load: BTreeMap<BrokerId, usize>,
     partitions: Vec<Move>,
 }
 
-/// Balances replicas and preferred leaders. Brokers that are down or cordoned keep their replicas. Partitions
-/// with fewer than `replicas` replicas get additional ones.
-///
-/// Errors: fewer than `replicas` brokers accept new replicas.
-pub fn rebalance<'a>(
-    brokers: &[BrokerInfo],
-    topics: impl IntoIterator<Item = &'a Topic>,
-    replicas: usize,
-) -> anyhow::Result<Vec<Move>> {
-    let mut planner = Planner::new(brokers, topics);
-    if replicas > planner.load.len() {
-        bail!("{replicas} replicas need as many brokers, and {} are up and not cordoned", planner.load.len());
-    }
-    planner.add_replicas(replicas);
-    while planner.move_one_replica() {}
-    planner.balance_leaders();
-    Ok(planner.finish())
-}
-
-/// Moves all replicas off `node`.
-///
-/// Errors: a partition already has a replica on every other eligible broker.
-pub fn drain<'a>(
-    node: BrokerId,
-    brokers: &[BrokerInfo],
-    topics: impl IntoIterator<Item = &'a Topic>,
-) -> anyhow::Result<Vec<Move>> {
-    let others: Vec<BrokerInfo> = brokers.iter().filter(|info| info.id != node).cloned().collect();
-    let mut planner = Planner::new(&others, topics);
-    for index in 0..planner.partitions.len() {
-        let Some(position) = planner.partitions[index].to.iter().position(|broker| *broker == node) else {
-            continue;
-        };
-        let Some(target) = planner.best_target(index, position) else {
-            let Move { partition, from, .. } = &planner.partitions[index];
-            bail!(
-                "{partition} has {} replicas, and only {} other brokers are up and not cordoned",
-                from.len(),
-                planner.load.len()
-            );
-        };
-        planner.replace(index, position, target);
-    }
-    Ok(planner.finish())
-}
-
 impl Planner {
     fn new<'a>(brokers: &[BrokerInfo], topics: impl IntoIterator<Item = &'a Topic>) -> Self {
-        let partitions: Vec<Move> = topics
-            .into_iter()
-            .flat_map(|topic| {
-                topic.partitions.iter().map(|partition| Move {
-                    partition: TopicPartition::new(topic.name.clone(), partition.index),
-                    from: partition.replicas.clone(),
-                    to: partition.replicas.clone(),
-                })
-            })
-            .collect();
-        let eligible = brokers.iter().filter(|info| !info.is_cordoned);
+        // The planner moves the first partition that fits. With the topics interleaved, a new broker gets its
+        // share of each, and not only partitions of the first, which is the mostly idle `__consumer_offsets`.
+        let mut partitions: Vec<(f64, Move)> = Vec::new();
+        for topic in topics {
+            let position = |index: i32| (f64::from(index) + 0.5) / f64::from(topic.partition_count());
+            partitions.extend(unchanged(topic).map(|step| (position(step.partition.partition), step)));
+        }
+        partitions.sort_by(|a, b| a.0.total_cmp(&b.0));
+        let partitions: Vec<Move> = partitions.into_iter().map(|(_, step)| step).collect();
+        let eligible = brokers.iter().filter(|info| info.accepts_replicas);
         let mut load: BTreeMap<BrokerId, usize> = eligible.map(|info| (info.id, 0)).collect();
         for broker in partitions.iter().flat_map(|partition| &partition.to) {
-            if let Some(load) = load.get_mut(broker) {
-                *load += 1;
-            }
+            load.entry(*broker).and_modify(|load| *load += 1);
         }
-        let racks = brokers.iter().map(|info| (info.id, info.rack.clone())).collect();
+        let racks = brokers.iter().filter_map(|info| Some((info.id, info.rack.clone()?))).collect();
         Self { racks, load, partitions }
     }
 
-    /// Returns the best broker to take over a replica. The broker must not host the partition yet, and must
-    /// not reduce its number of racks. More racks are preferred, then lower load.
-    fn best_target(&self, index: usize, position: usize) -> Option<BrokerId> {
+    /// Returns the number of racks of a partition without the replica `removed` and with the replica `added`.
+    /// The brokers without a rack count as one.
+    fn rack_count(&self, index: usize, removed: Option<BrokerId>, added: Option<BrokerId>) -> usize {
+        let kept = self.partitions[index].to.iter().copied().filter(|id| Some(*id) != removed);
+        kept.chain(added).map(|id| self.racks.get(&id)).collect::<BTreeSet<_>>().len()
+    }
+
+    /// Returns the best broker for a new replica, which may replace `removed`. More racks are preferred, then
+    /// lower load.
+    fn best_target(&self, index: usize, removed: Option<BrokerId>) -> Option<BrokerId> {
+        let candidates = self.load.keys().copied().filter(|id| !self.partitions[index].to.contains(id));
+        candidates.min_by_key(|id| (Reverse(self.rack_count(index, removed, Some(*id))), self.load[id]))
+    }
+
+    /// Returns `true` if a replica can move from `from` to `to` without reducing the number of racks.
+    fn can_transfer(&self, Transfer { index, from, to }: Transfer) -> bool {
         let replicas = &self.partitions[index].to;
-        let racks_of = |replaced: BrokerId| {
-            let after =
-                replicas.iter().enumerate().map(|(at, id)| if at == position { replaced } else { *id });
-            after.map(|id| self.racks.get(&id)).collect::<BTreeSet<_>>().len()
-        };
-        let candidates = self.load.iter().filter(|(id, _)| !replicas.contains(id));
-        // The current rack count only has to be preserved if the replica is on an eligible broker.
-        let racks_now =
-            if self.load.contains_key(&replicas[position]) { racks_of(replicas[position]) } else { 0 };
-        candidates
-            .map(|(id, load)| (std::cmp::Reverse(racks_of(*id)), *load, *id))
-            .filter(|(racks, ..)| racks.0 >= racks_now)
-            .min()
-            .map(|(.., id)| id)
+        replicas.contains(&from)
+            && !replicas.contains(&to)
+            && self.rack_count(index, Some(from), Some(to)) >= self.rack_count(index, None, None)
     }
 
-    /// Adds replicas until every partition has `replication_factor` of them. Prefers new racks, then the
-    /// least loaded brokers.
-    fn add_replicas(&mut self, replication_factor: usize) {
-        for index in 0..self.partitions.len() {
-            while self.partitions[index].to.len() < replication_factor {
-                let replicas = &self.partitions[index].to;
-                let racks: BTreeSet<_> = replicas.iter().map(|id| self.racks.get(id)).collect();
-                let others = self.load.iter().filter(|(id, _)| !replicas.contains(id));
-                let best = others.map(|(id, load)| (racks.contains(&self.racks.get(id)), *load, *id)).min();
-                let Some((_, _, target)) = best else { break };
-                self.partitions[index].to.push(target);
-                self.load.entry(target).and_modify(|load| *load += 1);
-            }
+    fn transfer(&mut self, Transfer { index, from, to }: Transfer) {
+        self.partitions[index].to.iter_mut().filter(|id| **id == from).for_each(|id| *id = to);
+        self.load.entry(from).and_modify(|load| *load -= 1);
+        self.load.entry(to).and_modify(|load| *load += 1);
+    }
+
+    fn remove(&mut self, index: usize, broker: BrokerId) {
+        self.partitions[index].to.retain(|id| *id != broker);
+        self.load.entry(broker).and_modify(|load| *load -= 1);
+    }
+
+    /// Adds replicas to a partition until it has `factor` of them.
+    fn grow(&mut self, index: usize, factor: usize) -> Result<(), TooFewBrokers> {
+        while self.partitions[index].to.len() < factor {
+            let Some(target) = self.best_target(index, None) else {
+                let Move { partition, to, .. } = &self.partitions[index];
+                return Err(TooFewBrokers {
+                    partition: partition.clone(),
+                    needed: factor,
+                    possible: to.len(),
+                });
+            };
+            self.partitions[index].to.push(target);
+            self.load.entry(target).and_modify(|load| *load += 1);
+        }
+        Ok(())
+    }
+
+    /// Removes replicas from a partition until it has `factor` of them. It keeps, in this order of
+    /// importance: in-sync replicas, racks, brokers that are not cordoned, the leader, and less loaded
+    /// brokers.
+    fn shrink(&mut self, index: usize, factor: usize) {
+        while self.partitions[index].to.len() > factor {
+            let Move { leader, isr, to, .. } = &self.partitions[index];
+            let worth = |id: &BrokerId| {
+                let (racks, load) = (self.rack_count(index, Some(*id), None), self.load.get(id));
+                (isr.contains(id), Reverse(racks), load.is_some(), *leader == Some(*id), Reverse(load))
+            };
+            let Some(least) = to.iter().copied().min_by_key(worth) else { return };
+            self.remove(index, least);
         }
     }
 
-    fn replace(&mut self, index: usize, position: usize, target: BrokerId) {
-        let previous = std::mem::replace(&mut self.partitions[index].to[position], target);
-        if let Some(load) = self.load.get_mut(&previous) {
-            *load -= 1;
-        }
-        if let Some(load) = self.load.get_mut(&target) {
-            *load += 1;
-        }
+    /// Moves one replica of a partition to a rack that has none, and returns `true` if there was such a move.
+    fn add_rack(&mut self, index: usize) -> bool {
+        let (replicas, racks) = (&self.partitions[index].to, self.rack_count(index, None, None));
+        let movable = replicas.iter().filter(|id| racks < replicas.len() && self.load.contains_key(id));
+        let best = movable
+            .filter_map(|&from| Some(Transfer { index, from, to: self.best_target(index, Some(from))? }))
+            .filter(|it| self.rack_count(index, Some(it.from), Some(it.to)) > racks)
+            .max_by_key(|it| self.load[&it.from]);
+        best.map(|transfer| self.transfer(transfer)).is_some()
     }
 
     /// Moves one replica to a broker that has at least two fewer, and returns `true` if there was such a
     /// move. Each move reduces the sum of the squared loads, so repeating it terminates.
     fn move_one_replica(&mut self) -> bool {
         let mut by_load: Vec<(usize, BrokerId)> = self.load.iter().map(|(id, load)| (*load, *id)).collect();
-        by_load.sort_unstable_by_key(|(load, id)| (std::cmp::Reverse(*load), *id));
-        let Some((least, _)) = by_load.last().copied() else { return false };
-        for (load, id) in by_load {
-            if load < least + 2 {
-                return false;
-            }
-            for index in 0..self.partitions.len() {
-                let Some(position) = self.partitions[index].to.iter().position(|broker| *broker == id) else {
-                    continue;
-                };
-                let target = self.best_target(index, position);
-                if let Some(target) = target.filter(|target| self.load[target] + 2 <= load) {
-                    self.replace(index, position, target);
-                    return true;
-                }
-            }
-        }
-        false
+        by_load.sort_unstable();
+        let mut pairs = by_load.iter().rev().flat_map(|&(load, from)| {
+            by_load.iter().take_while(move |(lower, _)| lower + 2 <= load).map(move |&(_, to)| (from, to))
+        });
+        let found =
+            pairs.find_map(|(from, to)| Some(Transfer { index: self.find_movable(from, to)?, from, to }));
+        found.map(|transfer| self.transfer(transfer)).is_some()
+    }
+
+    /// Like [`Self::move_one_replica`], but by way of other brokers, which costs a copy for each.
+    fn move_chain_of_replicas(&mut self) -> bool {
+        let chain = find_chain(&self.load, |from, to| self.find_movable(from, to));
+        chain.map(|chain| chain.into_iter().for_each(|transfer| self.transfer(transfer))).is_some()
+    }
+
+    fn find_movable(&self, from: BrokerId, to: BrokerId) -> Option<usize> {
+        (0..self.partitions.len()).find(|&index| self.can_transfer(Transfer { index, from, to }))
     }
 
     /// Reorders replicas to balance the number of preferred leaderships per broker.
@@ -191,153 +272,36 @@ impl Planner {
         for first in self.partitions.iter().filter_map(|partition| partition.to.first()) {
             *leaders.entry(*first).or_default() += 1;
         }
-        let is_up = |id: &BrokerId| self.load.contains_key(id);
-        let mut has_changed = true;
-        while has_changed {
-            has_changed = false;
-            for partition in &mut self.partitions {
-                let Some(first) = partition.to.first().copied() else { continue };
-                let other = partition.to.iter().enumerate().filter(|(_, id)| is_up(id));
-                let Some((position, other)) =
-                    other.map(|(at, id)| (at, *id)).min_by_key(|(_, id)| leaders[id])
-                else {
-                    continue;
-                };
-                if leaders[&other] + 2 <= leaders[&first] {
-                    partition.to.swap(0, position);
-                    leaders.entry(first).and_modify(|count| *count -= 1);
-                    leaders.entry(other).and_modify(|count| *count += 1);
-                    has_changed = true;
-                }
+        // One pass of direct transfers does most of the work, at a fraction of the cost of the search.
+        for index in 0..self.partitions.len() {
+            let replicas = &self.partitions[index].to;
+            let eligible = replicas.iter().filter(|id| self.load.contains_key(id));
+            if let Some((&from, &to)) = replicas.first().zip(eligible.min_by_key(|id| leaders[*id]))
+                && leaders[&to] + 2 <= leaders[&from]
+            {
+                self.transfer_leadership(Transfer { index, from, to }, &mut leaders);
             }
         }
-    }
-
-    fn finish(self) -> Vec<Move> {
-        self.partitions.into_iter().filter(|partition| partition.from != partition.to).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use ottla_client::Partition;
-    use ottla_protocol::types::{LeaderEpoch, TopicId};
-
-    use super::*;
-
-    /// Parses brokers such as `1 2@rack !3`, where `!` marks a cordoned broker.
-    fn brokers(text: &str) -> Vec<BrokerInfo> {
-        let info = |item: &str| {
-            let (is_cordoned, item) = (item.starts_with('!'), item.trim_start_matches('!'));
-            let (id, rack) = item.split_once('@').map_or((item, None), |(id, rack)| (id, Some(rack.into())));
-            BrokerInfo { id: BrokerId(id.parse().unwrap()), rack, is_cordoned }
-        };
-        text.split_whitespace().map(info).collect()
-    }
-
-    /// Parses the replicas of each partition, such as `1,2 2,3`.
-    fn topic(text: &str) -> Topic {
-        let partition = |(index, replicas): (usize, &str)| {
-            let replicas: Vec<_> = replicas.split(',').map(|id| BrokerId(id.parse().unwrap())).collect();
-            Partition {
-                index: i32::try_from(index).unwrap(),
-                leader: replicas.first().copied(),
-                leader_epoch: LeaderEpoch(0),
-                isr: replicas.clone(),
-                offline_replicas: Vec::new(),
-                replicas,
-            }
-        };
-        Topic {
-            name: "a".into(),
-            id: TopicId::default(),
-            is_internal: false,
-            partitions: text.split_whitespace().enumerate().map(partition).collect(),
+        while let Some(chain) = find_chain(&leaders, |from, to| self.find_shared(from, to)) {
+            chain.into_iter().for_each(|transfer| self.transfer_leadership(transfer, &mut leaders));
         }
     }
 
-    fn after(topic: &Topic, moves: &[Move]) -> Vec<Vec<i32>> {
-        let mut replicas: Vec<Vec<BrokerId>> = topic.partitions.iter().map(|p| p.replicas.clone()).collect();
-        for step in moves {
-            replicas[usize::try_from(step.partition.partition).unwrap()] = step.to.clone();
-        }
-        replicas.iter().map(|replicas| replicas.iter().map(|id| id.0).collect()).collect()
+    /// Returns a partition whose preferred leader is `from`, and could be `to`.
+    fn find_shared(&self, from: BrokerId, to: BrokerId) -> Option<usize> {
+        self.load.get(&to)?;
+        self.partitions.iter().position(|it| it.to.first() == Some(&from) && it.to.contains(&to))
     }
 
-    fn counts(replicas: &[Vec<i32>]) -> (BTreeMap<i32, usize>, BTreeMap<i32, usize>) {
-        let (mut all, mut first) = (BTreeMap::new(), BTreeMap::new());
-        for list in replicas {
-            assert_eq!(list.iter().collect::<BTreeSet<_>>().len(), list.len(), "{list:?}");
-            *first.entry(list[0]).or_default() += 1;
-            list.iter().for_each(|id| *all.entry(*id).or_default() += 1);
-        }
-        (all, first)
+    fn transfer_leadership(&mut self, transfer: Transfer, leaders: &mut BTreeMap<BrokerId, usize>) {
+        self.partitions[transfer.index].to.sort_by_key(|id| *id != transfer.to);
+        leaders.entry(transfer.from).and_modify(|count| *count -= 1);
+        leaders.entry(transfer.to).and_modify(|count| *count += 1);
     }
 
-    #[test]
-    fn new_broker_gets_its_share_with_minimal_moves() {
-        let topic = topic("1,2 2,1 1,2 2,1 1,2 2,1");
-        let moves = rebalance(&brokers("1 2 3"), [&topic], 0).unwrap();
-        let (all, first) = counts(&after(&topic, &moves));
-        assert_eq!(all, BTreeMap::from([(1, 4), (2, 4), (3, 4)]));
-        assert_eq!(first, BTreeMap::from([(1, 2), (2, 2), (3, 2)]));
-        assert_eq!(moves.iter().map(Move::copies).sum::<usize>(), 4);
-    }
-
-    #[test]
-    fn balanced_cluster_needs_no_moves() {
-        assert_eq!(rebalance(&brokers("1 2 3"), [&topic("1,2 2,3 3,1")], 2).unwrap(), []);
-        assert_eq!(rebalance(&brokers(""), [&topic("1,2")], 0).unwrap(), []);
-    }
-
-    #[test]
-    fn replication_factor_is_raised_to_target() {
-        let topic = topic("1 1 1,2 1");
-        let moves = rebalance(&brokers("1@a 2@b 3@b"), [&topic], 2).unwrap();
-        let replicas = after(&topic, &moves);
-        assert!(replicas.iter().all(|list| list.len() == 2 && list.contains(&1)), "{replicas:?}");
-        assert_eq!(counts(&replicas).0, BTreeMap::from([(1, 4), (2, 2), (3, 2)]));
-        assert!(rebalance(&brokers("1 2"), [&topic], 3).is_err());
-    }
-
-    #[test]
-    fn rebalance_preserves_rack_count() {
-        let topic = topic("1,3 1,3 1,3 1,3");
-        let brokers = brokers("1@a 2@a 3@b 4@b");
-        let replicas = after(&topic, &rebalance(&brokers, [&topic], 0).unwrap());
-        assert!(replicas.iter().all(|list| list.iter().filter(|id| **id <= 2).count() == 1), "{replicas:?}");
-        assert_eq!(counts(&replicas).0, BTreeMap::from([(1, 2), (2, 2), (3, 2), (4, 2)]));
-    }
-
-    #[test]
-    fn drained_broker_has_no_replicas() {
-        let topic = topic("1,2 2,3 3,1 4,3");
-        let moves = drain(BrokerId(3), &brokers("1 2 3 4"), [&topic]).unwrap();
-        assert_eq!(moves.len(), 3);
-        let (all, _) = counts(&after(&topic, &moves));
-        assert_eq!(all.get(&3), None);
-        assert!(all.values().all(|load| (2..=3).contains(load)), "{all:?}");
-    }
-
-    #[test]
-    fn cordoned_broker_gets_no_replicas() {
-        let topic = topic("1,2 2,1 1,2 2,1");
-        assert_eq!(rebalance(&brokers("1 2 !3"), [&topic], 0).unwrap(), []);
-        assert!(rebalance(&brokers("1 2 !3"), [&topic], 3).is_err());
-        let moves = drain(BrokerId(2), &brokers("1 2 !3 4"), [&topic]).unwrap();
-        assert_eq!(counts(&after(&topic, &moves)).0, BTreeMap::from([(1, 4), (4, 4)]));
-        assert!(drain(BrokerId(2), &brokers("1 2 !3"), [&topic]).is_err());
-    }
-
-    #[test]
-    fn rack_of_cordoned_broker_counts() {
-        let moves = rebalance(&brokers("1@a 2@b !3@a"), [&topic("2,3 2,3")], 0).unwrap();
-        assert_eq!(moves, []);
-    }
-
-    #[test]
-    fn drain_fails_without_enough_brokers() {
-        let error = drain(BrokerId(1), &brokers("1 2"), [&topic("1,2")]).unwrap_err();
-        assert_eq!(error.to_string(), "a-0 has 2 replicas, and only 1 other brokers are up and not cordoned");
+    fn finish(mut self) -> Vec<Move> {
+        self.partitions.retain(|partition| partition.from != partition.to);
+        self.partitions.sort_by(|a, b| a.partition.cmp(&b.partition));
+        self.partitions
     }
 }

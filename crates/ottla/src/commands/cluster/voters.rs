@@ -14,7 +14,14 @@ pub const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time since it was last caught up after which a voter counts as lagging.
 const LAG_MAX: Duration = Duration::from_secs(10);
 /// Minimum number of voters that tolerates one failure. Joining nodes become voters until it is reached.
-const TARGET_VOTER_COUNT: usize = 3;
+pub const TARGET_VOTER_COUNT: usize = 3;
+
+/// The remedy for unavailable and lagging voters.
+pub const REMEDY: &str =
+    "Start the node, or check its disk and network. If it is gone for good, run `ottla cluster remove NODE`.";
+/// The error for a change of the voters of a static quorum.
+pub const STATIC_QUORUM: &str = "the quorum is static (controller.quorum.voters)\n  \
+    Run `ottla cluster upgrade --feature kraft.version=1` to make it dynamic.";
 
 /// Returns the voters that have not fetched within [`FETCH_TIMEOUT`].
 pub fn unavailable(quorum: &QuorumDescription) -> Vec<BrokerId> {
@@ -40,19 +47,17 @@ pub fn check_voter_removable(quorum: &QuorumDescription, node: BrokerId) -> anyh
     let Some(voter) = quorum.voters.iter().find(|voter| voter.id == node) else { return Ok(()) };
     let count = quorum.voters.len();
     if count == 1 {
-        bail!("node {node} is the only voter: let two more nodes --join first");
+        bail!("node {node} is the only voter\n  First add two more: {}.", add_voter(quorum));
     }
     if voter.directory_id.is_none() {
-        bail!(
-            "node {node} is one of the static controller.quorum.voters: `kafka-features.sh upgrade --feature \
-             kraft.version=1` makes the quorum dynamic"
-        );
+        bail!(STATIC_QUORUM);
     }
     let others = quorum.voters.iter().filter(|voter| voter.id != node && is_caught_up(voter)).count();
     if others < majority(count) {
         bail!(
-            "without node {node} only {others} of {count} voters would be caught up, which is no majority: first start \
-             the unavailable voters, or let another node --join"
+            "without node {node} only {others} of {count} voters would be caught up, which is no majority\n  \
+             First start the voters that are away, or add one: {}.",
+            add_voter(quorum)
         );
     }
     Ok(())
@@ -71,13 +76,28 @@ pub fn fault_tolerance(quorum: &QuorumDescription) -> String {
     if voters.len() >= TARGET_VOTER_COUNT {
         return summary;
     }
+    if quorum.voters.iter().any(|voter| voter.directory_id.is_none()) {
+        return format!(
+            "{summary}: to add voters, first run `ottla cluster upgrade --feature kraft.version=1`"
+        );
+    }
+    format!("{summary}: to add a voter, {}", add_voter(quorum))
+}
+
+/// Returns `up`, `lagging` or `away`.
+pub fn state(replica: &QuorumReplica) -> &'static str {
+    match (is_available(replica), is_caught_up(replica)) {
+        (_, true) => "up",
+        (true, false) => "lagging",
+        (false, false) => "away",
+    }
+}
+
+/// Returns the step that adds a voter.
+fn add_voter(quorum: &QuorumDescription) -> String {
     match quorum.observers.iter().find(|observer| is_available(observer)) {
-        Some(QuorumReplica { id, .. }) => {
-            format!(
-                "{summary}: node {id} votes once it is restarted with --join and a running node's address"
-            )
-        }
-        None => format!("{summary}: the next node to --join will vote"),
+        Some(QuorumReplica { id, .. }) => format!("run `ottla cluster quorum add-voter {id}`"),
+        None => "start a node with `ottla serve --join HOST:PORT`".to_owned(),
     }
 }
 
@@ -89,7 +109,8 @@ fn is_available(replica: &QuorumReplica) -> bool {
     replica.since_fetch.is_some_and(|since| since <= FETCH_TIMEOUT)
 }
 
-fn is_caught_up(replica: &QuorumReplica) -> bool {
+/// Returns `true` if `replica` fetches, and has caught up within [`LAG_MAX`].
+pub fn is_caught_up(replica: &QuorumReplica) -> bool {
     is_available(replica) && replica.since_caught_up.is_some_and(|since| since <= LAG_MAX)
 }
 
@@ -157,8 +178,13 @@ mod tests {
             ("1 2 3 4 5", "", "the quorum of 1,2,3,4,5 survives 2 failures"),
             ("1 2 3", "4", "the quorum of 1,2,3 survives 1 failure"),
             ("1 2 3:away", "", "the quorum of 1,2,3 survives no failure"),
-            ("1 2", "3:away", "the quorum of 1,2 survives no failure: the next node"),
-            ("1 2", "3:away 4", "the quorum of 1,2 survives no failure: node 4 votes once"),
+            ("1 2", "3:away", "the quorum of 1,2 survives no failure: to add a voter, start a node"),
+            (
+                "1 2",
+                "3:away 4",
+                "the quorum of 1,2 survives no failure: to add a voter, run `ottla cluster quorum add-voter \
+                 4`",
+            ),
         ] {
             let message = fault_tolerance(&quorum(voters, observers));
             assert!(message.starts_with(expected), "{message}");

@@ -1,0 +1,160 @@
+//! `ottla broker alter`: changes dynamic configs and log levels.
+//!
+//! Brokers store a config with any key, so a misspelled key is rejected here. Values are never printed,
+//! because they may be passwords.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::{bail, ensure};
+use ottla_broker::config::{Status, UpdateMode, broker_def};
+use ottla_client::{ConfigChange, ConfigResource, ConfigSource};
+use ottla_protocol::types::BrokerId;
+use serde_json::json;
+
+use super::Brokers;
+use super::status::{self, BrokerState, BrokerStatus};
+use crate::cli::BrokerAlterOptions;
+use crate::commands::lookup;
+use crate::commands::output::print_json;
+
+/// A config that only Ottla's brokers report.
+const OTTLA_KEY: &str = "ottla.shard.count";
+
+impl Brokers {
+    pub(super) async fn alter(&self, options: &BrokerAlterOptions) -> anyhow::Result<ExitCode> {
+        let (configs, levels) = (config_changes(options), level_changes(options));
+        ensure!(
+            !configs.is_empty() || !levels.is_empty(),
+            "nothing to change: use --set KEY=VALUE, --delete KEY or --log-level LEVEL"
+        );
+        let all = status::of_cluster(&self.admin).await?;
+        let (resource, brokers) = match options.id.map(BrokerId) {
+            Some(id) => {
+                let broker = status::find(&all, id)?;
+                broker.check_running()?;
+                (ConfigResource::Broker(id), vec![broker])
+            }
+            None => {
+                let running = all.iter().filter(|broker| broker.state() != BrokerState::Fenced);
+                (ConfigResource::BrokerDefault, running.collect())
+            }
+        };
+        let mut requests = Vec::new();
+        if !configs.is_empty() {
+            check_configs(&brokers, options)?;
+            requests.push((resource.clone(), &configs));
+        }
+        for broker in brokers.iter().filter(|_| !levels.is_empty()) {
+            self.check_loggers(broker, &levels).await?;
+            requests.push((ConfigResource::BrokerLogger(broker.id), &levels));
+        }
+        // Validate everything first, so that a rejection leaves nothing half changed.
+        for (resource, changes) in &requests {
+            self.admin.validate_configs(resource, changes).await?;
+        }
+        for (resource, changes) in requests.iter().filter(|_| !options.mode.is_dry_run) {
+            self.admin.alter_configs(resource, changes).await?;
+        }
+        if self.is_json {
+            let (id, configs, levels) = (options.id, configs.len(), levels.len());
+            print_json(&json!({ "broker": id, "configs_changed": configs, "loggers_changed": levels }))?;
+        } else {
+            let names: Vec<&str> = configs.iter().chain(&levels).map(name).collect();
+            let done = options.mode.select("altered", "would alter");
+            writeln!(std::io::stdout(), "{done} {resource}: {}", names.join(", "))?;
+        }
+        options.mode.finish();
+        Ok(ExitCode::SUCCESS)
+    }
+
+    async fn check_loggers(&self, broker: &BrokerStatus, changes: &[ConfigChange]) -> anyhow::Result<()> {
+        broker.check_running()?;
+        let loggers = self.admin.describe_configs(&ConfigResource::BrokerLogger(broker.id)).await?;
+        let Some(unknown) = changes.iter().map(name).find(|name| loggers.iter().all(|it| it.name != *name))
+        else {
+            return Ok(());
+        };
+        let error = lookup::unknown("logger", unknown, loggers.iter().map(|logger| &logger.name));
+        bail!("{error}\n  `ottla broker describe {} --log-levels` lists the loggers.", broker.id)
+    }
+}
+
+fn config_changes(options: &BrokerAlterOptions) -> Vec<ConfigChange> {
+    let set = options.set.iter().map(|config| ConfigChange::set(&config.key, &config.value));
+    set.chain(options.delete.iter().map(ConfigChange::delete)).collect()
+}
+
+fn level_changes(options: &BrokerAlterOptions) -> Vec<ConfigChange> {
+    let set = options.log_level.iter().map(|text| {
+        let (logger, level) = text.split_once('=').unwrap_or(("root", text));
+        ConfigChange::set(logger, level.to_uppercase())
+    });
+    set.chain(options.delete_log_level.iter().map(ConfigChange::delete)).collect()
+}
+
+fn name(change: &ConfigChange) -> &str {
+    match change {
+        ConfigChange::Set { name, .. }
+        | ConfigChange::Delete { name }
+        | ConfigChange::Append { name, .. }
+        | ConfigChange::Subtract { name, .. } => name,
+    }
+}
+
+/// Checks the keys against the configs that `brokers` report, and warns of changes that have no effect.
+fn check_configs(brokers: &[&BrokerStatus], options: &BrokerAlterOptions) -> anyhow::Result<()> {
+    // The right to alter configs does not include the right to describe them.
+    let Some(reference) = brokers.iter().find(|broker| !broker.configs.is_empty()) else { return Ok(()) };
+    for key in &options.delete {
+        if !reference.config(key).is_some_and(|config| config.is_override()) {
+            check_key(reference, key, options)?;
+        }
+    }
+    for key in options.set.iter().map(|config| &config.key) {
+        check_key(reference, key, options)?;
+        let is_ottla = reference.config(OTTLA_KEY).is_some();
+        match broker_def(key).filter(|_| is_ottla).map(|def| def.status) {
+            Some(Status::NotYet(feature)) => {
+                eprintln!("warning: {key} has no effect: not implemented: {feature}")
+            }
+            Some(Status::NotApplicable(reason)) => eprintln!("warning: {key} has no effect: {reason}"),
+            _ => {}
+        }
+        for broker in brokers.iter().filter(|_| options.all) {
+            if broker.config(key).is_some_and(|config| config.source == ConfigSource::DynamicBroker) {
+                let id = broker.id;
+                eprintln!(
+                    "warning: broker {id} keeps its own value until `ottla broker alter {id} --delete {key}`"
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that `broker` knows `key`, and that it can be changed in the scope of `options`.
+fn check_key(broker: &BrokerStatus, key: &str, options: &BrokerAlterOptions) -> anyhow::Result<()> {
+    let is_known = |key: &str| broker_def(key).is_some() || broker.config(key).is_some();
+    // `listener.name.<listener>.[<mechanism>.]<key>` overrides `<key>` for one listener.
+    let prefixed = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+    let plain = prefixed.map_or(key, |(_, plain)| plain);
+    let without_mechanism = prefixed.and_then(|_| plain.split_once('.')).map(|(_, plain)| plain);
+    if !is_known(plain) && !without_mechanism.is_some_and(is_known) && !options.allow_unknown {
+        let error = lookup::unknown("config", plain, broker.configs.iter().map(|config| &config.name));
+        bail!("{error}\n  `ottla broker describe {} --all-configs` lists the configs.", broker.id);
+    }
+    // Brokers also report the keys of plug-ins as read-only.
+    let Some(def) = broker_def(key) else { return Ok(()) };
+    ensure!(
+        !broker.config(key).is_some_and(|config| config.is_read_only),
+        "{key} is read-only: a broker reads it only at startup\n  Set it in the broker's configuration file \
+         or environment, and restart the broker."
+    );
+    ensure!(
+        !options.all || def.update_mode != UpdateMode::PerBroker,
+        "{key} has no cluster-wide default\n  Change it on each broker, as in `ottla broker alter {} ...`.",
+        broker.id
+    );
+    Ok(())
+}

@@ -1,0 +1,174 @@
+//! The state, log directories and configs of brokers, as each broker reports them.
+
+use anyhow::{anyhow, bail};
+use ottla_client::{
+    Address, Admin, AutoCreate, BrokerDescription, ConfigEntry, ConfigResource, Error, LogDir,
+};
+use ottla_protocol::types::BrokerId;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+/// A registered broker.
+pub struct BrokerStatus {
+    /// `node.id`.
+    pub id: BrokerId,
+    /// The advertised address.
+    pub address: Address,
+    /// `broker.rack`, if set.
+    pub rack: Option<String>,
+    /// The log directories, if the broker has reported them.
+    pub dirs: Option<Vec<LogDir>>,
+    /// The configs, sorted by name. Empty if the broker has not reported them.
+    pub configs: Vec<ConfigEntry>,
+    /// The reason that an unfenced broker has not reported its directories or configs.
+    pub error: Option<Error>,
+    is_fenced: bool,
+}
+
+/// The availability of a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BrokerState {
+    /// The broker serves clients and accepts new replicas.
+    Up,
+    /// The broker serves clients, but accepts no new replicas (KIP-1066).
+    Cordoned,
+    /// The controller counts the broker as running, but the broker has not responded to this client.
+    Unreachable,
+    /// The broker is stopped, or still starting.
+    Fenced,
+}
+
+impl BrokerState {
+    /// Returns the name for tables and JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Cordoned => "cordoned",
+            Self::Unreachable => "unreachable",
+            Self::Fenced => "fenced",
+        }
+    }
+}
+
+/// Returns every registered broker, by ascending id.
+pub async fn of_cluster(admin: &Admin) -> Result<Vec<BrokerStatus>, Error> {
+    let cluster = admin.describe_cluster().await?;
+    // Brokers may have restarted since the client fetched its metadata.
+    admin.client().refresh(&[], AutoCreate::Forbidden).await?;
+    Ok(of_brokers(admin, cluster.brokers).await)
+}
+
+/// Returns the status of `brokers`. The requests run concurrently, so that unresponsive brokers cost only one
+/// timeout in total.
+pub async fn of_brokers(admin: &Admin, brokers: Vec<BrokerDescription>) -> Vec<BrokerStatus> {
+    let mut requests = JoinSet::new();
+    for BrokerDescription { id, host, port, rack, is_fenced } in brokers {
+        // Use separate connections, so that a request does not queue after one that waits for a controller.
+        let admin = admin.client().with_own_connections().admin();
+        let address = Address::new(host, u16::try_from(port).unwrap_or(0));
+        let mut status =
+            BrokerStatus { id, address, rack, dirs: None, configs: Vec::new(), error: None, is_fenced };
+        requests.spawn(async move {
+            if !is_fenced {
+                status.error = status.fetch(&admin).await.err();
+            }
+            status
+        });
+    }
+    let mut statuses = requests.join_all().await;
+    statuses.sort_by_key(|status| status.id);
+    statuses
+}
+
+/// Returns the broker `id`.
+///
+/// Errors: it is not one of `brokers`.
+pub fn find(brokers: &[BrokerStatus], id: BrokerId) -> anyhow::Result<&BrokerStatus> {
+    brokers.iter().find(|broker| broker.id == id).ok_or_else(|| {
+        let ids: Vec<String> = brokers.iter().map(|broker| broker.id.to_string()).collect();
+        anyhow!(
+            "broker {id} does not exist\n  Use one of {}; `ottla broker list` shows them.",
+            ids.join(", ")
+        )
+    })
+}
+
+/// Returns `true` if none of a broker's directories accepts new replicas.
+pub fn is_cordoned(dirs: &[LogDir]) -> bool {
+    !dirs.is_empty() && dirs.iter().all(|dir| dir.is_cordoned || dir.error.is_some())
+}
+
+/// Returns the total size in bytes of the replicas in a directory.
+pub fn dir_size(dir: &LogDir) -> i64 {
+    dir.replicas.iter().fold(0, |sum: i64, replica| sum.saturating_add(replica.size_bytes.max(0)))
+}
+
+impl BrokerStatus {
+    async fn fetch(&mut self, admin: &Admin) -> Result<(), Error> {
+        let dirs = match admin.describe_log_dirs(self.id).await {
+            Err(error) if error.code().is_none() => return Err(error),
+            // The directories and the configs need different rights.
+            result => result.map(|dirs| self.dirs = Some(dirs)),
+        };
+        self.configs = admin.describe_configs(&ConfigResource::Broker(self.id)).await?;
+        self.configs.sort_by(|a, b| a.name.cmp(&b.name));
+        dirs
+    }
+
+    /// Returns the availability.
+    pub fn state(&self) -> BrokerState {
+        match (&self.dirs, &self.error) {
+            _ if self.is_fenced => BrokerState::Fenced,
+            (Some(dirs), _) if is_cordoned(dirs) => BrokerState::Cordoned,
+            (None, Some(error)) if error.code().is_none() => BrokerState::Unreachable,
+            _ => BrokerState::Up,
+        }
+    }
+
+    /// Checks that the broker runs and has responded.
+    pub fn check_running(&self) -> anyhow::Result<()> {
+        let id = self.id;
+        match (self.state(), &self.error) {
+            (BrokerState::Fenced, _) => bail!("broker {id} is down\n  Start it first."),
+            (BrokerState::Unreachable, Some(error)) => bail!(
+                "broker {id} does not respond: {error}\n  Start it, or make {} reachable from here. If it \
+                 has just stopped, retry once `ottla cluster` shows it as fenced.",
+                self.address
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the config `key`, if the broker has reported it.
+    pub fn config(&self, key: &str) -> Option<&ConfigEntry> {
+        self.configs.iter().find(|config| config.name == key)
+    }
+
+    /// Returns the value of the config `key`, if the broker has reported one of type `T`.
+    pub fn value<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
+        self.config(key)?.value.as_ref()?.parse().ok()
+    }
+
+    /// Returns the total size in bytes of the replicas.
+    pub fn size(&self) -> Option<i64> {
+        Some(self.dirs.as_ref()?.iter().map(dir_size).fold(0, i64::saturating_add))
+    }
+
+    /// Returns the free space in bytes of the fullest directory. A sum would count a shared disk twice.
+    pub fn usable_bytes_min(&self) -> Option<i64> {
+        self.dirs.as_ref()?.iter().filter_map(|dir| dir.usable_bytes).min()
+    }
+
+    /// Returns the fields that the JSON of every command has for a broker.
+    pub fn to_json(&self) -> Value {
+        json!({
+            "id": self.id.0,
+            "host": self.address.host,
+            "port": self.address.port,
+            "rack": self.rack,
+            "state": self.state().name(),
+            "size_bytes": self.size(),
+            "usable_bytes": self.usable_bytes_min(),
+        })
+    }
+}

@@ -1,0 +1,169 @@
+//! `ottla cluster elect-leaders`: preferred and unclean leader elections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::bail;
+use ottla_client::{Admin, ElectionType, Topic, TopicPartition};
+use ottla_console::view::format::plural;
+use ottla_protocol::types::BrokerId;
+use serde_json::json;
+
+use super::plan::{self, Move};
+use super::{ClusterAdmin, find_partition, ids, topic_options, wait_for_metadata};
+use crate::cli::ElectionOptions;
+use crate::commands::output::{print_json, print_table, table};
+
+/// The new leader of each partition, or the reason that it has none.
+pub type Elected = BTreeMap<TopicPartition, Result<BrokerId, String>>;
+
+impl ClusterAdmin {
+    pub(super) async fn elect_leaders(&self, options: &ElectionOptions) -> anyhow::Result<ExitCode> {
+        let mode = options.confirmation.mode;
+        let selected = self.selected_partitions(&options.topic).await?;
+        let topics = self.admin.list_topics().await?;
+        let election_type = if options.unclean { ElectionType::Unclean } else { ElectionType::Preferred };
+        let mut plan: Vec<Move> = topics.iter().flat_map(|topic| plan::unchanged(topic)).collect();
+        plan.retain(|step| selected.is_empty() || selected.contains(&step.partition));
+        plan.retain(|step| !is_elected(election_type, step.leader, &step.to));
+        if options.unclean {
+            confirm_unclean(&plan, options)?;
+        }
+        let running: BTreeSet<BrokerId> = self.admin.client().cluster().brokers.keys().copied().collect();
+        let predict = |step: &Move| (step.partition.clone(), predict(election_type, step, &running));
+        let mut results: Elected = plan.iter().map(predict).collect();
+        if !mode.is_dry_run {
+            let possible = results.iter().filter(|(_, result)| result.is_ok());
+            let possible: Vec<_> = possible.map(|(partition, _)| partition.clone()).collect();
+            results.extend(elect(&self.admin, election_type, &possible).await?);
+        }
+        let (mut list, mut table) = (Vec::new(), table(&["PARTITION", "OLD LEADER", "NEW LEADER"]));
+        for Move { partition, leader, .. } in &plan {
+            let (topic, old) = (&*partition.topic, leader.map(|id| id.0));
+            let mut json = json!({ "topic": topic, "partition": partition.partition, "old_leader": old });
+            match &results[partition] {
+                Ok(new) => {
+                    let old = old.map_or_else(|| "none".to_owned(), |id| id.to_string());
+                    table.add_row([partition.to_string(), old, new.to_string()]);
+                    json["new_leader"] = new.0.into();
+                }
+                Err(reason) => {
+                    eprintln!("error: {reason}");
+                    json["error"] = json!({ "message": reason });
+                }
+            }
+            list.push(json);
+        }
+        let count = results.values().filter(|result| result.is_ok()).count();
+        if self.is_json {
+            print_json(&list.into())?;
+        } else if count > 0 {
+            print_table(&table)?;
+            self.print_message(&format!(
+                "\n{} {}",
+                mode.select("elected", "would elect"),
+                plural(count, "leader")
+            ))?;
+        } else if plan.is_empty() {
+            let state = if options.unclean { "has a leader" } else { "is led by its preferred replica" };
+            self.print_message(&format!("nothing to do: every partition {state}"))?;
+        }
+        mode.finish();
+        Ok(if count == plan.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+}
+
+/// Returns the partitions that another replica than the preferred one leads.
+pub fn not_preferred(topics: &[Arc<Topic>]) -> impl Iterator<Item = Move> {
+    let all = topics.iter().flat_map(|topic| plan::unchanged(topic));
+    all.filter(|step| step.leader.zip(step.to.first()).is_some_and(|(leader, first)| leader != *first))
+}
+
+/// Returns `true` if the preferred replica of an online partition is in sync.
+pub fn can_elect_preferred(step: &Move) -> bool {
+    step.leader.is_some() && step.to.first().is_some_and(|first| step.isr.contains(first))
+}
+
+/// Elects the leaders of `partitions`, and waits until the metadata shows them.
+pub async fn elect(
+    admin: &Admin,
+    election_type: ElectionType,
+    partitions: &[TopicPartition],
+) -> anyhow::Result<Elected> {
+    if partitions.is_empty() {
+        return Ok(Elected::new());
+    }
+    let results = admin.elect_leaders(election_type, partitions).await?;
+    let errors: BTreeMap<_, _> = results.into_iter().filter_map(|(key, it)| Some((key, it.err()?))).collect();
+    let leader = |topics: &[Arc<Topic>], partition: &TopicPartition| {
+        let found = find_partition(topics, partition)?;
+        found.leader.filter(|_| is_elected(election_type, found.leader, &found.replicas))
+    };
+    let is_visible = |topics: &[Arc<Topic>]| {
+        partitions.iter().all(|it| errors.contains_key(it) || leader(topics, it).is_some())
+    };
+    let topics = wait_for_metadata(admin, is_visible).await?;
+    let result = |partition: &TopicPartition| {
+        let reason = match (errors.get(partition), leader(&topics, partition)) {
+            (None, Some(leader)) => return Ok(leader),
+            (None, None) => format!("{partition} has lost its new leader again"),
+            (Some(error), _) => error.to_string(),
+        };
+        Err(format!("{reason}\n  Check its brokers with `ottla cluster`, and retry."))
+    };
+    Ok(partitions.iter().map(|partition| (partition.clone(), result(partition))).collect())
+}
+
+/// Returns `true` if a partition needs no election of this type.
+fn is_elected(election_type: ElectionType, leader: Option<BrokerId>, replicas: &[BrokerId]) -> bool {
+    leader.is_some() && (election_type == ElectionType::Unclean || leader.as_ref() == replicas.first())
+}
+
+/// Returns the replica that the controller would elect, or the reason that there is none with its remedy.
+fn predict(
+    election_type: ElectionType,
+    step: &Move,
+    running: &BTreeSet<BrokerId>,
+) -> Result<BrokerId, String> {
+    let (partition, replicas) = (&step.partition, ids(&step.to));
+    match (election_type, step.to.first()) {
+        (ElectionType::Unclean, _) => {
+            step.to.iter().copied().find(|id| running.contains(id)).ok_or_else(|| {
+                format!(
+                    "{partition} has no replica on a running broker\n  Start one of the brokers {replicas}."
+                )
+            })
+        }
+        (ElectionType::Preferred, Some(&first)) if can_elect_preferred(step) => Ok(first),
+        (ElectionType::Preferred, Some(first)) if step.leader.is_some() => Err(format!(
+            "the preferred replica of {partition} is not in sync\n  Start broker {first} if it is down, and \
+             retry once it has caught up."
+        )),
+        (ElectionType::Preferred, _) => Err(format!(
+            "{partition} is offline\n  Start the brokers {replicas}; `ottla cluster` shows the details."
+        )),
+    }
+}
+
+/// Warns of the loss of records. Errors: no topic is named, or the user cancels.
+fn confirm_unclean(plan: &[Move], options: &ElectionOptions) -> anyhow::Result<()> {
+    let partitions = || plan.iter().map(|step| &step.partition);
+    if options.topic.is_empty() && !options.confirmation.mode.is_dry_run {
+        let named = if plan.is_empty() { "--topic TOPIC".to_owned() } else { topic_options(partitions()) };
+        bail!(
+            "an unclean election loses records, so it needs the names of the topics (offline partitions: \
+             {})\n  Run `ottla cluster elect-leaders --unclean {named}`.",
+            plan.len()
+        );
+    }
+    if plan.is_empty() {
+        return Ok(());
+    }
+    eprintln!(
+        "warning: an unclean election loses every record that the new leader lacks, even acknowledged ones, \
+         and reuses their offsets.\n  If a broker with an in-sync replica can still be started, start it \
+         instead."
+    );
+    options.confirmation.confirm(&format!("Elect leaders for {}?", plural(plan.len(), "offline partition")))
+}

@@ -1,0 +1,54 @@
+//! Chains of transfers that even out a count per broker.
+//!
+//! A direct transfer from the most loaded broker to the least loaded one may be impossible: they share no
+//! partition, or the racks forbid it. Then each broker on a path passes one unit on to the next, and only the
+//! counts of the two ends change. If no such path exists, the counts are as even as they can be.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use ottla_protocol::types::BrokerId;
+
+/// The transfer of a replica or a leadership from one broker to another.
+#[derive(Clone, Copy)]
+pub struct Transfer {
+    /// Index of the partition in the plan.
+    pub index: usize,
+    /// The broker that gives it up.
+    pub from: BrokerId,
+    /// The broker that receives it.
+    pub to: BrokerId,
+}
+
+/// Returns a chain from some broker to one whose count is at least two lower. `find` returns the index of a
+/// partition that allows a transfer between two brokers.
+///
+/// The chain is a shortest one, so its transfers stay valid together even if two have the same partition.
+pub fn find_chain(
+    counts: &BTreeMap<BrokerId, usize>,
+    find: impl Fn(BrokerId, BrokerId) -> Option<usize>,
+) -> Option<Vec<Transfer>> {
+    let least = *counts.values().min()?;
+    let mut sources: Vec<BrokerId> = counts.keys().copied().filter(|id| counts[id] >= least + 2).collect();
+    sources.sort_by_key(|id| std::cmp::Reverse(counts[id]));
+    // A broker that was of no use to one source is of no use to a source with a lower count either.
+    let mut visited = BTreeSet::new();
+    let mut reached_by: BTreeMap<BrokerId, Transfer> = BTreeMap::new();
+    for source in sources {
+        let mut queue = VecDeque::from_iter(visited.insert(source).then_some(source));
+        while let Some(from) = queue.pop_front() {
+            for (&to, count) in counts {
+                let index = if visited.contains(&to) { None } else { find(from, to) };
+                let Some(index) = index else { continue };
+                let transfer = Transfer { index, from, to };
+                if count + 2 <= counts[&source] {
+                    let earlier = |transfer: &Transfer| reached_by.get(&transfer.from).copied();
+                    return Some(std::iter::successors(Some(transfer), earlier).collect());
+                }
+                visited.insert(to);
+                reached_by.insert(to, transfer);
+                queue.push_back(to);
+            }
+        }
+    }
+    None
+}

@@ -1,0 +1,178 @@
+//! `ottla cluster quorum`: the state of the controller quorum, and changes of its voters (KIP-853).
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use ottla_client::{Address, QuorumDescription, QuorumReplica};
+use ottla_protocol::types::BrokerId;
+use serde_json::{Value, json};
+
+use super::{ClusterAdmin, ids, voters};
+use crate::cli::{Mode, NodeOptions};
+use crate::commands::broker::status;
+use crate::commands::output::{align_right, print_json, print_table, table};
+
+const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
+
+impl ClusterAdmin {
+    pub(super) async fn quorum(&self) -> anyhow::Result<ExitCode> {
+        let quorum = self.admin.describe_quorum().await?;
+        if self.is_json {
+            let list = |replicas: &[QuorumReplica]| {
+                replicas.iter().map(|it| to_json(&quorum, it)).collect::<Value>()
+            };
+            print_json(&json!({
+                "leader": quorum.leader.map(|leader| leader.0),
+                "epoch": quorum.leader_epoch.0,
+                "high_watermark": quorum.high_watermark.0,
+                "voters": list(&quorum.voters),
+                "observers": list(&quorum.observers),
+            }))?;
+        } else {
+            self.print_quorum(&quorum)?;
+        }
+        let is_healthy = voters::unavailable(&quorum).is_empty() && voters::lagging(&quorum).is_empty();
+        if !is_healthy {
+            eprintln!("error: a voter is away or lagging\n  {}", voters::REMEDY);
+        }
+        Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    fn print_quorum(&self, quorum: &QuorumDescription) -> std::io::Result<()> {
+        let QuorumDescription { leader, leader_epoch, high_watermark, .. } = quorum;
+        let leader = ids(leader.as_slice());
+        self.print_message(&format!(
+            "leader {leader}, epoch {leader_epoch}, high watermark {high_watermark}\n"
+        ))?;
+        let mut table = table(&["NODE", "ROLE", "STATE", "LOG END", "LAG", "LAST FETCH", "DIRECTORY"]);
+        let roles = [("voter", &quorum.voters), ("observer", &quorum.observers)];
+        for (role, replica) in roles.into_iter().flat_map(|(role, all)| all.iter().map(move |it| (role, it)))
+        {
+            let is_leader = role == "voter" && quorum.leader == Some(replica.id);
+            let row = [
+                Some(replica.id.to_string()),
+                Some(if is_leader { "leader" } else { role }.to_owned()),
+                Some(voters::state(replica).to_owned()),
+                replica.log_end_offset.map(|offset| offset.to_string()),
+                lag(quorum, replica).map(|lag| lag.to_string()),
+                replica.since_fetch.map(|since| format!("{:.1} s ago", since.as_secs_f64())),
+                replica.directory_id.map(|id| id.to_string()),
+            ];
+            table.add_row(row.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
+        }
+        align_right(&mut table, &[0, 3, 4, 5]);
+        print_table(&table)?;
+        self.print_message(&format!("\n{}", voters::fault_tolerance(quorum)))
+    }
+
+    pub(super) async fn add_voter(
+        &self,
+        options: NodeOptions,
+        address: Option<Address>,
+    ) -> anyhow::Result<ExitCode> {
+        let (node, mode) = (BrokerId(options.node), options.mode);
+        let quorum = self.admin.describe_quorum().await?;
+        ensure!(quorum.voters.iter().all(|it| it.directory_id.is_some()), voters::STATIC_QUORUM);
+        let observer = quorum.observers.iter().find(|it| it.id == node && voters::is_caught_up(it));
+        if quorum.voters.iter().any(|voter| voter.id == node) {
+            ensure!(
+                observer.is_none() || !voters::unavailable(&quorum).contains(&node),
+                "node {node} is still a voter with its previous disk\n  Run `ottla cluster quorum \
+                 remove-voter {node}` first."
+            );
+            return self.report_voter(node, "is already a voter", false, mode).await;
+        }
+        let directory_id = observer.and_then(|observer| observer.directory_id).with_context(|| {
+            format!(
+                "node {node} is not an observer that has caught up\n  Start it as a controller of this \
+                 cluster, as with `ottla serve --join`, and wait until `ottla cluster quorum` lists it as \
+                 up."
+            )
+        })?;
+        let address = match address {
+            Some(address) => address,
+            None => self.controller_address(node).await?,
+        };
+        let listener = quorum.listener_name.as_deref().context(voters::STATIC_QUORUM)?;
+        if !mode.is_dry_run {
+            self.admin.add_voter(node, directory_id, listener, &address).await.map_err(|error| {
+                anyhow!("{error}\n  Check that the leader can reach node {node} at {address}.")
+            })?;
+        }
+        self.report_voter(node, mode.select("is a voter", "would become a voter"), true, mode).await
+    }
+
+    async fn controller_address(&self, node: BrokerId) -> anyhow::Result<Address> {
+        let mut controllers = self.admin.describe_controllers().await.map_err(|error| {
+            anyhow!(
+                "cannot look up the controller listener of node {node}: {error}\n  Pass it with --address."
+            )
+        })?;
+        controllers.remove(&node).with_context(|| {
+            format!(
+                "node {node} is not a controller\n  Add `controller` to its process.roles, and restart it."
+            )
+        })
+    }
+
+    pub(super) async fn remove_voter(&self, options: NodeOptions) -> anyhow::Result<ExitCode> {
+        let (node, mode) = (BrokerId(options.node), options.mode);
+        let quorum = self.admin.describe_quorum().await?;
+        let Some(voter) = quorum.voters.iter().find(|voter| voter.id == node) else {
+            return self.report_voter(node, "is not a voter", false, mode).await;
+        };
+        voters::check_voter_removable(&quorum, node)?;
+        if voters::state(voter) != "away" {
+            let brokers = status::of_cluster(&self.admin).await?;
+            if brokers.iter().any(|broker| broker.id == node && broker.value(AUTO_JOIN) == Some(true)) {
+                bail!(
+                    "node {node} has {AUTO_JOIN}=true, and would become a voter again at once\n  Stop it, \
+                     and run this command again."
+                );
+            }
+        }
+        if let Some(directory_id) = voter.directory_id.filter(|_| !mode.is_dry_run) {
+            self.admin.remove_voter(node, directory_id).await?;
+        }
+        self.report_voter(node, mode.select("is no longer a voter", "would stop being a voter"), true, mode)
+            .await
+    }
+
+    async fn report_voter(
+        &self,
+        node: BrokerId,
+        text: &str,
+        is_changed: bool,
+        mode: Mode,
+    ) -> anyhow::Result<ExitCode> {
+        self.print_message(&format!("node {node} {text}"))?;
+        if !mode.is_dry_run {
+            self.print_message(&voters::fault_tolerance(&self.admin.describe_quorum().await?))?;
+        }
+        if self.is_json {
+            print_json(&json!({ "node": node.0, "unchanged": !is_changed }))?;
+        }
+        mode.finish();
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Returns the number of offsets by which `replica` is behind the leader.
+fn lag(quorum: &QuorumDescription, replica: &QuorumReplica) -> Option<i64> {
+    let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader)?;
+    Some(leader.log_end_offset?.0.saturating_sub(replica.log_end_offset?.0).max(0))
+}
+
+fn to_json(quorum: &QuorumDescription, replica: &QuorumReplica) -> Value {
+    let millis = |since: Duration| u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
+    json!({
+        "id": replica.id.0,
+        "directory_id": replica.directory_id.map(|id| id.to_string()),
+        "state": voters::state(replica),
+        "log_end_offset": replica.log_end_offset.map(|offset| offset.0),
+        "lag": lag(quorum, replica),
+        "since_fetch_ms": replica.since_fetch.map(millis),
+        "since_caught_up_ms": replica.since_caught_up.map(millis),
+    })
+}

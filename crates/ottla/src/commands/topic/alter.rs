@@ -1,0 +1,95 @@
+//! `ottla topic alter`: changes the configs, the partition count and the replication factor of a topic.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::{bail, ensure};
+use ottla_client::{ConfigChange, ConfigResource};
+use serde_json::json;
+
+use super::Topics;
+use crate::cli::TopicAlterOptions;
+use crate::commands::broker::status;
+use crate::commands::cluster::{ClusterAdmin, MIN_ISR};
+use crate::commands::lookup;
+use crate::commands::output::print_json;
+
+impl Topics {
+    pub(super) async fn alter(&self, options: &TopicAlterOptions) -> anyhow::Result<ExitCode> {
+        let TopicAlterOptions { topic, partitions, replication_factor, set, delete, moves } = options;
+        let set = set.iter().map(|config| ConfigChange::set(&config.key, &config.value));
+        let changes: Vec<ConfigChange> = set.chain(delete.iter().map(ConfigChange::delete)).collect();
+        ensure!(
+            !changes.is_empty() || partitions.is_some() || replication_factor.is_some(),
+            "nothing to change: use --partitions, --replication-factor, --set KEY=VALUE or --delete KEY"
+        );
+        ensure!(
+            moves.bandwidth.is_none() || replication_factor.is_some(),
+            "--bandwidth only applies to --replication-factor"
+        );
+        // Validate everything first, so that a rejection leaves nothing half changed.
+        let (resource, mode) = (ConfigResource::Topic(topic.clone()), moves.mode);
+        lookup::topic(self.admin.client(), topic).await?;
+        lookup::config_keys(self.admin.client(), &resource, delete).await?;
+        if !changes.is_empty() {
+            self.admin.validate_configs(&resource, &changes).await?;
+        }
+        if let Some(total) = *partitions {
+            self.admin.validate_partitions(topic, total).await?;
+        }
+        let mut json = json!({ "topic": topic, "configs_changed": changes.len(), "partitions": partitions });
+        // The replicas come first: new partitions get the new factor, and a higher `min.insync.replicas` does
+        // not block producers while the new replicas catch up.
+        if let Some(factor) = replication_factor.map(usize::from) {
+            self.check_min_isr(options, factor).await?;
+            let cluster = ClusterAdmin { admin: self.admin.clone(), is_json: self.is_json };
+            let outcome = cluster.set_replication_factor(topic, factor, *moves).await?;
+            (json["replication_factor"], json["reassignments"]) = (factor.into(), outcome.to_json());
+            if !outcome.is_complete() {
+                if self.is_json {
+                    print_json(&json!({ "topic": topic, "reassignments": outcome.to_json() }))?;
+                }
+                bail!("topic `{topic}` is only partly altered\n  Run the command again to resume.");
+            }
+        }
+        if !changes.is_empty() && !mode.is_dry_run {
+            self.admin.alter_configs(&resource, &changes).await?;
+        }
+        if let Some(total) = partitions.filter(|_| !mode.is_dry_run) {
+            self.admin.create_partitions(topic, total).await?;
+        }
+        if self.is_json {
+            print_json(&json)?;
+        } else {
+            writeln!(std::io::stdout(), "{} topic {topic}", mode.select("altered", "would alter"))?;
+        }
+        mode.finish();
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Checks `factor` against the `min.insync.replicas` that the topic has after the change.
+    async fn check_min_isr(&self, options: &TopicAlterOptions, factor: usize) -> anyhow::Result<()> {
+        let topic = options.topic.as_str();
+        let min_isr = if let Some(config) = options.set.iter().find(|config| config.key == MIN_ISR) {
+            config.value.trim().parse().ok()
+        } else if options.delete.iter().any(|key| key == MIN_ISR) {
+            status::of_cluster(&self.admin).await?.iter().find_map(|broker| broker.value(MIN_ISR))
+        } else {
+            let configs = self.admin.describe_configs(&ConfigResource::Topic(topic.to_owned())).await?;
+            configs.into_iter().find(|config| config.name == MIN_ISR).and_then(|it| it.value?.parse().ok())
+        };
+        let min_isr: usize = min_isr.unwrap_or(1);
+        ensure!(
+            factor >= min_isr,
+            "a replication factor of {factor} is below {MIN_ISR}={min_isr} of topic `{topic}`\n  Use at \
+             least {min_isr}, or lower both: `ottla topic alter {topic} --replication-factor {factor} --set \
+             {MIN_ISR}={factor}`"
+        );
+        if factor == min_isr && factor > 1 {
+            eprintln!(
+                "warning: with {MIN_ISR}={min_isr}, writes with acks=all fail whenever one replica is down"
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,46 @@
+//! The exit code of `ottla cluster` in states that have no offline or under-replicated partition (issue 28).
+
+use serde_json::{Value, json};
+
+use crate::admin::{Cluster, column, node};
+
+/// Waits until the problems, without the warnings, are of these `kinds`, and checks the exit code.
+async fn wait_for_problems(cluster: &Cluster, kinds: Value) {
+    let problems = |status: &Value| -> Value {
+        status["problems"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|it| it["severity"] == "problem")
+            .cloned()
+            .collect()
+    };
+    cluster.wait_for("cluster", |status| column(&problems(status), "kind") == kinds).await;
+    assert_eq!(cluster.shell.run("cluster", "").is_ok(), kinds == json!([]));
+}
+
+#[tokio::test]
+async fn status_fails_while_internal_topic_cannot_be_created_or_has_too_few_replicas() {
+    let configured = || node().set("offsets.topic.replication.factor", "2");
+    let mut cluster = Cluster::start([configured()]).await;
+    wait_for_problems(&cluster, json!(["cannot_create_topic"])).await;
+    cluster.shell.fails("cluster", "Start more brokers, or set offsets.topic.replication.factor=1");
+    cluster.add(configured()).await;
+    wait_for_problems(&cluster, json!([])).await;
+
+    cluster.run("broker alter --all --set min.insync.replicas=3");
+    wait_for_problems(&cluster, json!(["min_isr_above_replicas"])).await;
+    cluster.create("orders", "--replication-factor 1").await;
+    cluster.shell.prints("group reset billing --topic orders --to-earliest --dry-run", "", "orders").await;
+    cluster.shell.fails("cluster", "internal topics with fewer replicas than min.insync.replicas");
+    cluster.run("broker alter --all --set min.insync.replicas=1");
+    wait_for_problems(&cluster, json!([])).await;
+    cluster.prints("cluster", "warning: partitions with only one replica: 1 (orders-0)");
+
+    cluster.shell.prints("topic alter __consumer_offsets --replication-factor 1", "", "altered").await;
+    wait_for_problems(&cluster, json!(["single_replica"])).await;
+    let remedy = "topic alter __consumer_offsets --replication-factor 2";
+    cluster.shell.fails("cluster", remedy);
+    cluster.run(remedy);
+    wait_for_problems(&cluster, json!([])).await;
+}
