@@ -28,6 +28,9 @@ const POLL_WAIT: Duration = Duration::from_millis(50);
 /// Session timeout of a group member. It is below the default of `--timeout`, so that a consumer can wait for
 /// the removal of a predecessor that was killed.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum time to spend on closing a consumer whose offsets are committed. A fetch may still be in flight to
+/// a frozen broker that has lost its partitions.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time to spend on leaving a group after a failure.
 const LEAVE_AFTER_FAILURE: Duration = Duration::from_millis(500);
 
@@ -92,7 +95,8 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
         result = watchdog.idle(idle_timeout) => result.map(|()| ExitCode::SUCCESS),
         () = interrupted => Ok(ExitCode::SUCCESS),
     };
-    let _ = tokio::time::timeout(leave_timeout(options, result.is_ok()), consumer.close()).await;
+    let _ = tokio::time::timeout(leave_timeout(options, result.is_ok()).min(LEAVE_TIMEOUT), consumer.close())
+        .await;
     result
 }
 

@@ -43,6 +43,8 @@ pub fn print_notice(text: &str) {
 /// Prints the notice for the client's call `what`, whose latest attempt failed with `last`.
 pub fn print_slow_call(what: &str, last: &Error) {
     match last {
+        // The wait for an unknown topic is short, and a more precise error follows it.
+        _ if last.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
         Error::Api { what, error } => print_notice(&format!("{what}: {error}")),
         _ => print_notice(&format!("{what}: {last}")),
     }

@@ -26,6 +26,8 @@ impl Shell {
         let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
         let output = child.wait_with_output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        // The notices about slow operations depend on the machine's load.
+        let text = text.split_inclusive('\n').filter(|line| !line.starts_with("waiting: ")).collect();
         if output.status.success() { Ok(text) } else { Err(text) }
     }
 

@@ -220,7 +220,7 @@ async fn commands_report_the_parts_that_a_stopped_broker_takes_offline() {
             ("produce strict", "min.insync.replicas"),
             ("consume lost", leaderless),
             ("consume lost --follow", leaderless),
-            ("topic describe", "the offsets of lost-0 are missing"),
+            ("topic describe strict lost", "the offsets of lost-0 are missing"),
             ("group list", "some groups may be missing: 1 of 3 partitions of `__consumer_offsets`"),
             ("group list --json", "Their replicas are on broker 3"),
             ("group describe", "the offsets of lost-0 are missing"),
