@@ -209,10 +209,14 @@ class Scenario:
         release.wait_for_rollout("it stops once the failed pod is back", replaced=[first.uid, last.uid])
 
     def restart_all_with_one_volume_lost(self):
-        release, uids = self.release, self.release.uids()
+        release, uids, first = self.release, self.release.uids(), self.release.pod(0)
         release.hold(0, 1, 2)
         release.delete_volume(0)
-        for ordinal in range(3):
+        # If it crashed with the others, it could remain as the last member of an ISR. That partition would
+        # then need an unclean election.
+        release.delete_pod(0)
+        release.wait("the first pod stops, and the others crash", lambda: first.process.poll() == 0)
+        for ordinal in (1, 2):
             release.delete_pod(ordinal, is_forced=True)
         release.hold(1, 2)
         release.wait(
