@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use ottla_client::Admin;
 
-use self::status::BrokerStatus;
+use self::status::{BrokerState, BrokerStatus};
 use super::output::{align_right, bytes, print_json, print_table, table};
 use crate::cli::{BrokerArgs, BrokerCommand};
 
@@ -32,9 +32,16 @@ struct Brokers {
 impl Brokers {
     async fn list(&self) -> anyhow::Result<ExitCode> {
         let brokers = status::of_cluster(&self.admin).await?;
+        let mut exit = ExitCode::SUCCESS;
+        for broker in brokers.iter().filter(|broker| broker.state() == BrokerState::Unreachable) {
+            if let Err(error) = broker.check_running() {
+                exit = ExitCode::FAILURE;
+                super::explain::print_error(error);
+            }
+        }
         if self.is_json {
             print_json(&brokers.iter().map(BrokerStatus::to_json).collect())?;
-            return Ok(ExitCode::SUCCESS);
+            return Ok(exit);
         }
         let mut table = table(&["BROKER", "ADDRESS", "RACK", "STATE", "SIZE", "FREE"]);
         for broker in &brokers {
@@ -49,7 +56,7 @@ impl Brokers {
         }
         align_right(&mut table, &[0, 4, 5]);
         print_table(&table)?;
-        Ok(ExitCode::SUCCESS)
+        Ok(exit)
     }
 }
 

@@ -100,6 +100,8 @@ async fn mistyped_names_are_reported_with_the_nearest_name() {
             "topic alter odrers --partitions 2",
             "topic alter odrers --set retention.ms=1",
             "topic delete odrers",
+            "topic delete-records --topic odrers --all",
+            "cluster elect-leaders --topic odrers",
             "topic delete odrers --dry-run",
             "group reset billing --topic odrers --to-earliest",
             "group delete-offsets billing --topic odrers",

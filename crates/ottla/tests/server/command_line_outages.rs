@@ -198,6 +198,7 @@ async fn unreachable_advertised_address_is_named() {
         "perf consume orders",
     ];
     assert_failures(&shell, &lines.map(|line| (line, "A broker advertises broker.invalid:9092")));
+    assert_failures(&shell, &[("broker list", "make broker.invalid:9092 reachable")]);
 }
 
 #[tokio::test]
