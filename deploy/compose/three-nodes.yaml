@@ -26,6 +26,7 @@ services:
     hostname: ottla-1
     environment:
       <<: *environment
+      KAFKA_NODE_ID: 1
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://ottla-1:9092,HOST://localhost:9092
     ports: ["127.0.0.1:9092:19092", "127.0.0.1:9404:9404"]
     volumes: ["data-1:/var/lib/kafka/data"]
@@ -35,6 +36,7 @@ services:
     hostname: ottla-2
     environment:
       <<: *environment
+      KAFKA_NODE_ID: 2
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://ottla-2:9092,HOST://localhost:9192
     ports: ["127.0.0.1:9192:19092", "127.0.0.1:9405:9404"]
     volumes: ["data-2:/var/lib/kafka/data"]
@@ -44,6 +46,7 @@ services:
     hostname: ottla-3
     environment:
       <<: *environment
+      KAFKA_NODE_ID: 3
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://ottla-3:9092,HOST://localhost:9292
     ports: ["127.0.0.1:9292:19092", "127.0.0.1:9406:9404"]
     volumes: ["data-3:/var/lib/kafka/data"]

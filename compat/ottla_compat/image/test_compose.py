@@ -55,10 +55,17 @@ def restart(containers):
     return [container.wait_until_healthy() for container in [it.start() for it in containers]]
 
 
-def status(container):
-    """Returns the status of the cluster if all replicas and voters are in sync."""
-    done = container.exec("ottla", "cluster", "--json")
-    return json.loads(done.stdout) if done.returncode == 0 else None
+def healthy_status(container):
+    """Returns the status of the cluster once all replicas and voters are in sync."""
+
+    def details():
+        return container.exec("ottla", "cluster").stdout + container.logs()
+
+    def status():
+        done = container.exec("ottla", "cluster", "--json")
+        return done.returncode == 0 and json.loads(done.stdout)
+
+    return wait("the cluster is healthy", status, details)
 
 
 def assert_readable_in_container(host, bootstrap):
@@ -83,7 +90,7 @@ def test_three_nodes_serve_both_networks_and_survive_a_lost_volume(compose, host
     assert_readable_in_container(host, "ottla-3:9092")
     for port in (9404, 9405, 9406):
         client.ottla("health", f"--url=localhost:{port}", "--safe-to-stop", "--wait=60")
-    before = wait("the cluster is healthy", lambda: status(nodes[0]))
+    before = healthy_status(nodes[0])
 
     # The first seed is the one that forms a new cluster.
     assert nodes[0].stop() == 0
@@ -95,7 +102,7 @@ def test_three_nodes_serve_both_networks_and_survive_a_lost_volume(compose, host
     restart(nodes[1:])
     nodes[0].wait_until_healthy()
 
-    after = wait("the cluster is healthy again", lambda: status(nodes[0]))
+    after = healthy_status(nodes[0])
     assert after["cluster_id"] == before["cluster_id"]
     assert len(after["brokers"]) == 3
     client.assert_readable("localhost:9092")
