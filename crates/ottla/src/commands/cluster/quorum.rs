@@ -122,7 +122,7 @@ impl ClusterAdmin {
         let Some(voter) = quorum.voters.iter().find(|voter| voter.id == node) else {
             return self.report_voter(node, "is not a voter", false, mode).await;
         };
-        voters::check_voter_removable(&quorum, node)?;
+        voters::check_voter_demotable(&quorum, node)?;
         if voters::state(voter) != "away" {
             let brokers = status::of_cluster(&self.admin).await?;
             if brokers.iter().any(|broker| broker.id == node && broker.value(AUTO_JOIN) == Some(true)) {

@@ -44,6 +44,17 @@ pub fn is_fetching(quorum: &QuorumDescription, node: BrokerId) -> bool {
 /// Errors: it is the last voter, the quorum is static, or the other caught-up voters are not a majority of
 /// the current voters.
 pub fn check_voter_removable(quorum: &QuorumDescription, node: BrokerId) -> anyhow::Result<()> {
+    check_others(quorum, node, majority(quorum.voters.len()))
+}
+
+/// Like [`check_voter_removable`], for a node that is not stopped first. Then a majority of the other voters
+/// is enough, because the removal takes effect before it is committed.
+pub fn check_voter_demotable(quorum: &QuorumDescription, node: BrokerId) -> anyhow::Result<()> {
+    check_others(quorum, node, majority(quorum.voters.len().saturating_sub(1)))
+}
+
+/// Checks that the voters can change, and that `needed` of them other than `node` are caught up.
+fn check_others(quorum: &QuorumDescription, node: BrokerId, needed: usize) -> anyhow::Result<()> {
     let Some(voter) = quorum.voters.iter().find(|voter| voter.id == node) else { return Ok(()) };
     let count = quorum.voters.len();
     if count == 1 {
@@ -53,7 +64,7 @@ pub fn check_voter_removable(quorum: &QuorumDescription, node: BrokerId) -> anyh
         bail!(STATIC_QUORUM);
     }
     let others = quorum.voters.iter().filter(|voter| voter.id != node && is_caught_up(voter)).count();
-    if others < majority(count) {
+    if others < needed {
         bail!(
             "without node {node} only {others} of {count} voters would be caught up, which is no majority\n  \
              First start the voters that are away, or add one: {}.",
@@ -170,6 +181,12 @@ mod tests {
             assert_eq!(message.is_some(), rejection.is_some(), "{voters}: {message:?}");
             assert!(message.unwrap_or_default().contains(rejection.unwrap_or_default()), "{voters}");
         }
+    }
+
+    #[test]
+    fn running_voter_is_demotable_if_others_form_majority_without_it() {
+        assert!(check_voter_demotable(&quorum("1 3", ""), BrokerId(3)).is_ok());
+        assert!(check_voter_demotable(&quorum("1 2:away 3", ""), BrokerId(3)).is_err());
     }
 
     #[test]
