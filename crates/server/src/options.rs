@@ -5,7 +5,7 @@
 //! |---|---|
 //! | defaults | `configuration` |
 //! | the file of `--config` or `OTTLA_CONFIG` | `settings` |
-//! | `KAFKA_*` and `KAFKA_CFG_*`, then the variables of flags | `variables`, `confluent`, `bitnami`, `flags` |
+//! | `KAFKA_*`, then the variables of flags | `variables`, `confluent`, `bitnami`, `flags` |
 //! | flags | `flags`, `listeners` |
 //! | `--set` | `configuration` |
 //!

@@ -33,7 +33,12 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
             "configs": values.iter().map(value_json).collect::<Vec<_>>(),
         }))
     } else {
-        print_values(&values).inspect(|()| warnings.iter().for_each(|it| eprintln!("warning: {it}")))
+        let printed = print_values(&values);
+        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        match result {
+            Ok(()) => printed.and_then(|()| writeln!(std::io::stdout(), "# The configuration is valid.")),
+            Err(_) => printed,
+        }
     };
     result?;
     or_broken_pipe(printed.map(|()| ExitCode::SUCCESS).map_err(Into::into))

@@ -19,13 +19,12 @@ const CLIENT_PASSWORDS: &str = "KAFKA_CLIENT_PASSWORDS";
 const CERTIFICATE_PASSWORD: &str = "KAFKA_CERTIFICATE_PASSWORD";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 
-const VARIABLES: [&str; 12] = [
+const VARIABLES: [&str; 11] = [
     CERTIFICATE_PASSWORD,
     CLIENT_PASSWORDS,
     CLIENT_USERS,
     "KAFKA_CONTROLLER_PASSWORD",
     "KAFKA_CONTROLLER_USER",
-    "KAFKA_INITIAL_CONTROLLERS",
     "KAFKA_INTER_BROKER_PASSWORD",
     "KAFKA_INTER_BROKER_USER",
     "KAFKA_MOUNTED_CONF_DIR",
@@ -152,7 +151,11 @@ fn set_stores(environment: &Environment, settings: &mut Settings) -> anyhow::Res
     let has = |keys: [&str; 2]| settings.iter().any(|(key, _)| keys.iter().any(|end| key.ends_with(end)));
     let has_key_store = has(["ssl.keystore.location", "ssl.keystore.key"]);
     let has_trust_store = has(["ssl.truststore.location", "ssl.truststore.certificates"]);
-    if !settings.source("ssl.keystore.location").is_some_and(Source::is_default) {
+    // The image applies no defaults to a mounted file, and the secure mode has its own.
+    let is_complete = settings.iter().any(|(key, setting)| {
+        key.contains("ssl.keystore.") && !matches!(setting.source, Source::Variable(_))
+    });
+    if !is_complete {
         set_default(settings, "ssl.client.auth", "required", &DEFAULT);
     }
     let kind = environment.secret("KAFKA_TLS_TYPE")?.unwrap_or_else(|| "JKS".into()).to_uppercase();

@@ -133,9 +133,9 @@ impl Configuration {
         if self.format_id().is_none() && (self.is_kafka_configuration || !is_alone) {
             let command = self.format_command(config, quorum.as_ref().ok(), stored_id.as_deref(), is_alone);
             bail!(
-                "{} is not formatted: it has no {META_PROPERTIES}. Format it with\n  {command}\nor start with \
-                 --cluster-id ID (or CLUSTER_ID), which formats empty directories. All nodes of a cluster need \
-                 the same id",
+                "{} is not formatted: no `{META_PROPERTIES}` found. If its disk is mounted, format it \
+                 with\n  {command}\nor start with --cluster-id ID (or CLUSTER_ID), which formats empty \
+                 directories. All nodes of a cluster need the same id",
                 dir.display()
             );
         }

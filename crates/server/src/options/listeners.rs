@@ -98,8 +98,7 @@ pub(super) fn complete(
     if defaults != Defaults::Secure {
         derive_from_advertised(settings)?;
     }
-    let is_configured = settings.is_explicit(LISTENERS);
-    if !is_configured && defaults != Defaults::Kafka {
+    if !settings.is_explicit(LISTENERS) && defaults != Defaults::Kafka {
         let name = if defaults == Defaults::Secure { CLIENT_LISTENER } else { "PLAINTEXT" };
         let mut client = Entry::new(name, "localhost", DEFAULT_PORT);
         flags.default_listen.iter().for_each(|given| client.move_to(&given.value));
@@ -135,7 +134,7 @@ pub(super) fn complete(
         move_controller_listener(settings, given)?;
     }
     if defaults == Defaults::Secure {
-        complete_secure_listeners(settings, is_configured)?;
+        complete_secure_listeners(settings)?;
     }
     if let Some(given) = advertise {
         set_advertised(settings, given)?;
@@ -219,9 +218,11 @@ fn move_controller_listener(settings: &mut Settings, given: &Given<HostPort>) ->
 }
 
 /// Adds the listener for other brokers. If only the client listener is advertised, the others get its host.
-fn complete_secure_listeners(settings: &mut Settings, is_configured: bool) -> anyhow::Result<()> {
+fn complete_secure_listeners(settings: &mut Settings) -> anyhow::Result<()> {
     let mut listeners = bound(settings)?;
-    if let Some(last) = listeners.last().filter(|_| !is_configured) {
+    let is_missing = settings.get("inter.broker.listener.name") == Some(INTERNAL_LISTENER)
+        && !listeners.iter().any(|listener| listener.is_named(INTERNAL_LISTENER));
+    if let Some(last) = listeners.last().filter(|_| is_missing) {
         listeners.push(Entry::new(INTERNAL_LISTENER, &last.host, next_port(last.port, &listeners)?));
         settings.amend(LISTENERS, joined(&listeners));
     }

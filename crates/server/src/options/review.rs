@@ -91,7 +91,9 @@ pub(super) fn review(settings: &Settings, warnings: &mut Vec<Warning>) -> anyhow
             }
             warnings.push(Warning::new(NO_EFFECT, key, source, why_unknown(key, suggestion)));
         } else if let Some(listener) = listener_of(key).filter(|it| !names.contains(&it.to_lowercase())) {
-            if key.ends_with(".ssl.client.auth") && value.trim() != "none" {
+            // A file may prepare a listener that is added dynamically.
+            let is_variable = matches!(source, Source::Variable(_));
+            if is_variable && key.ends_with(".ssl.client.auth") && value.trim() != "none" {
                 bail!("{source}: {key} requests client certificates, but no listener is named {listener}");
             }
             warnings.push(Warning::new(NO_EFFECT, key, source, format!("no listener is named {listener}")));

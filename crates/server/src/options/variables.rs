@@ -57,7 +57,7 @@ pub(super) fn apply(
 fn is_config(name: &str, value: &str) -> bool {
     name.strip_prefix(PREFIX).is_some_and(|rest| {
         let is_convention = |name: &str| {
-            ["KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"].contains(&name)
+            ["KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "KAFKA_INITIAL_CONTROLLERS"].contains(&name)
                 || confluent::is_variable(name)
                 || bitnami::is_variable(name)
         };
@@ -118,6 +118,6 @@ fn misspelled_flag(name: &str, value: &str) -> Option<Warning> {
     let of_key = [&key[..], &key["ottla.".len()..]].into_iter().find(|key| broker_def(key).is_some());
     let of_flag = flags::VARIABLES.into_iter().find(|known| strsim::damerau_levenshtein(name, known) == 1);
     let intended = of_key.map(|key| variable_of(PREFIX, key)).or(of_flag.map(str::to_owned))?;
-    let reason = review::why_unknown(&key, Some(intended));
+    let reason = format!("the variable is unknown; did you mean {intended}?");
     Some(Warning::new(NO_EFFECT, &key, &Source::Variable(name.to_owned()), reason))
 }
