@@ -19,10 +19,10 @@ async fn configs_without_effect_produce_warnings() {
     let protocols =
         "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
     let mut server =
-        Server::new(1).set("listener.security.protocol.map", protocols).set("num.io.threads", "8");
+        Server::new(1).set("listener.security.protocol.map", protocols).set("log.preallocate", "true");
     server.start().await;
     assert!(
-        server.output().lines().any(|line| line.contains("no effect") && line.contains("num.io.threads"))
+        server.output().lines().any(|line| line.contains("no effect") && line.contains("log.preallocate"))
     );
 }
 

@@ -57,7 +57,14 @@ impl Server {
         let mut words =
             self.launcher.iter().map(String::as_str).chain([env!("CARGO_BIN_EXE_ottla"), "serve"]);
         let output = File::create(self.path("output")).unwrap();
-        let process = Command::new(words.next().unwrap())
+        let mut command = Command::new(words.next().unwrap());
+        // The developer's own variables must not configure the node.
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name != "OTTLA_LOG") {
+            if ["KAFKA_", "OTTLA_", "CLUSTER_ID"].iter().any(|it| name.to_string_lossy().starts_with(it)) {
+                command.env_remove(name);
+            }
+        }
+        let process = command
             .args(words)
             .args(&self.arguments)
             .envs(self.environment.iter().cloned())

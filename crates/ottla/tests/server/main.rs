@@ -13,6 +13,7 @@ mod command_line;
 mod command_line_outages;
 mod command_line_profiles;
 mod config;
+mod config_layers;
 mod connections;
 mod cost;
 mod dynamic_listeners;
