@@ -65,7 +65,7 @@ def test_health_checks_and_topic_setup_of_compose_files_work(host):
         f"{create} --replication-factor 1 --config retention.ms=1000 && {create}": "",
         f"/opt/kafka/bin/kafka-topics.sh {server} --list | grep -x orders": "orders",
         f"/opt/bitnami/kafka/bin/kafka-topics.sh {server} --topic orders --describe": "retention.ms",
-        f"kafka-broker-api-versions --bootstrap-server={BOOTSTRAP}": "9092",
+        f"kafka-broker-api-versions --bootstrap-server={BOOTSTRAP}": "responds",
         f"kafka-metadata-quorum.sh {server} describe --status": "1",
         f"kafka-cluster cluster-id {server}": f"Cluster ID: {DEFAULT_CLUSTER_ID}\n",
         "nc -z localhost 9092": "",
