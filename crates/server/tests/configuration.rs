@@ -194,7 +194,7 @@ fn every_spelling_of_a_listener_and_a_mechanism_resolves() {
 #[test]
 fn empty_variable_is_unset_unless_empty_has_a_meaning() {
     check(
-        "num.partitions=2\nKAFKA_NUM_PARTITIONS=\nKAFKA_NO_KEY=\nKAFKA_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM=",
+        "num.partitions=2\nKAFKA_NUM_PARTITIONS=\nKAFKA_X=\nKAFKA_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM=",
         "num.partitions=2\nssl.endpoint.identification.algorithm= #",
     );
 }
