@@ -238,7 +238,7 @@ async fn group_consumer_and_producer_survive_the_failover_of_a_frozen_coordinato
     let coordinator = nodes[0].client().await.group_coordinator("g").await.unwrap().0;
     let (other, third) = (coordinator % 3 + 1, (coordinator + 1) % 3 + 1);
     let node = |id: i32| &nodes[usize::try_from(id - 1).unwrap()];
-    let assignment = format!("{other}:{third},{coordinator}:{other}:{third}");
+    let assignment = format!("{other}:{third},{coordinator}:{other}");
     shell
         .run(&format!("topic create t --replica-assignment {assignment} -c min.insync.replicas=1"), "")
         .unwrap();
