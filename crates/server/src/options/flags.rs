@@ -113,14 +113,15 @@ impl Flags {
     }
 }
 
-/// Parses the seeds of `--join`. A secure seed is named by its inter-broker listener, which is two ports after
-/// its client listener.
+/// Parses the seeds of `--join`. A secure seed is named by its inter-broker listener, which is two ports
+/// after its client listener.
 fn seeds(Given { value, source }: Given<String>, is_secure: bool) -> anyhow::Result<Vec<Address>> {
     let default_port = BootstrapList::DEFAULT_PORT + if is_secure { 2 } else { 0 };
     let list = BootstrapList::parse(&value, default_port).with_context(|| format!("invalid {source}"))?;
     ensure!(
         is_secure || !list.requires_tls,
-        "invalid {source}: a prefix such as SSL:// does not configure TLS; add --join-file, or remove the prefix"
+        "invalid {source}: a prefix such as SSL:// does not configure TLS; add --join-file, or remove the \
+         prefix"
     );
     Ok(list.addresses)
 }
