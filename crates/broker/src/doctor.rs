@@ -2,11 +2,13 @@
 //! the next startup.
 //!
 //! The diagnosis changes nothing: all writes that a startup would make go to an [`OverlayDisk`]. A repairable
-//! finding carries a [`Repair`], which the caller may run.
+//! finding carries a [`Repair`], which the caller may run. [`examine`] needs no configuration;
+//! [`Diagnosis::check_startup`] adds a dry run of the startup with one.
 
 mod directory;
 mod finding;
 mod replica;
+mod startup;
 #[cfg(test)]
 mod tests;
 
@@ -78,6 +80,8 @@ pub struct Diagnosis {
     pub topic_count: Option<usize>,
     /// The findings, in the order of discovery.
     pub findings: Vec<Finding>,
+    /// The image at the end of the metadata log, if that is readable.
+    image: Option<MetadataImage>,
 }
 
 impl Diagnosis {
@@ -85,6 +89,12 @@ impl Diagnosis {
     #[must_use]
     pub fn has_problems(&self) -> bool {
         self.findings.iter().any(|finding| finding.severity == Severity::Problem)
+    }
+
+    /// Returns `true` if any finding prevents the broker from starting.
+    #[must_use]
+    pub fn prevents_start(&self) -> bool {
+        self.findings.iter().any(Finding::prevents_start)
     }
 }
 
@@ -106,7 +116,8 @@ pub fn examine(
         let report = check.run(&mut diagnosis.findings, progress);
         diagnosis.directories.extend(report);
     }
-    directory::check_agreement(&diagnosis.directories, &mut diagnosis.findings);
+    directory::check_formatted(&**disk, &diagnosis.directories, &mut diagnosis.findings);
+    diagnosis.image = image;
     diagnosis
 }
 
@@ -125,8 +136,8 @@ fn read_metadata(
             Some(image)
         }
         Err(error) => {
-            let at_start = "the broker does not start";
-            diagnosis.findings.push(Finding::problem(&dir, error.to_string()).with_start(at_start));
+            let finding = Finding::problem(&dir, error.to_string()).preventing_start();
+            diagnosis.findings.push(finding.with_remedy(startup::RESTORE_METADATA));
             None
         }
     }

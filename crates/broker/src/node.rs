@@ -35,6 +35,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::random::Random;
 use ottla_protocol::time::{Monotonic, Now};
@@ -74,6 +75,7 @@ mod controller;
 mod event_log;
 pub mod format;
 pub mod forward;
+mod initial_topics;
 mod job;
 pub mod lifecycle;
 mod messages;
@@ -85,12 +87,12 @@ mod tests;
 mod warnings;
 
 pub use boot::{AutoFormat, BootError, Booted, NodeSetup, recover_interrupted_moves};
-pub(crate) use boot::{repair_topic_id, stray_reason};
+pub(crate) use boot::{dry_run, repair_topic_id, stray_reason};
 pub use event_log::CLUSTER_EVENT_TARGET;
 pub use job::{NodeJob, NodeJobDone};
 pub use lifecycle::registration::{JoiningNode, claim};
 pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput};
-pub(crate) use metadata_log::{StoredMetadata, read_stored};
+pub(crate) use metadata_log::{OpenMetadataLogError, StoredMetadata, read_stored};
 
 /// Stage of the node between startup and shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,6 +177,8 @@ pub struct Node {
     kraft_version: KRaftLevel,
     /// [`NodeSetup::release_version`], until it has been compared with the cluster's feature levels.
     unchecked_release_version: Option<MetadataVersion>,
+    /// See [`Self::set_initial_topics`]. Empty once they are created.
+    initial_topics: Vec<CreatableTopic>,
     /// The time of the last input.
     now: Now,
     /// Number of jobs in progress.
@@ -234,6 +238,7 @@ impl Node {
             log_levels: Arc::default(),
             kraft_version: KRaftLevel::default(),
             unchecked_release_version: parts.release_version,
+            initial_topics: Vec::new(),
             now,
             jobs: 0,
             effects: VecDeque::new(),
@@ -722,12 +727,13 @@ impl Node {
             // those first.
             self.heartbeat(DesiredBrokerState::Fenced);
         }
-        let appended = self.heartbeat(DesiredBrokerState::Unfenced);
-        let end_offset = match appended {
-            Some((response, end_offset)) if !response.is_fenced && response.error_code == 0 => end_offset,
+        match self.heartbeat(DesiredBrokerState::Unfenced) {
+            Some((response, _)) if !response.is_fenced && response.error_code == 0 => {}
             Some((response, _)) => return Err(NodeFailure::Fenced(response.error_code.into())),
             None => return Err(NodeFailure::Fenced(ErrorCode::UNKNOWN_SERVER_ERROR)),
-        };
+        }
+        self.create_initial_topics()?;
+        let end_offset = self.control().metadata_log.next_offset();
         self.respond_after_commit(DelayedResponse::ready(end_offset));
         Ok(())
     }

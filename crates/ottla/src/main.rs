@@ -14,6 +14,7 @@ mod commands;
 use std::process::ExitCode;
 
 use clap::Parser;
+use ottla_server::Environment;
 use ottla_server::logging::{self, LogFormat};
 
 use cli::{Cli, Command, ServeOptions};
@@ -33,7 +34,7 @@ fn main() -> ExitCode {
 }
 
 fn serve(options: ServeOptions) -> anyhow::Result<ExitCode> {
-    let environment = ottla_server::Environment::of_process();
+    let environment = if options.ephemeral { Environment::default() } else { Environment::of_process() };
     let format = match options.log_format(&environment)? {
         cli::LogFormat::Text => LogFormat::Text,
         cli::LogFormat::Json => LogFormat::Json,

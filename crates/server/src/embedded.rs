@@ -15,7 +15,7 @@ use crate::runtime::supervisor::{DefaultHttp, Supervisor};
 /// It installs no signal handlers and prints nothing; log events go to the program's `tracing` subscriber.
 /// Like [`run`](crate::run), it raises the process's soft limit of open files, and sizes its memory and
 /// descriptor budgets as if it were alone in the process. It has an HTTP listener only if the options
-/// configure one.
+/// configure one, or if it is ephemeral.
 ///
 /// ```no_run
 /// use ottla_server::{EmbeddedBroker, Options};
@@ -39,6 +39,22 @@ pub struct EmbeddedBroker {
 }
 
 impl EmbeddedBroker {
+    /// Starts a broker for a test, like `ottla serve --ephemeral`, and blocks for a few milliseconds until it
+    /// is ready. It has free ports and a temporary directory, which is removed on drop. `topics` are written
+    /// as `NAME:PARTITIONS`. The caller may be inside a tokio runtime.
+    ///
+    /// ```
+    /// let broker = ottla_server::EmbeddedBroker::ephemeral(&["orders:3"])?;
+    /// println!("bootstrap.servers={}", broker.address());
+    /// # anyhow::Ok(())
+    /// ```
+    ///
+    /// Errors: a topic is invalid, or the temporary directory cannot be created.
+    pub fn ephemeral(topics: &[&str]) -> anyhow::Result<Self> {
+        let topics = topics.iter().map(|&topic| topic.to_owned()).collect();
+        Self::start(Options { ephemeral: true, topics, ..Options::default() })
+    }
+
     /// Starts a broker, and blocks until it is ready to serve clients.
     ///
     /// Nodes that wait for each other, such as the seeds of a new cluster, must be started from separate
@@ -74,8 +90,8 @@ impl EmbeddedBroker {
         self.address
     }
 
-    /// Returns the bound address of the console, the metrics and the health probes, or `None` if neither
-    /// [`Options::http_listen`] nor `ottla.http.listener` is set.
+    /// Returns the bound address of the console, the metrics and the health probes, or `None` if the broker
+    /// has no HTTP listener.
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http_address

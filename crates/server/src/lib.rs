@@ -19,7 +19,9 @@
 //! The modules depend on each other in one direction: `runtime` → `inter_broker` → `network` → `security`.
 //! `runtime` also starts `http` → `monitor`, which reads the other threads through `runtime`'s channels.
 
+mod doctor;
 mod embedded;
+mod ephemeral;
 mod http;
 mod inter_broker;
 pub mod logging;
@@ -33,6 +35,7 @@ mod security;
 mod seed;
 mod service_manager;
 
+pub use doctor::diagnose_directories;
 pub use embedded::EmbeddedBroker;
 pub use http::metrics::reference::metrics_reference;
 pub use options::{Configuration, EffectiveValue, Environment, InitialController, Options, Source, Warning};

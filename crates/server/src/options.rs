@@ -88,6 +88,14 @@ pub struct Options {
     pub release_version: Option<String>,
     /// Additional configs, as `key=value`.
     pub set: Vec<String>,
+    /// Whether the node is a broker for tests: it uses free ports and a temporary directory, never syncs, and
+    /// ignores `environment`. It excludes `config`, `data_dir`, `join` and the secure mode.
+    pub ephemeral: bool,
+    /// The topics that an ephemeral broker creates before it is ready, as `NAME:PARTITIONS` or `NAME`.
+    pub topics: Vec<String>,
+    /// The file to which [`run`](crate::run) writes the first listener's `HOST:PORT` when the node is ready.
+    /// With `-`, that line replaces the `console` and `ready` lines on standard output.
+    pub address_file: Option<PathBuf>,
     /// The environment variables to read. It is empty by default, so that an embedded broker does not depend
     /// on the variables of its process.
     pub environment: Environment,

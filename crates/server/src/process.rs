@@ -1,15 +1,23 @@
 //! A broker that owns its process: it handles signals, prints the `ready` line and notifies systemd.
 
+mod signals;
+
+use std::fs::File;
 use std::io::Write;
+use std::path::Path;
 
+use anyhow::Context;
 use ottla_security::kerberos::EnvironmentError;
-use tokio::signal::unix::{SignalKind, signal};
 
+use self::signals::StopSignals;
 use crate::options::Options;
 use crate::runtime::supervisor::{DefaultHttp, Ready, Supervisor};
 use crate::service_manager;
 
-/// Runs a broker on the calling thread until SIGTERM or SIGINT has shut it down.
+const STANDARD_OUTPUT: &str = "-";
+
+/// Runs a broker on the calling thread until SIGTERM or SIGINT has shut it down. An ephemeral broker also
+/// stops on SIGHUP.
 ///
 /// Prints `console URL` to standard output if there is an HTTP listener, and then
 /// `ready NAME://ADDRESS,.. after N ms` when the broker starts to accept clients, followed by the variable
@@ -19,7 +27,14 @@ use crate::service_manager;
 /// Errors: the broker cannot start, or has failed. The caller should then exit the process, because some of
 /// the broker's threads may still be running.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    service_manager::enable();
+    let mut address_file = options.address_file.as_deref().map(open_address_file).transpose()?;
+    let prints_only_address = options.address_file.as_deref().is_some_and(|path| path == STANDARD_OUTPUT);
+    // Other nodes keep the default actions during their start, which may wait for seeds indefinitely.
+    let early_signals = options.ephemeral.then(StopSignals::install_for_ephemeral).transpose()?;
+    // An ephemeral broker would inherit the socket of the service that runs the tests.
+    if !options.ephemeral {
+        service_manager::enable();
+    }
     let supervisor = Supervisor::start(options, DefaultHttp::Enabled);
     if let Err(error) = &supervisor
         && let Some(EnvironmentError::Missing(missing)) = error.downcast_ref()
@@ -30,21 +45,35 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     if let Some(instructions) = supervisor.instructions() {
         std::io::stdout().write_all(instructions.as_bytes())?;
     }
-    if let Some(http) = supervisor.http() {
+    if let Some(http) = supervisor.http().filter(|_| !prints_only_address) {
         std::io::stdout().write_all(format!("console {}\n", http.url()).as_bytes())?;
     }
-    let (mut terminate, mut interrupt) = {
-        let _context = supervisor.enter_runtime();
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
-    };
-    let stop_requested = async || {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
+    let mut signals = match early_signals {
+        Some(signals) => signals,
+        None => {
+            let _context = supervisor.enter_runtime();
+            StopSignals::install()?
         }
     };
-    supervisor
-        .run(stop_requested, |ready| print_ready_line(&ready, options.environment.get("OTTLA_READY_MESSAGE")))
+    let message = options.environment.get("OTTLA_READY_MESSAGE").filter(|_| !options.ephemeral);
+    let on_ready = |ready: Ready| {
+        // Closing the file ends the input of a reader if it is a pipe.
+        if let (Some(mut file), Some((_, address))) = (address_file.take(), ready.listeners.first()) {
+            file.write_all(format!("{address}\n").as_bytes())?;
+        }
+        if prints_only_address { Ok(()) } else { print_ready_line(&ready, message) }
+    };
+    supervisor.run(async || signals.next().await, on_ready)
+}
+
+/// Empties the file, so that a script cannot read the address of an earlier run.
+fn open_address_file(path: &Path) -> anyhow::Result<Box<dyn Write>> {
+    if path == STANDARD_OUTPUT {
+        return Ok(Box::new(std::io::stdout()));
+    }
+    let file =
+        File::create(path).with_context(|| format!("cannot write --address-file {}", path.display()))?;
+    Ok(Box::new(file))
 }
 
 /// Prints the `ready` line, which scripts wait for.

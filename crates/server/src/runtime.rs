@@ -3,7 +3,7 @@
 pub(crate) mod clock;
 mod descriptors;
 mod job_pools;
-mod limits;
+pub(crate) mod limits;
 mod monitor_thread;
 pub(crate) mod mounts;
 mod node_thread;

@@ -134,6 +134,14 @@ impl SecureMode {
         Ok(self.authority()?.is_none() || self.dir.join(NODE_FILE).exists())
     }
 
+    /// Returns `true` if the start uses the stored certificate, because the CA's key has been moved away.
+    /// Nothing is written.
+    ///
+    /// Errors: the join file is corrupt, or belongs to another cluster.
+    pub(crate) fn keeps_certificate(&self) -> anyhow::Result<bool> {
+        Ok(self.authority()?.is_none())
+    }
+
     /// Creates or loads the CA, and issues a certificate for the names that `config` advertises. This happens
     /// at every start, so that the certificate follows address changes and does not expire.
     ///

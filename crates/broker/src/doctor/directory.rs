@@ -11,15 +11,14 @@ use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
 use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::layout::{
-    CLUSTER_METADATA_DIR, LOCK, META_PROPERTIES, PARTITION_METADATA, RECOVERY_POINT_CHECKPOINT,
-    ReplicaDirKind, ReplicaDirName,
+    LOCK, META_PROPERTIES, PARTITION_METADATA, RECOVERY_POINT_CHECKPOINT, ReplicaDirKind, ReplicaDirName,
 };
 use ottla_storage::log::ScanDepth;
-use ottla_storage::log_dir::{Checkpoints, LogDir, MetaProperties};
-use ottla_storage::meta_properties::check_agreement as check_properties;
+use ottla_storage::log_dir::{Checkpoints, LogDir, LogDirError};
 
 use super::finding::{Finding, Repair};
 use super::replica::ReplicaCheck;
+use super::startup::{CHECK_DISK, log_dir_remedy};
 use super::{DirectoryReport, ReplicaReport};
 use crate::node::{repair_topic_id, stray_reason};
 
@@ -40,10 +39,14 @@ impl DirectoryCheck<'_> {
         progress: &mut dyn FnMut(&Path),
     ) -> Option<DirectoryReport> {
         let unreadable = |error: &dyn std::fmt::Display| {
-            Finding::problem(self.path, error.to_string()).with_start("the directory cannot be used")
+            Finding::problem(self.path, error.to_string())
+                .with_start("the directory cannot be used")
+                .with_remedy(CHECK_DISK)
         };
         if let Err(error) = self.disk.list(self.path) {
-            findings.push(unreadable(&error));
+            let missing =
+                || Finding::problem(self.path, "the directory does not exist").with_remedy(CHECK_DISK);
+            findings.push(if error.is_not_found() { missing() } else { unreadable(&error) });
             return None;
         }
         // Writes that a startup would make go to memory.
@@ -51,7 +54,7 @@ impl DirectoryCheck<'_> {
         let dir = match LogDir::open(overlay, self.path) {
             Ok(dir) => dir,
             Err(error) => {
-                findings.push(unreadable(&error));
+                findings.push(unreadable(&error).with_remedy(log_dir_remedy(&error)));
                 return None;
             }
         };
@@ -78,20 +81,20 @@ impl DirectoryCheck<'_> {
             replicas: Vec::new(),
             space: dir.space().ok().map(|space| (space.total, space.usable)),
         };
-        if properties.is_none() {
-            let path = self.path.join(META_PROPERTIES);
-            findings.push(if replicas.dirs.is_empty() {
-                Finding::note(&path, "the directory is not formatted")
-                    .with_start("without a configuration file, a new cluster is created here")
-            } else {
-                Finding::problem(&path, "the file is missing, but the directory holds partitions")
-                    .with_start("the broker does not start, because the cluster and node ids are unknown")
-            });
+        if report.is_in_use {
+            findings.push(
+                Finding::problem(self.path, LogDirError::Locked(self.path.to_path_buf()).to_string())
+                    .preventing_start()
+                    .with_remedy(
+                        "stop that broker first, or check the running cluster with `ottla diagnose`",
+                    ),
+            );
         }
-        for path in &replicas.unknown {
+        for path in replicas.unknown.iter().filter(|_| properties.is_some()) {
             findings.push(
                 Finding::problem(path, "the directory name is not a partition name")
-                    .with_start("Ottla ignores it; Apache Kafka fails to start"),
+                    .with_start("Ottla ignores it; Apache Kafka fails to start")
+                    .with_remedy("move it out of the data directory"),
             );
         }
         let checkpoints = dir.checkpoints()?;
@@ -206,22 +209,28 @@ impl DirectoryCheck<'_> {
     }
 }
 
-/// Checks that all directories belong to the same cluster and node.
-pub(super) fn check_agreement(directories: &[DirectoryReport], findings: &mut Vec<Finding>) {
-    let properties: Vec<_> = directories
-        .iter()
-        .filter_map(|directory| {
-            let properties = MetaProperties {
-                version: 1,
-                cluster_id: Some(directory.cluster_id.clone()?),
-                node_id: directory.node_id,
-                directory_id: directory.directory_id,
-            };
-            Some((&*directory.path, properties))
-        })
-        .collect();
-    if let Err(error) = check_properties(properties.iter().map(|(path, properties)| (*path, properties))) {
-        let path = directories.first().map_or(Path::new(CLUSTER_METADATA_DIR), |directory| &directory.path);
-        findings.push(Finding::problem(path, error.to_string()).with_start("the broker does not start"));
+/// Reports the directories without `meta.properties` and without logs. Beside a formatted directory, such a
+/// one may be a new disk. Otherwise the path is probably wrong.
+pub(super) fn check_formatted(disk: &dyn Disk, directories: &[DirectoryReport], findings: &mut Vec<Finding>) {
+    let has_formatted = directories.iter().any(|directory| directory.node_id.is_some());
+    let is_formatted = |dir: &Path| disk.exists(&dir.join(META_PROPERTIES)).unwrap_or(false);
+    for DirectoryReport { path, has_metadata_log, replicas, .. } in directories {
+        if *has_metadata_log || !replicas.is_empty() || is_formatted(path) {
+            continue;
+        }
+        if has_formatted {
+            findings.push(Finding::note(path, "the directory is not formatted"));
+            continue;
+        }
+        let children = disk.list(path).unwrap_or_default().into_iter().map(|entry| path.join(entry.name));
+        let nearby = children.chain(path.parent().map(Path::to_path_buf)).filter(|dir| is_formatted(dir));
+        let nearby: Vec<_> = nearby.map(|dir| dir.display().to_string()).collect();
+        let remedy = if nearby.is_empty() {
+            "pass the directory of `ottla serve --data-dir`, or those of log.dirs".to_owned()
+        } else {
+            format!("pass a data directory instead: {}", nearby.join(", "))
+        };
+        let description = format!("this is not a data directory: it has no {META_PROPERTIES}");
+        findings.push(Finding::problem(path, description).with_remedy(remedy));
     }
 }

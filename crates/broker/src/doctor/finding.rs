@@ -8,6 +8,8 @@ use ottla_storage::io::Disk;
 use ottla_storage::log::CorruptRange;
 use ottla_storage::repair::{remove_corrupt_ranges, set_aside};
 
+const DOES_NOT_START: &str = "the broker does not start";
+
 /// Severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
@@ -30,28 +32,55 @@ pub struct Finding {
     pub description: String,
     /// The action that the next startup takes.
     pub at_start: Option<String>,
+    /// The action that the operator can take: a sentence in lower case, without a full stop.
+    pub remedy: Option<String>,
     /// The repair that the doctor offers.
     pub repair: Option<Repair>,
 }
 
 impl Finding {
-    pub(super) fn note(path: &Path, description: impl Into<String>) -> Self {
+    /// Creates a finding with [`Severity::Note`].
+    #[must_use]
+    pub fn note(path: &Path, description: impl Into<String>) -> Self {
         Self {
             severity: Severity::Note,
             path: path.to_path_buf(),
             position: None,
             description: description.into(),
             at_start: None,
+            remedy: None,
             repair: None,
         }
     }
 
-    pub(super) fn problem(path: &Path, description: impl Into<String>) -> Self {
+    /// Creates a finding with [`Severity::Problem`].
+    #[must_use]
+    pub fn problem(path: &Path, description: impl Into<String>) -> Self {
         Self { severity: Severity::Problem, ..Self::note(path, description) }
     }
 
-    pub(super) fn with_start(self, at_start: impl Into<String>) -> Self {
+    /// Sets [`Self::at_start`].
+    #[must_use]
+    pub fn with_start(self, at_start: impl Into<String>) -> Self {
         Self { at_start: Some(at_start.into()), ..self }
+    }
+
+    /// Marks the finding as a reason for which the broker does not start.
+    #[must_use]
+    pub fn preventing_start(self) -> Self {
+        self.with_start(DOES_NOT_START)
+    }
+
+    /// Returns `true` if the broker does not start because of this finding.
+    #[must_use]
+    pub fn prevents_start(&self) -> bool {
+        self.at_start.as_deref() == Some(DOES_NOT_START)
+    }
+
+    /// Sets [`Self::remedy`].
+    #[must_use]
+    pub fn with_remedy(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: Some(remedy.into()), ..self }
     }
 
     pub(super) fn with_repair(self, repair: Repair) -> Self {

@@ -18,6 +18,7 @@ use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
 use super::ReplicaReport;
 use super::finding::{Finding, Repair};
+use super::startup::UNTIER;
 
 /// The check of one replica.
 pub(super) struct ReplicaCheck<'a> {
@@ -48,7 +49,8 @@ impl ReplicaCheck<'_> {
                     self.path,
                     "the topic uses tiered storage, which Ottla does not support yet",
                 )
-                .with_start("the broker does not start"),
+                .preventing_start()
+                .with_remedy(UNTIER),
             );
         } else {
             self.add_findings(&found, findings);

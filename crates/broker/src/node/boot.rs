@@ -8,6 +8,7 @@
 //! sync it, and nothing is committed before they finish.
 
 mod directories;
+mod dry_run;
 mod error;
 mod identity;
 mod interrupted_moves;
@@ -43,6 +44,7 @@ use crate::message::BootedLogDir;
 pub(crate) use self::directories::stray_reason;
 pub(super) use self::directories::{Directories, Inventory};
 pub(super) use self::directories::{inventory_or_offline, take_inventory};
+pub(crate) use self::dry_run::dry_run;
 pub use self::error::BootError;
 pub(crate) use self::identity::repair_topic_id;
 pub use self::interrupted_moves::recover_interrupted_moves;

@@ -140,6 +140,14 @@ pub enum NodeFailure {
     /// The broker could not be unfenced.
     #[error("failed to unfence this broker: {0}")]
     Fenced(ErrorCode),
+    /// The controller has rejected one of the [initial topics](super::Node::set_initial_topics).
+    #[error("cannot create topic `{name}`: {reason}")]
+    InitialTopic {
+        /// Name of the topic.
+        name: String,
+        /// The controller's error message.
+        reason: String,
+    },
 }
 
 impl From<MetadataReadError> for NodeFailure {

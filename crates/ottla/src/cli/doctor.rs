@@ -9,16 +9,32 @@ use super::{Mode, OutputOptions};
 /// Options of `ottla doctor`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
+Checks the records, and runs the startup of `ottla serve` with all writes kept in memory. Run it as the
+broker's user. It reads the same environment variables as `ottla serve`.
+
 Nothing is changed without --repair or --remove-strays. Exits with 1 if a problem is found.
 
 Examples:
   ottla doctor /var/lib/ottla
+  ottla doctor --config server.properties
   ottla doctor --repair /var/lib/ottla
   ottla doctor --quick --json /disk1/kafka-logs /disk2/kafka-logs")]
 pub struct DoctorOptions {
-    /// The log directories of one broker
-    #[arg(default_value = "ottla-data", value_name = "DIR", value_hint = ValueHint::DirPath)]
+    /// All directories of one node [default: those of the configuration, or ./ottla-data]
+    #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub paths: Vec<PathBuf>,
+    /// The server.properties file with which the node runs
+    #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub config: Option<PathBuf>,
+    /// The ID with which the node runs [default: that of the configuration, or of the directories]
+    #[arg(long, value_name = "N")]
+    pub node_id: Option<i32>,
+    /// The cluster to which the directories must belong
+    #[arg(long, value_name = "ID")]
+    pub cluster_id: Option<String>,
+    /// A config with which the node runs; repeatable
+    #[arg(long = "set", short = 's', value_name = "KEY=VALUE")]
+    pub set: Vec<String>,
     /// Check only the data that a broker reads at startup, not every record
     #[arg(long)]
     pub quick: bool,

@@ -20,7 +20,8 @@ Examples:
   ottla serve --listen 0.0.0.0:9092 --advertise kafka.example.com
   ottla serve --secure --listen node-1:9092
   ottla serve --secure --listen node-2:9092 --join node-1:9094 --join-file ottla-join.pem
-  ottla serve --config server.properties")]
+  ottla serve --config server.properties
+  ottla serve --ephemeral --topic orders:3")]
 pub struct ServeOptions {
     /// Directory for the partition logs and the metadata log [default: ./ottla-data]
     #[arg(long, short = 'd', value_name = "DIR", value_hint = ValueHint::DirPath)]
@@ -67,6 +68,17 @@ pub struct ServeOptions {
     /// Set a config, such as log.retention.hours=48; repeatable
     #[arg(long = "set", short = 's', value_name = "KEY=VALUE")]
     pub set: Vec<String>,
+    /// Run a broker for tests: free ports, a temporary directory that is removed on exit, no syncs and no
+    /// rebalance delay. KAFKA_* variables and those of these options are ignored
+    #[arg(long)]
+    pub ephemeral: bool,
+    /// With --ephemeral: create this topic before the broker is ready; repeatable
+    #[arg(long = "topic", value_name = "NAME[:PARTITIONS]")]
+    pub topics: Vec<String>,
+    /// Write HOST:PORT to this file when the node is ready; - prints it instead of the console and ready
+    /// lines
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub address_file: Option<PathBuf>,
     /// Lowest level of the lines on standard error; overrides the default level of OTTLA_LOG [default: info]
     #[arg(long, value_name = "LEVEL", ignore_case = true)]
     #[arg(value_parser = ["error", "warn", "info", "debug", "trace"])]
@@ -93,6 +105,9 @@ impl ServeOptions {
             join_file: self.join_file,
             release_version: self.release_version,
             set: self.set,
+            ephemeral: self.ephemeral,
+            topics: self.topics,
+            address_file: self.address_file,
             environment: Environment::of_process(),
         }
     }

@@ -5,12 +5,10 @@ use std::io::{IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
-use ottla_broker::doctor::{Diagnosis, DirectoryReport, Finding, Severity, examine};
-use ottla_client::Timestamp;
-use ottla_protocol::time::Now;
+use ottla_broker::doctor::{Diagnosis, DirectoryReport, Finding, Severity};
+use ottla_server::{Environment, Options, diagnose_directories};
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::io::{Disk, DiskLock};
 use ottla_storage::layout::LOCK;
@@ -23,7 +21,7 @@ use crate::cli::DoctorOptions;
 /// Runs `ottla doctor`. The exit code is 0 if no problem remains.
 pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
     let disk: Arc<dyn Disk> = PosixDisk::shared();
-    let mut diagnosis = diagnose(&disk, options);
+    let mut diagnosis = diagnose(options);
     let mut repaired = Vec::new();
     // The report of a dry run is that of a check, which states what each option would do.
     if (options.repair || options.remove_strays) && !options.mode.is_dry_run {
@@ -38,7 +36,7 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
             }
         }
         if !repaired.is_empty() {
-            diagnosis = diagnose(&disk, options);
+            diagnosis = diagnose(options);
         }
     }
     if options.output.json {
@@ -50,9 +48,15 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
     Ok(if diagnosis.has_problems() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-fn diagnose(disk: &Arc<dyn Disk>, options: &DoctorOptions) -> Diagnosis {
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let now = Now { wall: Timestamp(i64::try_from(wall).unwrap_or(i64::MAX)), ..Now::default() };
+fn diagnose(options: &DoctorOptions) -> Diagnosis {
+    let node = Options {
+        config: options.config.clone(),
+        node_id: options.node_id,
+        cluster_id: options.cluster_id.clone(),
+        set: options.set.clone(),
+        environment: Environment::of_process(),
+        ..Options::default()
+    };
     let thoroughness = if options.quick { ScanDepth::Quick } else { ScanDepth::Thorough };
     let mut errors = std::io::stderr();
     let shows_progress = errors.is_terminal() && !options.output.json;
@@ -62,7 +66,7 @@ fn diagnose(disk: &Arc<dyn Disk>, options: &DoctorOptions) -> Diagnosis {
             let _ = write!(errors, "\r\x1b[Kreading {}", path.display());
         }
     };
-    let diagnosis = examine(disk, &options.paths, thoroughness, now, &mut progress);
+    let diagnosis = diagnose_directories(&node, &options.paths, thoroughness, &mut progress);
     if shows_progress {
         eprint!("\r\x1b[K");
     }
@@ -146,6 +150,9 @@ fn format_finding(finding: &Finding) -> String {
     if let Some(start) = &finding.at_start {
         let _ = write!(text, "\n  At the next startup: {start}.");
     }
+    if let Some(remedy) = &finding.remedy {
+        let _ = write!(text, "\n  Remedy: {remedy}.");
+    }
     if let Some(repair) = &finding.repair {
         let option = if repair.loses_records() { "--remove-strays" } else { "--repair" };
         let _ = write!(text, "\n  {option} would {repair}.");
@@ -160,6 +167,9 @@ fn summarize(diagnosis: &Diagnosis) -> String {
     match (problems, notes) {
         (0, 0) => "\nNo problems found.\n".to_owned(),
         (0, notes) => format!("\nNo problems found; {} above.\n", pluralize(notes, "note")),
+        (problems, _) if diagnosis.prevents_start() => {
+            format!("\n{} found. The broker would not start.\n", pluralize(problems, "problem"))
+        }
         (problems, _) => format!("\n{} found.\n", pluralize(problems, "problem")),
     }
 }
@@ -170,6 +180,10 @@ fn pluralize(count: usize, what: &str) -> String {
 
 fn capitalized(text: &str) -> String {
     let mut letters = text.chars();
+    // A path or a config key keeps its case.
+    if text.split(' ').next().is_some_and(|word| !word.chars().all(char::is_alphabetic)) {
+        return text.to_owned();
+    }
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
@@ -201,12 +215,14 @@ fn to_json(diagnosis: &Diagnosis, repaired: &[String]) -> serde_json::Value {
             "position": finding.position,
             "what": finding.description,
             "at_start": finding.at_start,
+            "remedy": finding.remedy,
             "repair": finding.repair.as_ref().map(ToString::to_string),
         })
     };
     json!({
         "directories": diagnosis.directories.iter().map(directory).collect::<Vec<_>>(),
         "topics": diagnosis.topic_count,
+        "starts": !diagnosis.prevents_start(),
         "findings": diagnosis.findings.iter().map(finding).collect::<Vec<_>>(),
         "repaired": repaired,
     })

@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use ottla_broker::config::{BrokerConfig, ConfigLayers, StaticConfig};
 use ottla_broker::node::format::MetadataVersion;
 use ottla_client::Address;
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::scram::ScramMechanism;
 use ottla_security::jaas;
 
@@ -18,6 +19,7 @@ use super::listeners::{self, Defaults};
 use super::review::{self, Warning};
 use super::settings::{Settings, Source};
 use super::{Environment, Options, confluent, discovery, providers, variables};
+use crate::ephemeral::{self, TemporaryDirectory};
 use crate::secure_mode::{SecureMode, SecureOptions};
 
 /// The defaults of a partial configuration: a combined broker and controller, whose default replication
@@ -32,6 +34,7 @@ const ZERO_CONFIGURATION: [(&str, &str); 8] = [
     ("share.coordinator.state.topic.min.isr", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
 ];
+const EPHEMERAL: Source = Source::Default("default of --ephemeral");
 const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
 
 /// The static configuration of a node with the source of each value, and the options that are not keys.
@@ -49,6 +52,8 @@ pub struct Configuration {
     pub(crate) seeds: Option<Vec<Address>>,
     pub(crate) secure_mode: Option<SecureMode>,
     pub(crate) release_version: Option<MetadataVersion>,
+    /// The topics of an ephemeral broker.
+    pub(crate) topics: Vec<CreatableTopic>,
     /// The `-D` properties of `KAFKA_OPTS`.
     pub(crate) jvm_properties: BTreeMap<String, String>,
 }
@@ -59,6 +64,8 @@ impl Configuration {
     /// Errors: a file cannot be read or parsed, a placeholder cannot be resolved, a value is invalid or
     /// unsupported, or the options contradict each other.
     pub fn load(options: &Options) -> anyhow::Result<Self> {
+        let (options, topics) = ephemeral::complete(options)?;
+        let options = &*options;
         let (environment, flags) = (&options.environment, Flags::parse(options)?);
         let mut warnings = Vec::new();
         let (mut settings, is_kafka_configuration) = merge(options, &flags, &mut warnings)?;
@@ -108,6 +115,7 @@ impl Configuration {
             seeds: flags.seeds,
             secure_mode,
             release_version: flags.release_version,
+            topics,
             jvm_properties,
         })
     }
@@ -153,6 +161,13 @@ impl Configuration {
         }
     }
 
+    /// Creates the directory of an ephemeral broker, and sets `log.dirs` to it.
+    pub(crate) fn create_temporary_directory(&mut self) -> anyhow::Result<TemporaryDirectory> {
+        let directory = TemporaryDirectory::create()?;
+        self.settings.set("log.dirs", directory.data_dir().to_string_lossy(), &EPHEMERAL);
+        Ok(directory)
+    }
+
     pub(crate) fn is_node_id_set(&self) -> bool {
         self.settings.is_explicit("node.id") || self.settings.is_explicit("broker.id")
     }
@@ -188,6 +203,10 @@ fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyho
         }
     }
     discovery::set_data_dir(&options.environment, &mut settings)?;
+    if options.ephemeral {
+        ephemeral::DEFAULTS.into_iter().for_each(|(key, value)| settings.set(key, value, &EPHEMERAL));
+        settings.set("log.dirs", TemporaryDirectory::placeholder().to_string_lossy(), &EPHEMERAL);
+    }
     Ok((settings, is_kafka_configuration))
 }
 

@@ -1,7 +1,7 @@
 //! The broker's threads for blocking work, shared by all shards and the control plane.
 //!
 //! Each log directory has its own pools, so that a disk that hangs cannot occupy the threads of another one.
-//! Threads start on demand and end when they have been idle for a minute.
+//! Threads start on demand and end when they have been idle for a minute, or when the pools are closed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -25,6 +25,8 @@ const GENERAL_THREADS_MAX: usize = 8;
 /// which pauses the shards too. With fewer, one long job would delay all others.
 const GENERAL_THREADS_PER_CPU: usize = 2;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum wait for the remaining jobs of one pool when it is closed. Their disk may hang.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Work = Box<dyn FnOnce() + Send>;
 
@@ -90,6 +92,12 @@ impl JobPools {
         JobAges { log_dirs, metadata: self.metadata.tick() }
     }
 
+    /// Ends all threads, so that an embedded broker leaves none behind.
+    pub(crate) fn close(&self) {
+        let of_dirs = self.dirs.iter().flat_map(|dir| [&dir.sync, &dir.read, &dir.bulk]);
+        of_dirs.chain([&self.metadata, &self.general]).for_each(|pool| pool.close());
+    }
+
     /// Returns the innermost log directory that contains `path`. One log directory may be mounted inside
     /// another.
     fn dir_of(&self, path: &Path) -> Option<&DirPools> {
@@ -104,6 +112,7 @@ pub(crate) struct Pool {
     threads_max: usize,
     state: Mutex<State>,
     has_work: Condvar,
+    thread_ended: Condvar,
 }
 
 #[derive(Default)]
@@ -112,6 +121,7 @@ struct State {
     threads: usize,
     /// Threads that are not running a job.
     idle: usize,
+    is_closed: bool,
     ticks: u64,
     /// Number of running jobs, by the tick at which they started.
     running: BTreeMap<u64, usize>,
@@ -119,7 +129,8 @@ struct State {
 
 impl Pool {
     fn new(name: &'static str, threads_max: usize) -> Arc<Self> {
-        Arc::new(Self { name, threads_max, state: Mutex::default(), has_work: Condvar::new() })
+        let (has_work, thread_ended) = (Condvar::new(), Condvar::new());
+        Arc::new(Self { name, threads_max, state: Mutex::default(), has_work, thread_ended })
     }
 
     /// Queues work. Panics if the pool has no thread and the system cannot start one.
@@ -142,11 +153,13 @@ impl Pool {
     fn serve(&self) {
         let mut state = self.lock();
         loop {
-            let waited = self.has_work.wait_timeout_while(state, IDLE_TIMEOUT, |it| it.queue.is_empty());
+            let is_idle = |state: &mut State| state.queue.is_empty() && !state.is_closed;
+            let waited = self.has_work.wait_timeout_while(state, IDLE_TIMEOUT, is_idle);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
             state.idle -= 1;
             let Some(work) = state.queue.pop_front() else {
                 state.threads -= 1;
+                self.thread_ended.notify_all();
                 return;
             };
             let started = state.ticks;
@@ -161,6 +174,13 @@ impl Pool {
             state.idle += 1;
             *state.running.entry(started).or_default() -= 1;
         }
+    }
+
+    fn close(&self) {
+        let mut state = self.lock();
+        state.is_closed = true;
+        self.has_work.notify_all();
+        drop(self.thread_ended.wait_timeout_while(state, CLOSE_TIMEOUT, |state| state.threads > 0));
     }
 
     /// Ages the running jobs by one, and returns the age of the oldest.

@@ -22,6 +22,7 @@ use super::monitor_thread::MonitorThread;
 use super::node_thread::NodeEvent;
 use super::threads::{self, Inboxes, Resources, Threads};
 use super::watchdog;
+use crate::ephemeral::{TemporaryDirectory, UnsyncedDisk};
 use crate::http::{HttpEndpoint, HttpListener};
 use crate::inter_broker::join;
 use crate::inter_broker::peers::{Peers, ResponseHandler};
@@ -63,6 +64,8 @@ pub(crate) struct Supervisor {
     clock: Clock,
     instructions: Option<String>,
     http: Option<HttpEndpoint>,
+    /// The directory of an ephemeral broker. It is the last field, so that it is removed last.
+    _directory: Option<TemporaryDirectory>,
 }
 
 impl Supervisor {
@@ -70,8 +73,10 @@ impl Supervisor {
     /// and starts its threads.
     pub(crate) fn start(options: &Options, default_http: DefaultHttp) -> anyhow::Result<Self> {
         let clock = Clock::start();
-        let disk: Arc<dyn Disk> = Arc::new(PosixDisk);
-        let configuration = Configuration::load(options)?;
+        let disk: Arc<dyn Disk> =
+            if options.ephemeral { Arc::new(UnsyncedDisk(PosixDisk)) } else { Arc::new(PosixDisk) };
+        let mut configuration = Configuration::load(options)?;
+        let directory = options.ephemeral.then(|| configuration.create_temporary_directory()).transpose()?;
         configuration.log_warnings();
         let Configuration { seeds, secure_mode, release_version, .. } = &configuration;
         let mut static_config = configuration.static_config();
@@ -122,7 +127,10 @@ impl Supervisor {
             auto_format,
             release_version: *release_version,
         };
-        let booted = Node::boot(Arc::clone(&disk), &setup, clock.now(), random_seed()?)?;
+        let mut booted = Node::boot(Arc::clone(&disk), &setup, clock.now(), random_seed()?)?;
+        if options.ephemeral {
+            booted.node.set_initial_topics(configuration.topics.clone(), &config);
+        }
         log_start(&config, &booted.cluster_id, &listeners, shard_count);
         limits.log();
         if let Some(level) = logging::default_level() {
@@ -139,7 +147,7 @@ impl Supervisor {
             Threads::start(booted, disk, static_config, config, clock, shard_count, resources, security)?;
         http.iter().for_each(HttpEndpoint::warn_if_closed_or_exposed);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { runtime, threads, inboxes, listeners, clock, instructions, http })
+        Ok(Self { runtime, threads, inboxes, listeners, clock, instructions, http, _directory: directory })
     }
 
     /// Returns the HTTP listener, if there is one.

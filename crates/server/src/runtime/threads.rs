@@ -298,6 +298,7 @@ impl Threads {
                 bail!("a broker thread panicked; the next start recovers the logs");
             }
         }
+        self.pools.close();
         Ok(())
     }
 }

@@ -1,0 +1,148 @@
+//! The diagnosis of `ottla doctor`: the contents of a node's directories, and a dry run of its startup with
+//! its configuration. Nothing is written, and no listener is bound.
+
+mod permissions;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
+use ottla_broker::doctor::{Diagnosis, Finding, examine};
+use ottla_broker::node::NodeSetup;
+use ottla_storage::io::overlay::OverlayDisk;
+use ottla_storage::io::posix::PosixDisk;
+use ottla_storage::log::ScanDepth;
+
+use crate::options::{Configuration, Options};
+use crate::runtime::clock::Clock;
+use crate::runtime::limits::ProcessLimits;
+use crate::security::NodeSecurity;
+
+const CHECK_OPTIONS: &str =
+    "pass the options with which the node runs; `ottla config check` shows their effect";
+
+/// Examines the directories of the node that `options` describe. `progress` receives the path of each replica
+/// before it is read.
+///
+/// `paths`, unless empty, replace `log.dirs`. The node id and the metadata directory are taken from the
+/// directories if the options do not determine them.
+pub fn diagnose_directories(
+    options: &Options,
+    paths: &[PathBuf],
+    depth: ScanDepth,
+    progress: &mut dyn FnMut(&Path),
+) -> Diagnosis {
+    let mut options = options.clone();
+    if !paths.is_empty() {
+        let paths: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
+        options.data_dir = Some(paths.join(",").into());
+    }
+    let loaded = Configuration::load(&options).and_then(|it| Ok((it.resolve()?, it)));
+    let dirs = loaded.as_ref().map_or_else(|_| paths.to_vec(), |(config, _)| directories(config));
+    let mut diagnosis = examine(&PosixDisk::shared(), &dirs, depth, Clock::start().now(), progress);
+    let checked = loaded.and_then(|(config, configuration)| {
+        let static_config = infer_identity(&configuration, &config, !paths.is_empty(), &mut diagnosis);
+        check_startup(&configuration, static_config, &mut diagnosis)
+    });
+    if let Err(error) = checked {
+        let path = dirs.first().or(options.config.as_ref()).map_or(Path::new("."), PathBuf::as_path);
+        diagnosis.findings.push(rejection(path, &error, CHECK_OPTIONS));
+    }
+    diagnosis
+}
+
+/// Returns `log.dirs` and `metadata.log.dir` without duplicates.
+fn directories(config: &BrokerConfig) -> Vec<PathBuf> {
+    let mut dirs = Vec::new();
+    for dir in config.node.log_dirs.iter().chain([&config.node.metadata_log_dir]).map(PathBuf::from) {
+        if !dirs.contains(&dir) {
+            dirs.push(dir);
+        }
+    }
+    dirs
+}
+
+/// Returns the static configuration, completed from the directories.
+fn infer_identity(
+    configuration: &Configuration,
+    config: &BrokerConfig,
+    has_paths: bool,
+    diagnosis: &mut Diagnosis,
+) -> StaticConfig {
+    let mut static_config = configuration.static_config();
+    for key in ["log.dirs", "log.dir", "metadata.log.dir"] {
+        if let Some(list) = static_config.get(key) {
+            static_config.set(key, list.split(',').map(with_existing_ancestor).collect::<Vec<_>>().join(","));
+        }
+    }
+    let with_metadata = diagnosis.directories.iter().find(|dir| dir.has_metadata_log);
+    if let Some(dir) = with_metadata.filter(|_| has_paths && static_config.get("metadata.log.dir").is_none())
+    {
+        static_config.set("metadata.log.dir", dir.path.to_string_lossy());
+    }
+    let mut formatted = with_metadata.into_iter().chain(&diagnosis.directories);
+    if let Some((dir, id)) = formatted.find_map(|dir| Some((&dir.path, dir.node_id?)))
+        && id != config.node.id
+        && !configuration.is_node_id_set()
+    {
+        static_config.set("node.id", id.to_string());
+        diagnosis.findings.push(
+            Finding::note(dir, format!("the directory belongs to node {id}"))
+                .with_start(format!("the broker starts only with --join, --node-id {id} or node.id={id}")),
+        );
+    }
+    static_config
+}
+
+/// Prefixes a missing relative path with `./`. Otherwise the overlay would create its empty ancestor, which
+/// hides every other relative path.
+fn with_existing_ancestor(dir: &str) -> String {
+    let path = Path::new(dir.trim());
+    if path.exists() { dir.to_owned() } else { Path::new(".").join(path).display().to_string() }
+}
+
+/// Runs the steps of `Supervisor::start` that depend on the directories.
+fn check_startup(
+    configuration: &Configuration,
+    static_config: StaticConfig,
+    diagnosis: &mut Diagnosis,
+) -> anyhow::Result<()> {
+    let static_config = Arc::new(static_config);
+    let layers = ConfigLayers::of_static(Arc::clone(&static_config));
+    let config = BrokerConfig::resolve(&layers)?;
+    let metadata_dir = Path::new(&config.node.metadata_log_dir);
+    for dir in directories(&config).iter().filter(|dir| dir.is_dir()) {
+        diagnosis.findings.extend(permissions::check(dir, dir == metadata_dir));
+    }
+    if metadata_dir.is_file() {
+        // An overlay would put a directory in its place.
+        diagnosis.findings = diagnosis.findings.drain(..).map(Finding::preventing_start).collect();
+        return Ok(());
+    }
+    configuration.check_directories(&config)?;
+    if let Some(mode) = &configuration.secure_mode {
+        let load = || NodeSecurity::new(&config, &layers, &configuration.jvm_properties).map(drop);
+        if let Err(error) = mode.keeps_certificate().and_then(|keeps| if keeps { load() } else { Ok(()) }) {
+            let remedy = "copy ottla-join.pem from another node of the cluster or from a backup; the next \
+                          start then writes the other ottla-*.pem files";
+            diagnosis.findings.push(rejection(metadata_dir, &error, remedy));
+        }
+    }
+    let (overlay, now) = (OverlayDisk::new(PosixDisk::shared()).shared(), Clock::start().now());
+    let is_controller = |listener: &Listener| config.node.controller_listener_names.contains(&listener.name);
+    let setup = NodeSetup {
+        static_config,
+        advertised_listeners: config.node.advertised_listeners.clone(),
+        controller_listeners: config.node.listeners.iter().filter(|it| is_controller(it)).cloned().collect(),
+        shard_count: config.node.roles.broker.into(),
+        process_memory: ProcessLimits::read().memory,
+        auto_format: configuration.prepare_directories(&overlay, &config, None, now.wall)?,
+        release_version: configuration.release_version,
+    };
+    diagnosis.check_startup(&overlay, &setup, metadata_dir, now);
+    Ok(())
+}
+
+fn rejection(path: &Path, error: &anyhow::Error, remedy: &str) -> Finding {
+    Finding::problem(path, format!("{error:#}")).preventing_start().with_remedy(remedy)
+}
