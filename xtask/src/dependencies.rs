@@ -46,6 +46,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("ottla-sim", &["ottla-protocol", "ottla-storage", "ottla-broker"]),
     ("event-sourcing", &["ottla-client"]),
+    ("testing-example", &[]),
 ];
 
 /// Development tools, which may depend on any crate.

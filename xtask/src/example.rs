@@ -1,6 +1,7 @@
 //! `cargo xtask example`: builds and runs one of the programs in `examples/` against a broker.
 //!
 //! Every example takes `--bootstrap-server`, checks its own result, and exits with 0 only if that is correct.
+//! The exception is `testing`, whose tests start their own brokers.
 
 use std::io::{BufRead, BufReader};
 use std::path::{self, Path, PathBuf};
@@ -21,6 +22,8 @@ enum Language {
     Python,
     /// The workspace's package `NAME`.
     Rust,
+    /// Tests in the subdirectories `python`, `java` and `rust`.
+    Tests,
 }
 
 /// One directory of `examples/`.
@@ -59,6 +62,7 @@ const EXAMPLES: &[Example] = &[
     example("spark", Language::Java, "Structured Streaming to Parquet and back to a topic, across a kill"),
     example("storm", Language::Java, "a topology with KafkaSpout and KafkaBolt"),
     example("flink", Language::Java, "an exactly-once source and sink"),
+    example("testing", Language::Tests, "pytest, JUnit and Rust tests, each with a broker of its own"),
 ];
 
 /// The oldest Java release that Kafka 4's tools and the engines support.
@@ -100,7 +104,13 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     })?;
     let started = Instant::now();
     println!("Building {name}; the first build also downloads its libraries");
-    let mut command = build(example)?;
+    let dir = crate::root().join("examples").join(name);
+    let mut command = match example.language {
+        Language::Java => build_java(name, &dir)?,
+        Language::Python => build_python(name, &dir)?,
+        Language::Rust => build_rust(name, &dir)?,
+        Language::Tests => return run_tests(&dir, options),
+    };
 
     let output_dir = optimized::target_dir().join("example-output").join(name);
     if output_dir.exists() {
@@ -127,39 +137,73 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Builds an example, and returns the command that starts it.
-fn build(example: &Example) -> anyhow::Result<Command> {
-    let dir = crate::root().join("examples").join(example.name);
-    match example.language {
-        Language::Java => {
-            let java = find_java()?;
-            // Maven prints terminal escape codes even when quiet, so its output is shown only on failure.
-            let output = Command::new("mvn")
-                .args(["--quiet", "--batch-mode", "-Dstyle.color=never", "package"])
-                .current_dir(&dir)
-                .output()
-                .ok()
-                .context("Maven is missing: install it, on Debian or Ubuntu with `apt-get install maven`")?;
-            let log = [output.stdout, output.stderr].concat();
-            let log = String::from_utf8_lossy(&log);
-            ensure!(output.status.success(), "cannot build {}:\n{}", dir.display(), log.trim_end());
-            let mut command = Command::new(java);
-            command.arg("-jar").arg(dir.join(format!("target/{}.jar", example.name)));
-            Ok(command)
-        }
-        Language::Python => {
-            let bin = python::install(&format!("example-{}", example.name), &dir.join("requirements.txt"))?;
-            let mut command = Command::new(bin.join("python"));
-            command.arg("-u").arg(dir.join("main.py"));
-            Ok(command)
-        }
-        Language::Rust => {
-            let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-            let status = Command::new(cargo).args(["build", "--quiet"]).current_dir(&dir).status()?;
-            ensure!(status.success(), "cannot build {}", dir.display());
-            Ok(Command::new(optimized::target_dir().join("debug").join(example.name)))
-        }
+/// Builds a Java example, and returns the command that starts it.
+fn build_java(name: &str, dir: &Path) -> anyhow::Result<Command> {
+    let mut command = Command::new(find_java()?);
+    maven(Command::new("mvn").arg("package"), dir)?;
+    command.arg("-jar").arg(dir.join(format!("target/{name}.jar")));
+    Ok(command)
+}
+
+fn build_python(name: &str, dir: &Path) -> anyhow::Result<Command> {
+    let bin = python::install(&format!("example-{name}"), &dir.join("requirements.txt"))?;
+    let mut command = Command::new(bin.join("python"));
+    command.arg("-u").arg(dir.join("main.py"));
+    Ok(command)
+}
+
+fn build_rust(name: &str, dir: &Path) -> anyhow::Result<Command> {
+    let status = cargo().args(["build", "--quiet"]).current_dir(dir).status()?;
+    ensure!(status.success(), "cannot build {}", dir.display());
+    Ok(Command::new(optimized::target_dir().join("debug").join(name)))
+}
+
+/// Runs the tests of [`Language::Tests`].
+fn run_tests(dir: &Path, options: &Options) -> anyhow::Result<()> {
+    ensure!(
+        options.bootstrap_server.is_none() && options.arguments.is_empty(),
+        "these tests start their own brokers, and take no arguments"
+    );
+    let binary = broker_binary(options.binary.as_deref())?;
+    let bin = python::install("example-testing", &dir.join("python/requirements.txt"))?;
+    let mut pytest = Command::new(bin.join("pytest"));
+    pytest.args(["--quiet", "-p", "no:cacheprovider"]).env("OTTLA_BIN", &binary);
+    ensure!(pytest.current_dir(dir.join("python")).status()?.success(), "the pytest example failed");
+    find_java()?;
+    maven(Command::new("mvn").arg("test").env("OTTLA_BIN", &binary), &dir.join("java"))?;
+    let status = cargo().args(["test", "--quiet"]).current_dir(dir.join("rust")).status()?;
+    ensure!(status.success(), "the Rust example failed");
+    println!("The pytest, JUnit and Rust examples passed");
+    Ok(())
+}
+
+/// Runs a Maven command in `dir`. Maven prints terminal escape codes even when quiet, so its output is shown
+/// only on failure.
+fn maven(command: &mut Command, dir: &Path) -> anyhow::Result<()> {
+    let output = command
+        .args(["--quiet", "--batch-mode", "-Dstyle.color=never"])
+        .current_dir(dir)
+        .output()
+        .ok()
+        .context("Maven is missing: install it, on Debian or Ubuntu with `apt-get install maven`")?;
+    let log = [output.stdout, output.stderr].concat();
+    let log = String::from_utf8_lossy(&log);
+    ensure!(output.status.success(), "Maven failed in {}:\n{}", dir.display(), log.trim_end());
+    Ok(())
+}
+
+fn cargo() -> Command {
+    Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+}
+
+/// Returns the absolute path of `binary`, or by default builds the release binary.
+fn broker_binary(binary: Option<&Path>) -> anyhow::Result<PathBuf> {
+    if let Some(path) = binary {
+        return path::absolute(path).context("invalid --binary");
     }
+    println!("Building the broker; the first build takes some minutes");
+    optimized::build_release()?;
+    Ok(optimized::target_dir().join("release/ottla"))
 }
 
 /// Returns the `java` program of the JDK that Maven uses. Errors: there is none, or it is too old.
@@ -189,14 +233,7 @@ struct Broker {
 impl Broker {
     /// Starts a broker on a free port, with its log in `output_dir`. Returns its address too.
     fn start(example: &Example, binary: Option<&Path>, output_dir: &Path) -> anyhow::Result<(String, Self)> {
-        let binary = match binary {
-            Some(path) => path::absolute(path).context("invalid --binary")?,
-            None => {
-                println!("Building the broker; the first build takes some minutes");
-                optimized::build_release()?;
-                optimized::target_dir().join("release/ottla")
-            }
-        };
+        let binary = broker_binary(binary)?;
         let (data_dir, log) = (tempfile::tempdir_in(output_dir)?, output_dir.join("broker.log"));
         let process = Command::new(&binary)
             .args(["serve", "--listen", "127.0.0.1:0", "--data-dir"])
@@ -247,9 +284,9 @@ mod tests {
         let mut dirs: Vec<String> = dirs.map(|entry| entry.file_name().into_string().unwrap()).collect();
         dirs.sort_unstable();
         assert_eq!(dirs, names);
-        let readme = fs::read_to_string(crate::root().join("README.md")).unwrap();
+        let readme = fs::read_to_string(crate::root().join("examples/README.md")).unwrap();
         for name in names {
-            assert!(readme.contains(&format!("(examples/{name})")), "README.md does not link to {name}");
+            assert!(readme.contains(&format!("]({name})")), "examples/README.md does not link to {name}");
             let line = format!("cargo xtask example {name}");
             let mut commands = crate::full::SUITES.iter().flat_map(|suite| suite.commands);
             assert!(commands.any(|command| *command == line), "no full suite runs {name}");

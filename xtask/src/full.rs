@@ -151,6 +151,11 @@ pub const SUITES: &[Suite] = &[
         ],
     ),
     long(
+        "first-programs",
+        "the guide's programs in four languages, and the tests with pytest, JUnit and Rust",
+        &["pytest compat/ottla_compat/first_programs -m full", "cargo xtask example testing"],
+    ),
+    long(
         "engines",
         "the examples with Hadoop, Spark, Storm and Flink",
         &[

@@ -1,0 +1,1 @@
+"""The programs of docs/guide/first-programs.md."""
