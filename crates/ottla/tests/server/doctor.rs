@@ -233,7 +233,7 @@ async fn doctor_and_serve_agree_on_locks_and_configurations() {
     for (arguments, expected) in [
         (["--node-id", "2"], "belongs to node 1"),
         (["--cluster-id", "MkU3OEVBNTcwNTJENDM2Qg"], "MkU3OEVBNTcwNTJENDM2Qg"),
-        (["--config", &file], "has no meta.properties"),
+        (["--config", &file], "b is not formatted"),
     ] {
         check_doctor(&server, &arguments, expected, false);
         server.arguments.extend(arguments.map(String::from));
