@@ -231,17 +231,31 @@ fn unknown_key_warns_with_suggestion_in_spelling_of_its_source() {
 }
 
 #[test]
-fn request_for_protection_is_never_dropped() {
+fn security_setting_that_kafka_would_ignore_produces_warning() {
+    for (input, warning) in [
+        ("KAFKA_AUTHORISER_CLASS_NAME=a", "KAFKA_AUTHORISER_CLASS_NAME: the key is unknown; did you mean"),
+        (
+            "KAFKA_CLIENT_USERS=a\nKAFKA_CLIENT_PASSWORDS=b",
+            "KAFKA_CLIENT_USERS: no listener requires a login",
+        ),
+        ("KAFKA_SSL_KEYSTORE_FILENAME=a", "KAFKA_SSL_KEYSTORE_FILENAME: no listener uses TLS"),
+    ] {
+        check(input, &format!("warning: environment variable has no effect: {warning}"));
+    }
+    let start = "warning: configuration key has no effect";
+    check("ssl.client.auht=required", &format!("{start}: ssl.client.auht (DIR/file:1): the key is unknown"));
+    check(
+        "KAFKA_TLS_TYPO_CLIENT_AUTH=required",
+        &format!("{start}: KAFKA_TLS_TYPO_CLIENT_AUTH: no listener"),
+    );
+}
+
+#[test]
+fn security_setting_that_cannot_be_honored_is_rejected() {
     for (input, error) in [
-        ("KAFKA_AUTHORISER_CLASS_NAME=a", "KAFKA_AUTHORISER_CLASS_NAME matches no key"),
-        ("KAFKA_LISTENER_NAME_SSL_SSL_CLIENT_AUHT=required\nlisteners=SSL://:1", "KAFKA_LISTENER_NAME_SSL"),
-        ("ssl.client.auht=required", "DIR/file:1: ssl.client.auht is unknown"),
-        ("KAFKA_TLS_TYPO_CLIENT_AUTH=required", "KAFKA_TLS_TYPO_CLIENT_AUTH: listener.name.typo"),
         ("KAFKA_AUTHORIZER_CLASS_NAME=a.B", "KAFKA_AUTHORIZER_CLASS_NAME: authorizer.class.name is not"),
-        ("KAFKA_CLIENT_USERS=a\nKAFKA_CLIENT_PASSWORDS=b", "KAFKA_CLIENT_USERS requests logins"),
         ("KAFKA_CLIENT_USERS=a,b\nKAFKA_CLIENT_PASSWORDS=b", "KAFKA_CLIENT_PASSWORDS must have one"),
         ("KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:1", "listener SASL_PLAINTEXT uses SASL, and Ottla has no"),
-        ("KAFKA_SSL_KEYSTORE_FILENAME=a", "KAFKA_SSL_KEYSTORE_FILENAME requests TLS"),
         ("KAFKA_SSL_KEY_PASSWORD_FILE=DIR/none", "cannot read DIR/none (KAFKA_SSL_KEY_PASSWORD_FILE)"),
         ("ALLOW_PLAINTEXT_LISTENER=no", "ALLOW_PLAINTEXT_LISTENER forbids"),
         ("OTTLA_SECURE=on", "OTTLA_SECURE must be"),

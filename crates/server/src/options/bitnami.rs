@@ -10,7 +10,9 @@ use ottla_protocol::scram::ScramMechanism;
 use ottla_security::jaas::{PLAIN_MODULE, SCRAM_MODULE};
 
 use super::environment::parse_boolean;
+use super::review::Warning;
 use super::settings::{Settings, Source};
+use super::variables::NO_EFFECT;
 use super::{Environment, listeners};
 
 const DEFAULT: Source = Source::Default("default of Bitnami's image");
@@ -62,11 +64,12 @@ pub(super) fn mounted_jaas_file(environment: &Environment) -> Option<PathBuf> {
 /// Sets the keys that the image derives from its own variables. The listeners must be complete. Returns the
 /// SCRAM users of a new cluster.
 ///
-/// Errors: a secret is missing or unreadable, or a variable requests protection that no listener has.
+/// Errors: a secret is missing or unreadable, or `ALLOW_PLAINTEXT_LISTENER` forbids a listener.
 pub(super) fn apply(
     environment: &Environment,
     settings: &mut Settings,
     has_jaas_file: bool,
+    warnings: &mut Vec<Warning>,
 ) -> anyhow::Result<Vec<(ScramMechanism, User)>> {
     let protocols = listeners::protocols(settings);
     if environment.get("ALLOW_PLAINTEXT_LISTENER").and_then(parse_boolean) == Some(false)
@@ -87,11 +90,11 @@ pub(super) fn apply(
     }
     let listeners: Vec<_> = protocols.into_iter().filter(|it| is_sasl(&it.1)).map(|it| it.0).collect();
     let users = Users::read(environment)?;
-    ensure!(
-        users.clients.is_empty() || !listeners.is_empty() || !settings.has_role("broker"),
-        "{CLIENT_USERS} requests logins, but no listener uses SASL: map a listener to SASL_PLAINTEXT or \
-         SASL_SSL in KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP, or remove the variable"
-    );
+    if !users.clients.is_empty() && listeners.is_empty() && settings.has_role("broker") {
+        let reason = "no listener requires a login; map one to SASL_PLAINTEXT or SASL_SSL in \
+                      KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP";
+        warnings.push(Warning::new(NO_EFFECT, "", &variable(CLIENT_USERS), reason));
+    }
     if !listeners.is_empty() || !users.clients.is_empty() {
         set_default(settings, MECHANISMS, "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512", &DEFAULT);
     }

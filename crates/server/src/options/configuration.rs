@@ -96,9 +96,9 @@ impl Configuration {
         listeners::complete(&mut settings, &flags, defaults, &mut warnings)?;
 
         let jvm_properties = jvm_properties(environment)?;
-        confluent::apply(environment, &mut settings)?;
+        confluent::apply(environment, &mut settings, &mut warnings)?;
         let has_jaas_file = jvm_properties.contains_key(JAAS_FILE_PROPERTY);
-        let scram_users = bitnami::apply(environment, &mut settings, has_jaas_file)?;
+        let scram_users = bitnami::apply(environment, &mut settings, has_jaas_file, &mut warnings)?;
         review::review(&settings, &mut warnings)?;
 
         let default_cluster_id = flags::variable(environment, "OTTLA_DEFAULT_CLUSTER_ID");

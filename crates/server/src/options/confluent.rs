@@ -4,9 +4,11 @@
 
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 
+use super::review::Warning;
 use super::settings::{Settings, Source};
+use super::variables::NO_EFFECT;
 use super::{Environment, listeners};
 
 const SECRETS_DIR: &str = "/etc/kafka/secrets";
@@ -28,15 +30,19 @@ pub(super) fn is_variable(name: &str) -> bool {
 
 /// Sets the locations and passwords of the stores. The listeners must be complete.
 ///
-/// Errors: a password file is unreadable, or a broker has a key store but no TLS listener.
-pub(super) fn apply(environment: &Environment, settings: &mut Settings) -> anyhow::Result<()> {
+/// Errors: a password file is unreadable.
+pub(super) fn apply(
+    environment: &Environment,
+    settings: &mut Settings,
+    warnings: &mut Vec<Warning>,
+) -> anyhow::Result<()> {
     if !listeners::protocols(settings).iter().any(|(_, protocol)| protocol.ends_with("SSL")) {
         // Controllers often share the brokers' variables, without their volume.
-        ensure!(
-            environment.get(KEY_STORE).is_none() || !settings.has_role("broker"),
-            "{KEY_STORE} requests TLS, but no listener uses it: map a listener to SSL or SASL_SSL in \
-             KAFKA_LISTENER_SECURITY_PROTOCOL_MAP, or remove the variable"
-        );
+        if environment.get(KEY_STORE).is_some() && settings.has_role("broker") {
+            let reason =
+                "no listener uses TLS; map one to SSL or SASL_SSL in KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
+            warnings.push(Warning::new(NO_EFFECT, "", &Source::Variable(KEY_STORE.to_owned()), reason));
+        }
         return Ok(());
     }
     for (name, key) in VARIABLES {

@@ -15,21 +15,6 @@ use super::settings::{Setting, Settings, Source};
 
 const NO_EFFECT: &str = "configuration key has no effect";
 
-/// Keys, or their beginnings, without which a node still starts, but with less protection.
-const PROTECTIONS: [&str; 11] = [
-    "alter.config.policy.class.name",
-    "authorizer.class.name",
-    "connections.max.reauth.ms",
-    "create.topic.policy.class.name",
-    "listener.security.protocol.map",
-    "principal.builder.class",
-    "sasl.oauthbearer.expected.",
-    "security.inter.broker.protocol",
-    "ssl.cipher.suites",
-    "ssl.client.auth",
-    "ssl.enabled.protocols",
-];
-
 /// Keys of earlier Kafka versions and of other images, with the keys that replace them.
 const REPLACED: [(&str, &str); 8] = [
     ("advertised.host", "advertised.listeners"),
@@ -74,7 +59,7 @@ impl fmt::Display for Warning {
 
 /// Validates every value, and adds a warning for each key without effect, except for tuning keys.
 ///
-/// Errors: a value is invalid or unsupported, or a key looks like a misspelled one that protects the node.
+/// Errors: a value is invalid or unsupported.
 pub(super) fn review(settings: &Settings, warnings: &mut Vec<Warning>) -> anyhow::Result<()> {
     let names = listeners::known_names(settings);
     for (key, Setting { value, source, .. }) in settings.iter() {
@@ -83,19 +68,8 @@ pub(super) fn review(settings: &Settings, warnings: &mut Vec<Warning>) -> anyhow
         support::check(&ConfigLayers::of_static(alone)).map_err(|error| anyhow!("{source}: {error}"))?;
         if !is_known(key) {
             let suggestion = suggestion(key, &names);
-            if let Some(intended) = suggestion.as_ref().filter(|it| is_misspelled_protection(key, it)) {
-                bail!(
-                    "{source}: {key} is unknown, and ignoring it could leave the node unprotected: rename it \
-                     to {intended}, or remove it"
-                );
-            }
             warnings.push(Warning::new(NO_EFFECT, key, source, why_unknown(key, suggestion)));
         } else if let Some(listener) = listener_of(key).filter(|it| !names.contains(&it.to_lowercase())) {
-            // A file may prepare a listener that is added dynamically.
-            let is_variable = matches!(source, Source::Variable(_));
-            if is_variable && key.ends_with(".ssl.client.auth") && value.trim() != "none" {
-                bail!("{source}: {key} requests client certificates, but no listener is named {listener}");
-            }
             warnings.push(Warning::new(NO_EFFECT, key, source, format!("no listener is named {listener}")));
         } else if let Some(reason) = why_ignored(key, value).filter(|_| !is_tuning_key(key)) {
             warnings.push(Warning::new(NO_EFFECT, key, source, reason));
@@ -170,12 +144,6 @@ pub(super) fn suggestion(key: &str, listeners: &[String]) -> Option<String> {
         scopes.iter().flat_map(|scope| broker_defs().map(move |def| format!("{scope}{}", def.name)));
     let (distance, nearest) = candidates.map(|known| (distance(&key, &known), known)).min()?;
     (distance <= (key.len() / 4).min(5) && is_known(&nearest)).then_some(nearest)
-}
-
-/// Returns `true` if `key` is almost `intended`, and that key protects the node.
-pub(super) fn is_misspelled_protection(key: &str, intended: &str) -> bool {
-    let is_protection = |def: &ConfigDef| PROTECTIONS.iter().any(|prefix| def.name.starts_with(prefix));
-    distance(&key.to_lowercase(), intended) <= 3 && definition(intended).is_some_and(is_protection)
 }
 
 /// Returns the reason of the warning about an unknown key. `suggestion` is spelled for the key's source.

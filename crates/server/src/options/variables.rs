@@ -1,6 +1,6 @@
 //! The layer of the `KAFKA_*` and `KAFKA_CFG_*` variables.
 
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use ottla_broker::config::{broker_def, parse_properties};
 
 use super::review::{self, Warning};
@@ -10,12 +10,11 @@ use super::{Environment, bitnami, confluent, flags, listeners};
 
 const PREFIX: &str = "KAFKA_";
 const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
-const NO_EFFECT: &str = "environment variable has no effect";
+pub(super) const NO_EFFECT: &str = "environment variable has no effect";
 
 /// Sets the key of every variable that has one, and warns about the other variables.
 ///
-/// Errors: a value is malformed, a secret's file is unreadable, or a variable looks like a misspelled key
-/// that protects the node.
+/// Errors: a value is malformed, or a secret's file is unreadable.
 pub(super) fn apply(
     environment: &Environment,
     settings: &mut Settings,
@@ -35,7 +34,7 @@ pub(super) fn apply(
             }
             _ if value.trim().is_empty() => continue,
             (key, _) => {
-                warnings.push(unmatched(name, prefix, &key, &names)?);
+                warnings.push(unmatched(name, prefix, &key, &names));
                 continue;
             }
         };
@@ -94,18 +93,9 @@ fn unescape(name: &str, value: &str) -> anyhow::Result<String> {
     Ok(properties.first().map(|(_, value)| value.trim().to_owned()).unwrap_or_default())
 }
 
-fn unmatched(name: &str, prefix: &str, key: &str, listeners: &[String]) -> anyhow::Result<Warning> {
-    let suggestion = review::suggestion(key, listeners);
-    let spelled = |key: &str| variable_of(prefix, key);
-    if let Some(intended) = suggestion.as_ref().filter(|it| review::is_misspelled_protection(key, it)) {
-        bail!(
-            "{name} matches no key, and ignoring it could leave the node unprotected: rename it to {}, or \
-             remove it",
-            spelled(intended)
-        );
-    }
-    let reason = review::why_unknown(key, suggestion.as_deref().map(spelled));
-    Ok(Warning::new(NO_EFFECT, key, &Source::Variable(name.to_owned()), reason))
+fn unmatched(name: &str, prefix: &str, key: &str, listeners: &[String]) -> Warning {
+    let suggestion = review::suggestion(key, listeners).map(|key| variable_of(prefix, &key));
+    Warning::new(NO_EFFECT, key, &Source::Variable(name.to_owned()), review::why_unknown(key, suggestion))
 }
 
 /// Returns a warning if a variable resembles that of a flag or of one of Ottla's own keys. Other `OTTLA_*`
