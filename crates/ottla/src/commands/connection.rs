@@ -64,7 +64,7 @@ async fn connect_with(mut settings: ConnectionSettings, mut client: ClientOption
             connecting.await
         }
     };
-    result.map_err(explain_failure)
+    result.map_err(|error| explain_failure(&error))
 }
 
 fn configure(
@@ -100,10 +100,10 @@ fn configure(
 }
 
 /// Adds the likely cause to the failure of the first connection.
-fn explain_failure(error: Error) -> anyhow::Error {
+fn explain_failure(error: &Error) -> anyhow::Error {
     const TLS_MISSING: &str =
         "If the port requires TLS, use --tls-ca, or --command-config client.properties.";
-    let cause = match &error {
+    let cause = match error {
         Error::NoBroker { last, .. } => last,
         error => error,
     };

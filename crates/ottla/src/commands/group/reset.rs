@@ -115,7 +115,7 @@ async fn targets(
     let ResetOptions { group, scope, target, .. } = options;
     if let Some(file) = &scope.from_file {
         let offsets = read_file(file)?;
-        for (partition, _) in &offsets {
+        for partition in offsets.keys() {
             lookup::partitions(client, &partition.topic, &[partition.partition]).await?;
         }
         let offsets = offsets.into_iter();

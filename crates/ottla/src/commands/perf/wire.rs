@@ -33,14 +33,14 @@ impl Wire {
     pub fn poll_write_frame(&mut self, context: &mut Context<'_>, frame: &[u8]) -> Poll<io::Result<()>> {
         while self.written < frame.len() {
             let size = ready!(Pin::new(&mut self.writer).poll_write(context, &frame[self.written..]));
-            let size = size.map_err(send_error)?;
+            let size = size.map_err(|error| send_error(&error))?;
             if size == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.written += size;
             self.bytes_out += size as u64;
         }
-        ready!(Pin::new(&mut self.writer).poll_flush(context)).map_err(send_error)?;
+        ready!(Pin::new(&mut self.writer).poll_flush(context)).map_err(|error| send_error(&error))?;
         self.written = 0;
         Poll::Ready(Ok(()))
     }
@@ -94,6 +94,6 @@ impl Wire {
 }
 
 /// Hides the kind of `error`, because a broken pipe counts as the end of the command's output.
-fn send_error(error: io::Error) -> io::Error {
+fn send_error(error: &io::Error) -> io::Error {
     io::Error::other(format!("cannot send to the broker: {error}"))
 }
