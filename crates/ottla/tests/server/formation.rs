@@ -8,6 +8,7 @@ use ottla_protocol::messages::describe_cluster_response::DescribeClusterResponse
 use ottla_protocol::types::{BrokerId, Offset};
 use rustix::process::Signal;
 
+use crate::admin;
 use crate::harness::{Server, eventually};
 
 const MISMATCH: &str = "cluster id mismatch";
@@ -223,4 +224,38 @@ async fn joining_nodes_are_voters_when_they_are_ready() {
         node.start().await;
     }
     assert_eq!(first.client().await.admin().describe_quorum().await.unwrap().voters.len(), 3);
+}
+
+#[tokio::test]
+async fn wiped_node_waits_for_restarting_replica_and_keeps_its_id() {
+    let observer = || admin::node().set("controller.quorum.auto.join.enable", "false");
+    let [mut voter, mut restarting, mut wiped] = [admin::node(), observer(), observer()];
+    voter.start().await;
+    for node in [&mut restarting, &mut wiped] {
+        join(node, &voter.address());
+        node.start().await;
+    }
+    let admin = voter.client().await.admin();
+    let topic = NewTopic::new("orders").assign(0, [2, 3].map(BrokerId)).config("min.insync.replicas", "2");
+    eventually("the topic is created", async || admin.create_topic(&topic).await.ok()).await;
+    let wait_for_isr = async |count: usize| {
+        let has_isr = async || {
+            let topics = admin.list_topics().await.ok()?;
+            (topics.first()?.partitions[0].isr.len() == count).then_some(())
+        };
+        eventually("the ISR has the expected size", has_isr).await;
+    };
+    wait_for_isr(2).await;
+    restarting.stop(Signal::TERM).await;
+    wiped.stop(Signal::TERM).await;
+    wait_for_isr(0).await;
+    std::fs::remove_dir_all(wiped.path("data")).unwrap();
+
+    wiped.spawn();
+    wait_for_log(&wiped, "orders-0 has no leader until broker 2 returns").await;
+    assert!(wiped.output().contains("--node-id 3") && !wiped.path("data/meta.properties").exists());
+    restarting.start().await;
+    wiped.wait_until_ready().await;
+    assert!(std::fs::read_to_string(wiped.path("data/meta.properties")).unwrap().contains("node.id=3"));
+    wait_for_isr(2).await;
 }

@@ -11,6 +11,7 @@
 
 mod responder;
 mod seeds;
+mod takeover;
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -27,7 +28,6 @@ use ottla_broker::node::format::{self, FormatOptions, Formatted, InitialQuorum, 
 use ottla_broker::node::{JoiningNode, claim};
 use ottla_client::{Address, Connection, ConnectionOptions, Timestamp};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::metadata_request::MetadataRequest;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 use ottla_storage::io::Disk;
@@ -41,6 +41,7 @@ use crate::seed::random_seed;
 use crate::service_manager;
 use responder::{JoinIdentity, Responder};
 use seeds::{Decision, Prober, RunningCluster, SeedState};
+use takeover::Takeover;
 
 /// Timeout of one probe of a new node. A probe that times out is repeated.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -267,7 +268,7 @@ impl Joiner<'_> {
 
     /// Formats the directories and claims a node id. The inner error is the reason for another attempt.
     async fn try_join(
-        &self,
+        &mut self,
         running: &RunningCluster,
         config: &mut StaticConfig,
     ) -> anyhow::Result<Result<(), String>> {
@@ -289,9 +290,16 @@ impl Joiner<'_> {
         let node_id = match (self.local.node_id, predecessor) {
             (Some(id), _) => id,
             (None, None) => next_id(running),
-            (None, Some(id)) => match has_offline_partitions(running, &self.to_brokers, id).await {
-                Ok(false) => id,
-                Ok(true) => {
+            (None, Some(id)) => match takeover::check(running, &self.to_brokers, id).await {
+                Ok(Takeover::Safe) => id,
+                Ok(Takeover::Wait(reason)) => {
+                    // Like the wait for the seeds, this one has no limit by default.
+                    if !self.is_timeout_set {
+                        self.started_at = Instant::now();
+                    }
+                    return Ok(Err(reason));
+                }
+                Ok(Takeover::Unsafe) => {
                     tracing::warn!(
                         previous_node_id = %id,
                         "the previous node at this address has the only current replica of some partitions: joining with \
@@ -392,19 +400,6 @@ impl Joiner<'_> {
 fn next_id(running: &RunningCluster) -> BrokerId {
     let free = (1..).map(BrokerId).find(|id| !running.used_ids.contains(id));
     free.expect("an unused node id exists")
-}
-
-/// Returns `true` if a partition without a leader has a replica on `broker`.
-async fn has_offline_partitions(
-    running: &RunningCluster,
-    options: &ConnectionOptions,
-    broker: BrokerId,
-) -> anyhow::Result<bool> {
-    let connection =
-        Connection::connect(&running.source, seeds::pinned(options, running.source_addr)).await?;
-    let metadata = connection.send(&MetadataRequest { topics: None, ..Default::default() }).await?;
-    let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-    Ok(partitions.any(|partition| partition.leader_id < 0 && partition.replica_nodes.contains(&broker.0)))
 }
 
 /// Returns `true` if the metadata directory has a snapshot or a segment with data.

@@ -1,0 +1,69 @@
+//! The rule by which a node with an empty disk takes over the id of the fenced broker at its address
+//! (docs/decisions/0030).
+
+use ottla_client::{Connection, ConnectionOptions};
+use ottla_protocol::messages::describe_topic_partitions_request::{Cursor, DescribeTopicPartitionsRequest};
+use ottla_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
+use ottla_protocol::types::BrokerId;
+
+use super::seeds::{self, RunningCluster};
+
+/// Whether a node may take over an id. Of the results for several partitions, the greatest applies.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Takeover {
+    /// Every partition of the previous node has a leader.
+    Safe,
+    /// A partition has no leader, but another replica may still become its leader. The string is the reason.
+    Wait(String),
+    /// The previous node had the only current replica of a partition.
+    Unsafe,
+}
+
+/// Checks the partitions of the fenced broker `previous`.
+///
+/// Errors: the seed is unreachable.
+pub(super) async fn check(
+    running: &RunningCluster,
+    options: &ConnectionOptions,
+    previous: BrokerId,
+) -> anyhow::Result<Takeover> {
+    let connection =
+        Connection::connect(&running.source, seeds::pinned(options, running.source_addr)).await?;
+    let (mut request, mut result) = (DescribeTopicPartitionsRequest::default(), Takeover::Safe);
+    loop {
+        let response = connection.send(&request).await?;
+        for topic in &response.topics {
+            let name = topic.name.as_deref().unwrap_or_default();
+            let results = topic.partitions.iter().map(|it| check_partition(name, it, previous));
+            result = results.fold(result, Takeover::max);
+        }
+        let Some(next) = response.next_cursor else { return Ok(result) };
+        request.cursor = Some(Cursor { topic_name: next.topic_name, partition_index: next.partition_index });
+    }
+}
+
+fn check_partition(
+    topic: &str,
+    partition: &DescribeTopicPartitionsResponsePartition,
+    previous: BrokerId,
+) -> Takeover {
+    if partition.leader_id >= 0 || !partition.replica_nodes.contains(&previous.0) {
+        return Takeover::Safe;
+    }
+    // The controller elects only from the first of these sets that is not empty.
+    let sets = [
+        Some(&partition.isr_nodes),
+        partition.eligible_leader_replicas.as_ref(),
+        partition.last_known_elr.as_ref(),
+    ];
+    let electable = sets.into_iter().flatten().find(|set| !set.is_empty());
+    match electable.into_iter().flatten().find(|id| **id != previous.0) {
+        Some(other) => Takeover::Wait(format!(
+            "{topic}-{} has no leader until broker {other} returns, so this node cannot take over the id \
+             {previous} yet; to join now, pass --node-id {previous} (a partition without another replica \
+             then restarts empty) or an unused id",
+            partition.partition_index
+        )),
+        None => Takeover::Unsafe,
+    }
+}
