@@ -12,6 +12,7 @@ use ottla_protocol::messages::assign_replicas_to_dirs_request::{
 };
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
+use ottla_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
 use ottla_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
@@ -400,6 +401,37 @@ fn last_leader_is_reelected_only_if_its_log_survived() {
         restart_with_other_directory(&mut scenario, 1, reported);
         assert!(scenario.partition("a", 0).starts_with(expected), "{}", scenario.partition("a", 0));
     }
+}
+
+#[test]
+fn unclean_election_takes_emptied_replica_only_if_no_other_is_running() {
+    for (is_survivor_running, expected) in [(true, 2), (false, 1)] {
+        let mut scenario = Scenario::new(&[1, 2]);
+        scenario.create_ok(assigned("a", &[&[1, 2]]));
+        let partition =
+            |scenario: &Scenario| scenario.image().topics.by_name("a").unwrap().partition(0).unwrap().clone();
+        let survivor_directory = partition(&scenario).directory(BrokerId(2));
+        let proposal = proposal(&scenario, &[1]);
+        assert_eq!(alter(&mut scenario, 1, proposal), 0);
+        restart_with_other_directory(&mut scenario, 1, &[DirectoryId::LOST, OTHER_DIRECTORY]);
+        let offline = partition(&scenario);
+        assert!(!offline.has_leader());
+        assert_eq!(offline.directory(BrokerId(1)), Some(OTHER_DIRECTORY));
+        assert_eq!(offline.directory(BrokerId(2)), survivor_directory);
+
+        let want_fence = !is_survivor_running;
+        scenario.heartbeat(2, BrokerHeartbeatRequest { want_fence, ..Default::default() });
+        let request = ElectLeadersRequest { election_type: 1, topic_partitions: None, ..Default::default() };
+        scenario.run(|controller, _| controller.elect_leaders(&request));
+        assert_eq!(partition(&scenario).leader, BrokerId(expected));
+    }
+}
+
+#[test]
+fn lost_log_keeps_replica_order_while_partition_has_leader() {
+    let mut scenario = three_brokers();
+    restart_with_other_directory(&mut scenario, 1, &[DirectoryId::LOST, OTHER_DIRECTORY]);
+    assert!(assignment(&scenario).starts_with("1,2,3 "), "{}", assignment(&scenario));
 }
 
 #[test]

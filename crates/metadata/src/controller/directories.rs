@@ -99,6 +99,13 @@ impl Controller {
         let is_acceptable = |other: BrokerId| self.latest.cluster.is_active(other) && has_replica(other);
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);
         change.set_directory(replica_index, directory);
+        if is_lost && !partition.has_leader() {
+            // The new directory erases the only record of the loss. An unclean election takes the first live
+            // replica, so this one moves to the end, or it would truncate the others (docs/decisions/0021).
+            let others = partition.replicas.iter().copied().filter(|replica| *replica != id);
+            change.set_replicas(others.chain([id]).collect(), |_| directory);
+            change.set_directory(partition.replicas.len() - 1, directory);
+        }
         if is_lost {
             // The broker has reported the log as lost, so the replica restarts empty and is no longer
             // electable. A sole replica is exempt, because no other copy exists.

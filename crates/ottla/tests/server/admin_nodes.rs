@@ -91,6 +91,8 @@ async fn unclean_election_needs_topic_and_loses_records(cluster: &mut Cluster) {
     cluster.nodes[3].stop(Signal::TERM).await;
     cluster.nodes[2].start().await;
     cluster.shell.prints("cluster elect-leaders --unclean --dry-run", "", "would elect 1 leader").await;
+    let candidates = "candidates for fragile-0: broker 4 (offline), broker 3 (0";
+    cluster.shell.prints("cluster elect-leaders --unclean --dry-run", "", candidates).await;
     cluster
         .shell
         .fails("cluster elect-leaders --unclean", "`ottla cluster elect-leaders --unclean --topic fragile`");
@@ -99,4 +101,27 @@ async fn unclean_election_needs_topic_and_loses_records(cluster: &mut Cluster) {
     cluster.wait_for("topic describe fragile", |it| it[0]["partitions"][0]["latest_offset"] == 0).await;
     cluster.nodes[3].start().await;
     cluster.shell.prints("cluster", "", "under-replicated: 0").await;
+}
+
+#[tokio::test]
+async fn unclean_election_prefers_stale_replica_to_emptied_one() {
+    let mut cluster = Cluster::start([node()]).await;
+    for id in ["2", "3"] {
+        let mut observer = node().set("controller.quorum.auto.join.enable", "false").set("node.id", id);
+        observer.arguments.extend(["--join".into(), cluster.nodes[0].address()]);
+        observer.start().await;
+        cluster.nodes.push(observer);
+    }
+    cluster.create("orders", "--replica-assignment 3:2 --config min.insync.replicas=1").await;
+    cluster.shell.run("produce orders", "kept\n").unwrap();
+    cluster.nodes[1].stop(Signal::TERM).await;
+    cluster.wait_for_partitions("orders", |partition| partition.isr == [BrokerId(3)]).await;
+    cluster.nodes[2].stop(Signal::TERM).await;
+    std::fs::remove_dir_all(cluster.nodes[2].path("data")).unwrap();
+    cluster.nodes[2].start().await;
+    cluster.nodes[1].start().await;
+    let election = "cluster elect-leaders --unclean --topic orders";
+    cluster.shell.prints(&format!("{election} --dry-run"), "", "), broker 3 (0").await;
+    assert_eq!(cluster.json(election)[0]["new_leader"], 2);
+    cluster.shell.prints("consume orders", "", "kept").await;
 }

@@ -1,6 +1,6 @@
 //! `ottla cluster elect-leaders`: preferred and unclean leader elections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -13,6 +13,8 @@ use serde_json::json;
 use super::plan::{self, Move};
 use super::{ClusterAdmin, find_partition, ids, topic_options, wait_for_metadata};
 use crate::cli::ElectionOptions;
+use crate::commands::broker::optional_bytes;
+use crate::commands::broker::status::{self, BrokerStatus};
 use crate::commands::output::{print_json, print_table, table};
 
 /// The new leader of each partition, or the reason that it has none.
@@ -28,10 +30,12 @@ impl ClusterAdmin {
         plan.retain(|step| selected.is_empty() || selected.contains(&step.partition));
         plan.retain(|step| !is_elected(election_type, step.leader, &step.to));
         if options.unclean {
+            if !plan.is_empty() {
+                print_candidates(&plan, &topics, &status::of_cluster(&self.admin).await?);
+            }
             confirm_unclean(&plan, options)?;
         }
-        let running: BTreeSet<BrokerId> = self.admin.client().cluster().brokers.keys().copied().collect();
-        let predict = |step: &Move| (step.partition.clone(), predict(election_type, step, &running));
+        let predict = |step: &Move| (step.partition.clone(), predict(election_type, step, &topics));
         let mut results: Elected = plan.iter().map(predict).collect();
         if !mode.is_dry_run {
             let possible = results.iter().filter(|(_, result)| result.is_ok());
@@ -121,18 +125,12 @@ fn is_elected(election_type: ElectionType, leader: Option<BrokerId>, replicas: &
 }
 
 /// Returns the replica that the controller would elect, or the reason that there is none with its remedy.
-fn predict(
-    election_type: ElectionType,
-    step: &Move,
-    running: &BTreeSet<BrokerId>,
-) -> Result<BrokerId, String> {
+fn predict(election_type: ElectionType, step: &Move, topics: &[Arc<Topic>]) -> Result<BrokerId, String> {
     let (partition, replicas) = (&step.partition, ids(&step.to));
     match (election_type, step.to.first()) {
         (ElectionType::Unclean, _) => {
-            step.to.iter().copied().find(|id| running.contains(id)).ok_or_else(|| {
-                format!(
-                    "{partition} has no replica on a running broker\n  Start one of the brokers {replicas}."
-                )
+            step.to.iter().copied().find(|id| is_online(topics, partition, *id)).ok_or_else(|| {
+                format!("{partition} has no online replica\n  Start one of the brokers {replicas}.")
             })
         }
         (ElectionType::Preferred, Some(&first)) if can_elect_preferred(step) => Ok(first),
@@ -143,6 +141,31 @@ fn predict(
         (ElectionType::Preferred, _) => Err(format!(
             "{partition} is offline\n  Start the brokers {replicas}; `ottla cluster` shows the details."
         )),
+    }
+}
+
+/// Returns `true` if the broker is running, and the directory of its replica is neither offline nor lost.
+fn is_online(topics: &[Arc<Topic>], partition: &TopicPartition, id: BrokerId) -> bool {
+    find_partition(topics, partition).is_some_and(|found| !found.offline_replicas.contains(&id))
+}
+
+/// Prints the replicas of each partition in the order of an unclean election. A partition without a leader
+/// reports no offsets, so the size is the only measure of a replica.
+fn print_candidates(plan: &[Move], topics: &[Arc<Topic>], brokers: &[BrokerStatus]) {
+    let mut sizes = BTreeMap::new();
+    for broker in brokers {
+        let replicas = broker.dirs.iter().flatten().flat_map(|dir| &dir.replicas).filter(|it| !it.is_future);
+        sizes.extend(replicas.map(|replica| ((broker.id, &replica.partition), replica.size_bytes)));
+    }
+    for Move { partition, to, .. } in plan {
+        let describe = |id: &BrokerId| {
+            if is_online(topics, partition, *id) {
+                format!("broker {id} ({})", optional_bytes(sizes.get(&(*id, partition)).copied()))
+            } else {
+                format!("broker {id} (offline)")
+            }
+        };
+        eprintln!("candidates for {partition}: {}", to.iter().map(describe).collect::<Vec<_>>().join(", "));
     }
 }
 
@@ -163,7 +186,7 @@ fn confirm_unclean(plan: &[Move], options: &ElectionOptions) -> anyhow::Result<(
     eprintln!(
         "warning: an unclean election loses every record that the new leader lacks, even acknowledged ones, \
          and reuses their offsets.\n  If a broker with an in-sync replica can still be started, start it \
-         instead."
+         instead. The first online candidate wins; to exclude one, stop its broker."
     );
     options.confirmation.confirm(&format!("Elect leaders for {}?", plural(plan.len(), "offline partition")))
 }
