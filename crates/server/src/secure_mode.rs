@@ -33,6 +33,8 @@ const CA_FILE: &str = "ottla-ca.pem";
 const JOIN_FILE: &str = "ottla-join.pem";
 /// The node's key and certificate.
 const NODE_FILE: &str = "ottla-node.pem";
+/// A file that only records the mode, so that the loss of the keys does not disable it.
+const MARKER_FILE: &str = "ottla-secure";
 
 /// The listener for clients.
 pub(crate) const CLIENT_LISTENER: &str = "CLIENT";
@@ -65,9 +67,9 @@ impl SecureMode {
     pub(crate) fn detect(options: SecureOptions, config: &StaticConfig) -> anyhow::Result<Option<Self>> {
         let is_requested = options.secure || options.join_file.is_some();
         let dirs = log_dirs(config);
-        let has = |dir: &PathBuf, names: [&str; 2]| names.iter().any(|name| dir.join(name).exists());
-        let secured = dirs.iter().find(|dir| has(dir, [NODE_FILE, JOIN_FILE]));
-        let used = dirs.iter().find(|dir| has(dir, [META_PROPERTIES, CLUSTER_METADATA_DIR]));
+        let has = |dir: &PathBuf, names: &[&str]| names.iter().any(|name| dir.join(name).exists());
+        let secured = dirs.iter().find(|dir| has(dir, &[NODE_FILE, JOIN_FILE, CA_FILE, MARKER_FILE]));
+        let used = dirs.iter().find(|dir| has(dir, &[META_PROPERTIES, CLUSTER_METADATA_DIR]));
         if options.is_kafka_configuration {
             ensure!(
                 !is_requested,
@@ -126,18 +128,35 @@ impl SecureMode {
         format!("User:CN={NODE_NAME}")
     }
 
-    /// Returns `true` if the node has its certificate, or `false` if [`Self::prepare_files`] will issue the
-    /// first one. Nothing is written.
+    /// Replaces the files that [`Self::prepare_files`] would write with inline values in `config`, so that a
+    /// check does not depend on their present state. Nothing is written.
     ///
-    /// Errors: the join file is missing or belongs to another cluster.
-    pub(crate) fn check_files(&self) -> anyhow::Result<bool> {
-        Ok(self.authority()?.is_none() || self.dir.join(NODE_FILE).exists())
+    /// Errors: the join file is missing, corrupt, or belongs to another cluster.
+    pub(crate) fn inline_files(&self, config: &mut StaticConfig) -> anyhow::Result<()> {
+        let Some(authority) = self.authority()? else { return Ok(()) };
+        let node = authority.issue_node_certificate(vec!["localhost".to_owned()])?;
+        let ca = authority.certificate();
+        for (location, file, keys, text) in [
+            (
+                "ssl.keystore.location",
+                NODE_FILE,
+                &["ssl.keystore.key", "ssl.keystore.certificate.chain"][..],
+                &*node,
+            ),
+            ("ssl.truststore.location", CA_FILE, &["ssl.truststore.certificates"], ca),
+        ] {
+            if config.get(location).is_some_and(|path| Path::new(path) == self.dir.join(file)) {
+                config.set(location, "");
+                keys.iter().for_each(|key| config.set(*key, text));
+            }
+        }
+        Ok(())
     }
 
     /// Returns `true` if the start uses the stored certificate, because the CA's key has been moved away.
     /// Nothing is written.
     ///
-    /// Errors: the join file is corrupt, or belongs to another cluster.
+    /// Errors: the join file is missing, corrupt, or belongs to another cluster.
     pub(crate) fn keeps_certificate(&self) -> anyhow::Result<bool> {
         Ok(self.authority()?.is_none())
     }
@@ -165,7 +184,8 @@ impl SecureMode {
         }
         files::write(&self.dir.join(JOIN_FILE), &authority.to_pem(), files::OWNER_ONLY)?;
         files::write(&self.dir.join(CA_FILE), authority.certificate(), files::PUBLIC)?;
-        files::write(&self.dir.join(NODE_FILE), &certificate, files::OWNER_ONLY)
+        files::write(&self.dir.join(NODE_FILE), &certificate, files::OWNER_ONLY)?;
+        files::write(&self.dir.join(MARKER_FILE), "This node was created with --secure.\n", files::PUBLIC)
     }
 
     fn authority(&self) -> anyhow::Result<Option<Authority>> {
@@ -177,7 +197,14 @@ impl SecureMode {
                 let dir = self.dir.display();
                 ensure!(given.certificate() == trusted, "--join-file belongs to another cluster than {dir}");
             }
-            return Ok(stored.or(given));
+            let authority = stored.or(given);
+            ensure!(
+                authority.is_some() || self.dir.join(NODE_FILE).exists(),
+                "{} was created with --secure, and has lost both {NODE_FILE} and {JOIN_FILE}: restore \
+                 {JOIN_FILE} from another node of the cluster or from a backup",
+                self.dir.display()
+            );
+            return Ok(authority);
         }
         if !self.has_seeds {
             ensure!(self.join_file.is_none(), "--join-file needs --join, with the address of a node");

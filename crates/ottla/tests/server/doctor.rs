@@ -61,6 +61,7 @@ const REJECTED: &[(&str, Damage)] = &[
     ("cannot read and write", |root| chmod(root, METADATA_LOG, 0o444)),
     ("Permission denied", |root| chmod(root, META, 0)),
     ("cannot read the join file", |root| write(root, "a/ottla-join.pem", "garbage")),
+    ("has lost both", |root| write(root, "a/ottla-ca.pem", "")),
     ("ottla-", |root| write(root, "a/ottla-node.pem", "garbage")),
 ];
 
@@ -262,4 +263,18 @@ async fn doctor_rejects_paths_that_are_not_data_directories() {
     assert!(!server.path("missing").exists());
     let report = Shell::default().run(&format!("doctor {}", server.path("data").display()), "").unwrap();
     assert!(report.contains("--node-id 2"), "{report}");
+}
+
+#[tokio::test]
+async fn missing_relative_directory_does_not_hide_the_others() {
+    let mut server = Server::new(1);
+    server.start().await;
+    server.stop(Signal::TERM).await;
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    command.args(["doctor", "--json", "--set", "log.dirs=new,data", "--set", "metadata.log.dir=data"]);
+    command.args(["--node-id", "2"]);
+    let output = command.current_dir(server.path("")).output().unwrap();
+    // The dry run finds the mismatch only if it can still read `data`.
+    assert!(String::from_utf8_lossy(&output.stdout).contains("belongs to node 1"), "{output:?}");
+    assert!(!server.path("new").exists());
 }

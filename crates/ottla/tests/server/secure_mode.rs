@@ -192,3 +192,29 @@ async fn exposed_tls_listener_without_client_authentication_is_reported() {
     node.start().await;
     assert!(!node.output().contains("open to the network without authentication"));
 }
+
+#[tokio::test]
+async fn damaged_keys_are_reissued_or_prevent_the_start() {
+    let (mut node, _) = secure_node();
+    let check =
+        |node: &Server| Shell::default().run(&format!("config check {}", node.arguments.join(" ")), "");
+    check(&node).unwrap();
+    node.start().await;
+    node.stop(Signal::TERM).await;
+    node.arguments.retain(|argument| argument != "--secure");
+    fs::write(node.path("data/ottla-node.pem"), "garbage").unwrap();
+    check(&node).unwrap();
+
+    fs::rename(node.path("data/ottla-join.pem"), node.path("backup")).unwrap();
+    assert!(check(&node).unwrap_err().contains("ottla-node.pem"));
+    let remedy = "restore ottla-join.pem";
+    for lost in ["data/ottla-node.pem", "data/ottla-ca.pem"] {
+        fs::remove_file(node.path(lost)).unwrap();
+        assert!(check(&node).unwrap_err().contains(remedy));
+        Shell::default().fails(&format!("doctor {}", node.path("data").display()), remedy);
+        assert_start_fails(&mut node, remedy).await;
+    }
+    fs::rename(node.path("backup"), node.path("data/ottla-join.pem")).unwrap();
+    node.start().await;
+    admin(&node).prints("user list", "", "admin").await;
+}

@@ -1,7 +1,9 @@
 //! The results of `ottla config check`: the effective values, and the startup checks that change nothing.
 
+use std::sync::Arc;
+
 use anyhow::{bail, ensure};
-use ottla_broker::config::{BrokerConfig, ConfigDef, broker_defs, check_startup};
+use ottla_broker::config::{BrokerConfig, ConfigDef, ConfigLayers, broker_defs, check_startup};
 use ottla_broker::node::format;
 use ottla_security::kerberos::EnvironmentError;
 use ottla_storage::io::posix::PosixDisk;
@@ -68,12 +70,14 @@ impl Configuration {
     ///
     /// Errors: the first reason for which `ottla serve` would not start.
     pub fn check(&self) -> anyhow::Result<()> {
-        let layers = self.layers();
-        check_startup(&layers)?;
+        check_startup(&self.layers())?;
         let config = self.resolve()?;
-        if self.secure_mode.as_ref().map_or(Ok(true), |mode| mode.check_files())?
-            && let Err(error) = NodeSecurity::new(&config, &layers, &self.jvm_properties)
-        {
+        let mut at_start = self.static_config();
+        if let Some(mode) = &self.secure_mode {
+            mode.inline_files(&mut at_start)?;
+        }
+        let layers = ConfigLayers::of_static(Arc::new(at_start));
+        if let Err(error) = NodeSecurity::new(&config, &layers, &self.jvm_properties) {
             return Err(match error.downcast_ref() {
                 Some(EnvironmentError::Missing(missing)) => missing.restart_process().into(),
                 _ => error,
