@@ -18,6 +18,7 @@ FROM ${BASE_IMAGE}
 COPY deploy/docker /usr/local/lib/ottla
 RUN /usr/local/lib/ottla/install
 COPY --from=binary /ottla /usr/local/bin/ottla
+COPY LICENSE /usr/local/share/doc/ottla/
 
 LABEL org.opencontainers.image.title="Ottla" org.opencontainers.image.licenses="Apache-2.0"
 # Defaults, described in crates/server/src/options.rs. The cluster id is that of Apache's image.

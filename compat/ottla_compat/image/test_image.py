@@ -47,6 +47,7 @@ def test_arguments_select_a_command_of_ottla_or_another_program(host):
     assert "orders" in host.run("ottla", "topic", "list", "-b", "ottla:9092")[1]
     assert host.run("--version") == (0, client.ottla("--version"))
     assert host.run("sh", "-c", "test -s /etc/ssl/certs/ca-certificates.crt && exit 7") == (7, "")
+    assert "Apache License" in host.run("cat", "/usr/local/share/doc/ottla/LICENSE")[1]
     code, output = host.run("topc")
     assert (code, "topic" in output) == (2, True)
 
