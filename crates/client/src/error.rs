@@ -253,7 +253,7 @@ pub enum Error {
     },
     /// The call, including retries, exceeded
     /// [`ClientOptions::api_timeout`](crate::ClientOptions::api_timeout).
-    #[error("{what} timed out after {after:?}: {last}")]
+    #[error("{what} timed out after {after:?}: {}", last.cause_of(what))]
     TimedOut {
         /// The operation.
         what: String,
@@ -310,7 +310,30 @@ impl Error {
         }
     }
 
+    /// Returns the message without the name of the operation, if that is `operation`.
+    fn cause_of(&self, operation: &str) -> String {
+        match self {
+            Self::Api { what, error } if what == operation => error.to_string(),
+            other => other.to_string(),
+        }
+    }
+
     pub(crate) fn api(what: impl Into<String>, error: ApiError) -> Self {
         Self::Api { what: what.into(), error }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeout_names_its_operation_once() {
+        let cause = || ApiError::check(ErrorCode::COORDINATOR_NOT_AVAILABLE.0, None).unwrap_err();
+        for (inner, prefix) in [("find it", ""), ("connect", "connect: ")] {
+            let last = Box::new(Error::api(inner, cause()));
+            let error = Error::TimedOut { what: "find it".into(), after: Duration::from_secs(1), last };
+            assert_eq!(error.to_string(), format!("find it timed out after 1s: {prefix}{}", cause()));
+        }
     }
 }

@@ -14,8 +14,9 @@ pub fn render() -> String {
     let mut page = String::from(
         "# Configuration keys\n\n\
          Generated from the config table: do not edit. Names, types, defaults and update modes are Apache Kafka's. \
-         A key marked `no` or `not yet` is accepted with a warning and has no effect. For a key marked `rejected`, any \
-         value but the default fails startup, or gets INVALID_CONFIG as a dynamic config.\n\n\
+         A key marked `no` or `not yet` is accepted with a warning and has no effect. Numeric keys marked `no`, \
+         which tune the Java broker, get no warning: startup only lists them in one log line. For a key marked \
+         `rejected`, any value but the default fails startup, or gets INVALID_CONFIG as a dynamic config.\n\n\
          Update: `read-only` keys are set in the configuration file; `per-broker` and `cluster-wide` keys can be changed \
          while the broker runs.\n",
     );

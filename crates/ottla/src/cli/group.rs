@@ -7,6 +7,19 @@ use clap::{Args, Subcommand, ValueHint};
 
 use super::{ClusterOptions, Confirmation, KeyValue, Mode, OutputOptions};
 
+/// The states of all types of groups. Source: Kafka `GroupState`.
+const STATES: [&str; 8] = [
+    "Empty",
+    "Stable",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Assigning",
+    "Reconciling",
+    "NotReady",
+    "Dead",
+];
+const TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
+
 /// Arguments of `ottla group`.
 #[derive(Debug, Args)]
 pub struct GroupArgs {
@@ -31,11 +44,11 @@ Examples:
   ottla group list --state Empty --type classic
   ottla group list --json")]
     List {
-        /// Only groups in this state, such as Stable, Empty or PreparingRebalance; repeatable
-        #[arg(long, value_name = "STATE")]
+        /// Only groups in this state; repeatable
+        #[arg(long, value_name = "STATE", value_parser = STATES, ignore_case = true)]
         state: Vec<String>,
-        /// Only groups of this type: classic, consumer, share or streams; repeatable
-        #[arg(long = "type", value_name = "TYPE")]
+        /// Only groups of this type; repeatable
+        #[arg(long = "type", value_name = "TYPE", value_parser = TYPES, ignore_case = true)]
         group_type: Vec<String>,
     },
     /// Show the members, assignments, lag and config overrides of groups.

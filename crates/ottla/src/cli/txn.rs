@@ -1,8 +1,28 @@
 //! The command-line definition of `ottla txn`.
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 
 use super::{ClusterOptions, Mode, OutputOptions, Seconds};
+
+/// The states of a transactional ID. Source: Kafka `TransactionState`.
+const STATES: [&str; 8] = [
+    "Empty",
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "CompleteCommit",
+    "CompleteAbort",
+    "PrepareEpochFence",
+    "Dead",
+];
+
+/// Returns a parser that restores the case of a state, because brokers match it exactly.
+fn state_parser() -> impl TypedValueParser<Value = String> {
+    PossibleValuesParser::new(STATES).map(|given| {
+        STATES.into_iter().find(|state| state.eq_ignore_ascii_case(&given)).map_or(given, str::to_owned)
+    })
+}
 
 /// Arguments of `ottla txn`.
 #[derive(Debug, Args)]
@@ -28,8 +48,8 @@ Examples:
   ottla txn list --state Ongoing --longer-than 60
   ottla txn list --pattern 'billing-.*' --json")]
     List {
-        /// Only IDs in this state, such as Ongoing or PrepareCommit; repeatable
-        #[arg(long, value_name = "STATE")]
+        /// Only IDs in this state; repeatable
+        #[arg(long, value_name = "STATE", value_parser = state_parser(), ignore_case = true)]
         state: Vec<String>,
         /// Only the transactional ID with this producer ID; repeatable
         #[arg(long, value_name = "ID")]

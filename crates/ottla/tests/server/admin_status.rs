@@ -44,3 +44,23 @@ async fn status_fails_while_internal_topic_cannot_be_created_or_has_too_few_repl
     cluster.run(remedy);
     wait_for_problems(&cluster, json!([])).await;
 }
+
+#[tokio::test]
+async fn automatic_replication_factor_cannot_be_lowered() {
+    let cluster = Cluster::start([node(), node()]).await;
+    cluster.create("orders", "").await;
+    cluster.shell.prints("group reset billing --topic orders --to-earliest", "", "orders").await;
+    let lower = "topic alter __consumer_offsets --replication-factor 1 --set min.insync.replicas=1";
+    cluster.shell.fails(lower, "Set offsets.topic.replication.factor=1");
+    cluster.prints("topic alter orders --replication-factor 1 --set min.insync.replicas=1", "altered");
+}
+
+#[tokio::test]
+async fn mistyped_filters_are_rejected_with_the_valid_values() {
+    let cluster = Cluster::start([node()]).await;
+    cluster.shell.fails("group list --state Stabel", "PreparingRebalance");
+    cluster.shell.fails("group list --type clasic", "streams");
+    cluster.shell.fails("txn list --state Open", "Ongoing");
+    cluster.run("group list --state stable --type Classic");
+    cluster.run("txn list --state ongoing");
+}

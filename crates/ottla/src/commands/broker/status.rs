@@ -2,7 +2,7 @@
 
 use anyhow::{anyhow, bail};
 use ottla_client::{
-    Address, Admin, AutoCreate, BrokerDescription, ConfigEntry, ConfigResource, Error, LogDir,
+    Address, Admin, AutoCreate, BrokerDescription, ConfigEntry, ConfigResource, ConfigSource, Error, LogDir,
 };
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
@@ -147,6 +147,14 @@ impl BrokerStatus {
     /// Returns the value of the config `key`, if the broker has reported one of type `T`.
     pub fn value<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
         self.config(key)?.value.as_ref()?.parse().ok()
+    }
+
+    /// Returns the replication factor that follows the number of `brokers`, or `None` if this broker has
+    /// disabled that, or sets Kafka's `factor_key`.
+    pub fn automatic_factor(&self, factor_key: &str, brokers: &[Self]) -> Option<usize> {
+        let is_default = self.config(factor_key)?.source == ConfigSource::Default;
+        let max = self.value::<usize>("ottla.replication.factor.max").filter(|max| *max > 0 && is_default)?;
+        Some(brokers.iter().filter(|it| it.state() != BrokerState::Cordoned).count().clamp(1, max))
     }
 
     /// Returns the total size in bytes of the replicas.

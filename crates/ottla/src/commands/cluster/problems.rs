@@ -1,7 +1,7 @@
 //! The rules with which `ottla cluster` finds problems, without I/O. They use only Kafka's APIs, unlike those
 //! of `ottla diagnose`.
 
-use ottla_client::{ConfigSource, Error, TopicPartition};
+use ottla_client::{Error, TopicPartition};
 use ottla_console::view::format::plural;
 use ottla_protocol::error::ErrorCode;
 
@@ -268,12 +268,8 @@ fn of_implicit_topic(
     if cluster.topics.iter().any(|topic| Some(&*topic.name) == name) {
         return None;
     }
-    // Ottla's factor follows the number of brokers, unless Kafka's key is set.
-    let is_default = broker.config(factor_key)?.source == ConfigSource::Default;
-    let automatic =
-        broker.value::<usize>("ottla.replication.factor.max").filter(|max| *max > 0 && is_default);
-    let uncordoned = cluster.brokers.iter().filter(|it| it.state() != BrokerState::Cordoned).count();
-    let factor = automatic.map(|max| max.min(uncordoned.max(1))).or_else(|| broker.value(factor_key))?;
+    let automatic = broker.automatic_factor(factor_key, &cluster.brokers);
+    let factor = automatic.or_else(|| broker.value(factor_key))?;
     let (subject, min_isr) = (name.unwrap_or("new topics"), broker.value(min_isr_key).unwrap_or(1));
     let restart = "in the configuration of the brokers, and restart them";
     if automatic.is_none() && factor > open {

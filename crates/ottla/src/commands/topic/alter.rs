@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
+use ottla_broker::topic_name;
 use ottla_client::{ConfigChange, ConfigResource};
 use serde_json::json;
 
@@ -41,6 +42,7 @@ impl Topics {
         // The replicas come first: new partitions get the new factor, and a higher `min.insync.replicas` does
         // not block producers while the new replicas catch up.
         if let Some(factor) = replication_factor.map(usize::from) {
+            self.check_automatic_factor(topic, factor).await?;
             self.check_min_isr(options, factor).await?;
             let cluster = ClusterAdmin { admin: self.admin.clone(), is_json: self.is_json };
             let outcome = cluster.set_replication_factor(topic, factor, *moves).await?;
@@ -65,6 +67,23 @@ impl Topics {
         }
         mode.finish();
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Rejects a factor that the controller would raise again (docs/decisions/0030).
+    async fn check_automatic_factor(&self, topic: &str, factor: usize) -> anyhow::Result<()> {
+        if !topic_name::is_internal(topic) {
+            return Ok(());
+        }
+        let (key, brokers) =
+            (topic_name::replication_factor_key(topic), status::of_cluster(&self.admin).await?);
+        let automatic = brokers.iter().find_map(|broker| broker.automatic_factor(key, &brokers)).unwrap_or(1);
+        ensure!(
+            factor >= automatic,
+            "the replication factor of `{topic}` is automatic, and the controller would raise it to \
+             {automatic} again\n  Set {key}={factor} in the configuration of every node, restart them, \
+             and retry."
+        );
+        Ok(())
     }
 
     /// Checks `factor` against the `min.insync.replicas` that the topic has after the change.
