@@ -63,6 +63,7 @@ async fn node_without_a_quorum_reports_that_it_waits() {
     let (server, absent) = (Server::new(2), Server::new(2));
     let voters = format!("1@127.0.0.1:{},2@{}", server.port + 1, absent.address());
     let mut server = server.set("controller.quorum.voters", &voters);
+    server.arguments.extend(["--cluster-id".into(), "5L6g3nShT-eMCtK--X86sw".into()]);
     let notifications = Notifications::of(&mut server);
     server.spawn();
     notifications.wait_for("STATUS=waiting for a majority of the controllers");

@@ -105,8 +105,11 @@ async fn markers_and_aborted_records_at_the_end_of_a_log_are_not_lag() {
         if is_committed { transaction.commit().await } else { transaction.abort().await }.unwrap();
     };
     let wait_for = async |end, lag| {
+        let expected = (Some(end), Some(lag));
         fixture
-            .report("billing", |it| (it.partitions[0].end_offset, it.summary.lag) == (Some(end), Some(lag)))
+            .report("billing", |it| {
+                (it.partitions.first().and_then(|it| it.end_offset), it.summary.lag) == expected
+            })
             .await
     };
     transact(true).await;

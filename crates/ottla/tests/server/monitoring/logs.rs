@@ -58,6 +58,7 @@ async fn frozen_node_is_logged_by_all_nodes_with_topic_names() {
     wait_for_line(frozen, &["topic created", r#"topic="alone""#]).await;
 
     frozen.signal(Signal::STOP);
+    let frozen_at = std::time::Instant::now();
     for node in others {
         wait_for_line(node, &["WARN", "broker fenced", "broker=1"]).await;
         wait_for_line(node, &["active controller changed"]).await;
@@ -65,6 +66,9 @@ async fn frozen_node_is_logged_by_all_nodes_with_topic_names() {
         wait_for_line(node, &["ISR shrank", "count=", "wide ("]).await;
         wait_for_line(node, &["WARN", "partition offline", r#"partition="alone-0" from=1"#]).await;
     }
+    // A new controller can fence its predecessor before that broker's own session timer expires.
+    let has_expired = async || (frozen_at.elapsed().as_millis() > 4500).then_some(());
+    eventually("the session timeout has passed", has_expired).await;
     frozen.signal(Signal::CONT);
     wait_for_line(frozen, &["WARN", "node was paused", "pause_ms="]).await;
     wait_for_line(frozen, &["WARN", "broker session expired"]).await;
@@ -105,7 +109,10 @@ async fn single_node_logs_json_and_starts_and_stops_without_warnings() {
     node.stop(Signal::TERM).await;
     let lines = log(&node);
     let messages: Vec<_> = lines.iter().map(|line| line["message"].as_str().unwrap()).collect();
-    assert_eq!(messages, ["node starting", "node started", "node stopping", "node stopped"]);
+    assert_eq!(
+        messages,
+        ["node starting", "resource limits", "node started", "node stopping", "node stopped"]
+    );
     let start = &lines[0]["fields"];
     assert_eq!((&start["node_id"], &start["version"]), (&1.into(), &env!("CARGO_PKG_VERSION").into()));
     assert_eq!(start["log_dirs"], node.path("data").to_str().unwrap());
