@@ -21,9 +21,27 @@ const FILES: &[(&str, &str)] = &[
     ("deploy/systemd/ottla.env", "share/ottla/ottla.env"),
 ];
 
-/// Files and directories of the checkout that go into [`DOC_DIR`].
-const DOCUMENTS: &[&str] =
-    &["LICENSE", "README.md", "CHANGELOG.md", "COMPAT.md", "SECURITY.md", "docs", "deploy"];
+/// Files and directories of the checkout that go into [`DOC_DIR`]: the documents, and all that they link to.
+const DOCUMENTS: &[&str] = &[
+    "LICENSE",
+    "README.md",
+    "CHANGELOG.md",
+    "COMPAT.md",
+    "SECURITY.md",
+    "docs",
+    "deploy",
+    "ARCHITECTURE.md",
+    "HACKING.md",
+    "STYLE.md",
+    "Dockerfile",
+    "bench/README.md",
+    "bench/RESULTS.md",
+    "bench/chart.svg",
+    "compat/README.md",
+    "examples",
+];
+/// The directories that running an example leaves in the checkout.
+const BUILD_OUTPUTS: &[&str] = &["target", "__pycache__", "node_modules", ".pytest_cache", ".venv"];
 const DOC_DIR: &str = "share/doc/ottla";
 
 /// Each shell, and the path from which it loads completions.
@@ -94,12 +112,14 @@ fn stage(binary: &Path, prefix: &Path) -> anyhow::Result<()> {
     write(&prefix.join(DOC_DIR).join("THIRD-PARTY-LICENSES"), licenses::collect()?)
 }
 
-/// Copies a file, or a directory with its contents.
+/// Copies a file, or a directory with its contents except [`BUILD_OUTPUTS`].
 fn copy(source: &Path, target: &Path) -> anyhow::Result<()> {
     if source.is_dir() {
         for entry in fs::read_dir(source)? {
             let name = entry?.file_name();
-            copy(&source.join(&name), &target.join(&name))?;
+            if !BUILD_OUTPUTS.iter().any(|output| name == *output) {
+                copy(&source.join(&name), &target.join(&name))?;
+            }
         }
         return Ok(());
     }

@@ -36,6 +36,16 @@ def check_size(binary):
     assert size < SIZE_MAX
 
 
+def dead_links(directory):
+    """Returns the relative links in the Markdown files below `directory` whose targets are missing."""
+    return [
+        f"{page.relative_to(directory)}: {link}"
+        for page in directory.rglob("*.md")
+        for link in re.findall(r'(?:\]\(|src=")([^)"#]+)', page.read_text())
+        if ":" not in link and not (page.parent / link).exists()
+    ]
+
+
 def test_archive_is_a_complete_installation(tmp_path, monkeypatch):
     path = archive.build(tmp_path / "dist", "--binary", paths.ottla_binary())
     output("sha256sum", "--check", f"{path}.sha256", cwd=tmp_path / "dist")
@@ -58,6 +68,7 @@ def test_archive_is_a_complete_installation(tmp_path, monkeypatch):
         assert (prefix / "share" / script).read_text() == output(binary, "completion", shell)
     for name in ("lib/systemd/system/ottla.service", "share/doc/ottla/docs/guide/install.md"):
         assert (prefix / name).is_file()
+    assert dead_links(prefix / "share/doc/ottla") == []
     assert "Apache License" in (prefix / "share/doc/ottla/LICENSE").read_text()
     licenses = (prefix / "share/doc/ottla/THIRD-PARTY-LICENSES").read_text()
     for expected in (r"^tokio v\S+: MIT$", "jemalloc/COPYING$", "zstd/LICENSE$", "^Mozilla Public License"):

@@ -71,7 +71,7 @@ pub enum ConsumeError {
         /// The defect of the batch.
         fault: BatchFault,
     },
-    /// The broker returned a non-retriable error for a partition.
+    /// The broker returned an error for a partition. A poll returns only those that a retry cannot fix.
     #[error("failed to fetch {partition}: {error}")]
     Partition {
         /// Partition.
@@ -277,6 +277,16 @@ impl Consumer {
         self.partitions.get(partition)?.end_offset
     }
 
+    /// Returns the retriable error of a partition whose latest fetch has failed. [`Consumer::poll`] retries
+    /// without returning it.
+    #[must_use]
+    pub fn last_error(&self) -> Option<ConsumeError> {
+        self.partitions.iter().find_map(|(partition, state)| {
+            let error = state.retried_error.clone()?;
+            Some(ConsumeError::Partition { partition: partition.clone(), error })
+        })
+    }
+
     /// Returns the next records as soon as any are available, or an empty vector after `wait`. All records of
     /// one call belong to one partition and are in offset order.
     ///
@@ -455,6 +465,12 @@ impl Consumer {
             self.metadata_due = Instant::now();
             return self.back_off();
         };
+        // An incremental response may omit a partition, but not one that has failed.
+        for partition in generations.keys() {
+            if let Some(state) = self.partitions.get_mut(partition) {
+                state.retried_error = None;
+            }
+        }
         let mut needs_backoff = false;
         for (partition, data) in results {
             let generation = generations.get(&partition).copied();

@@ -35,6 +35,7 @@ use axum::http::header::CONNECTION;
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::Response;
 use ottla_console::{HttpError, view};
+use tokio::sync::watch;
 
 pub(crate) use self::browser::configured_hosts;
 use self::connections::Connections;
@@ -49,18 +50,23 @@ const STARTING_CONNECTIONS_MAX: usize = 16;
 pub(crate) struct HttpServer {
     endpoint: HttpEndpoint,
     connections: Connections,
+    wait_reason: watch::Receiver<Option<String>>,
 }
 
 impl HttpServer {
     /// Registers the listener with the current runtime.
-    pub fn new(HttpListener { endpoint, sockets }: HttpListener) -> io::Result<Self> {
-        Ok(Self { connections: Connections::new(sockets, Arc::clone(&endpoint.policies))?, endpoint })
+    pub fn new(HttpListener { endpoint, sockets, wait_reason }: HttpListener) -> io::Result<Self> {
+        Ok(Self {
+            connections: Connections::new(sockets, Arc::clone(&endpoint.policies))?,
+            endpoint,
+            wait_reason: wait_reason.subscribe(),
+        })
     }
 
     /// Reports that the node is alive and not ready, until the future is dropped. It needs no monitor.
     pub async fn serve_probes(&mut self) -> Infallible {
         // A connection keeps its router, so it must not be reused.
-        let router = health::startup_routes()
+        let router = health::startup_routes(self.wait_reason.clone())
             .fallback(async || starting())
             .layer(map_response(async |response: Response| ([(CONNECTION, "close")], response)))
             .layer(map_response(browser::add_headers));

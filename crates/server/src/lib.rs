@@ -38,5 +38,6 @@ mod service_manager;
 pub use doctor::diagnose_directories;
 pub use embedded::EmbeddedBroker;
 pub use http::metrics::reference::metrics_reference;
+pub use inter_broker::join::is_joining;
 pub use options::{Configuration, EffectiveValue, Environment, InitialController, Options, Source, Warning};
 pub use process::run;

@@ -9,6 +9,7 @@ pub(crate) mod counters;
 pub(crate) mod events;
 pub(crate) mod groups;
 pub(crate) mod health;
+mod logged_errors;
 pub(crate) mod partitions;
 pub(crate) mod process;
 pub(crate) mod queue;
@@ -148,6 +149,7 @@ impl Monitor {
                     partitions.findings(self, viewer),
                     groups.findings(self, viewer),
                     clients.findings(self, viewer),
+                    logged_errors::findings(self.sources.config.node.id, viewer),
                 ];
                 json(query, &findings.concat())
             }

@@ -109,6 +109,21 @@ fn key_hides_its_synonyms_only_in_lower_layers() {
 }
 
 #[test]
+fn internal_topics_of_partial_configuration_inherit_min_isr() {
+    let both = |count| {
+        format!("transaction.state.log.min.isr={count}\nshare.coordinator.state.topic.min.isr={count}")
+    };
+    check("", &both(1));
+    check("min.insync.replicas=2", &both(2));
+    check("KAFKA_MIN_INSYNC_REPLICAS=3", &both(3));
+    check(
+        "transaction.state.log.min.isr=1\nKAFKA_MIN_INSYNC_REPLICAS=2",
+        "transaction.state.log.min.isr=1\nshare.coordinator.state.topic.min.isr=2",
+    );
+    check(&format!("{KRAFT}\nCLUSTER_ID=a\nKAFKA_MIN_INSYNC_REPLICAS=3"), "!transaction.state.log.min.isr");
+}
+
+#[test]
 fn kafka_configuration_gets_no_zero_configuration_defaults() {
     let absent = "!transaction.state.log.min.isr\n!ottla.replication.factor.max\n!group.initial";
     check(&format!("{KRAFT}\nCLUSTER_ID=a"), absent);

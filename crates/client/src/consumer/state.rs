@@ -30,6 +30,8 @@ pub(super) struct PartitionState {
     consumed: Option<Offset>,
     pub(super) is_paused: bool,
     pub(super) end_offset: Option<Offset>,
+    /// The retriable error of the latest fetch.
+    pub(super) retried_error: Option<ApiError>,
     /// Responses to requests of a different generation are stale and ignored.
     pub(super) generation: u64,
     chunks: VecDeque<Chunk>,
@@ -54,7 +56,15 @@ impl PartitionState {
             StartOffset::At(offset) => (Position::At(offset), Some(offset)),
             start => (Position::Unresolved(start), None),
         };
-        Self { position, consumed, is_paused: false, end_offset: None, generation, chunks: VecDeque::new() }
+        Self {
+            position,
+            consumed,
+            is_paused: false,
+            end_offset: None,
+            retried_error: None,
+            generation,
+            chunks: VecDeque::new(),
+        }
     }
 
     pub(super) fn consumed(&self) -> Option<Offset> {
@@ -98,10 +108,17 @@ impl PartitionState {
         options: &ConsumerOptions,
     ) -> Result<bool, FetchError> {
         let Position::At(offset) = self.position else { return Ok(false) };
+        let at_offset =
+            |code| ApiError { code, message: Some(format!("the leader cannot return offset {offset}")) };
         match ErrorCode(data.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => return Err(FetchError::OutOfRange(offset)),
-            code if code.is_retriable() => return Err(FetchError::Retry),
+            // The code is retriable only for producers. A corrupt log stays corrupt.
+            code @ ErrorCode::CORRUPT_MESSAGE => return Err(FetchError::Fatal(at_offset(code))),
+            code if code.is_retriable() => {
+                self.retried_error = Some(at_offset(code));
+                return Err(FetchError::Retry);
+            }
             code => return Err(FetchError::Fatal(ApiError { code, message: None })),
         }
         let end_offset = match options.isolation_level {

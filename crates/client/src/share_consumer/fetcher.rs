@@ -224,7 +224,8 @@ impl Fetcher {
                 };
                 has_failed = true;
                 // After `FENCED_STATE_EPOCH`, the leader loads the share partition again.
-                if !error.code.is_retriable() && error.code != ErrorCode::FENCED_STATE_EPOCH {
+                let is_transient = error.code.is_retriable() || error.code == ErrorCode::FENCED_STATE_EPOCH;
+                if !is_transient || error.code == ErrorCode::CORRUPT_MESSAGE {
                     fetched
                         .errors
                         .push(ConsumeError::Partition { partition: origin.partition.clone(), error });

@@ -9,9 +9,13 @@ use ottla_server::{Environment, Options};
 /// Options of `ottla serve`.
 #[derive(Clone, Debug, Default, Args)]
 #[command(after_help = "\
-Precedence, from lowest to highest: the defaults, the config file, the environment, the options above, --set.
-KAFKA_LOG_RETENTION_HOURS or KAFKA_CFG_LOG_RETENTION_HOURS sets log.retention.hours, and so on. OTTLA_LISTEN
-stands for --listen, and so on. `ottla config check` shows the result.
+Precedence, from lowest to highest (`ottla config check` shows the result):
+  1. the defaults
+  2. the config file
+  3. the environment: KAFKA_LOG_RETENTION_HOURS (or KAFKA_CFG_...) sets
+     log.retention.hours, OTTLA_LISTEN stands for --listen, and so on
+  4. the options above
+  5. --set
 
 Examples:
   ottla serve

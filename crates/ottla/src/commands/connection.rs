@@ -12,6 +12,7 @@ use ottla_client::{
     ConnectionOptions, Error, RequestError, Sasl, ScramMechanism,
 };
 use ottla_security::kerberos::EnvironmentError;
+use ottla_server::is_joining;
 use tokio::time::timeout;
 
 use self::properties::Properties;
@@ -21,6 +22,8 @@ use crate::cli::{ClusterOptions, ConnectionSettings};
 
 /// Maximum time to wait at the end of a command for the responses to requests that it has abandoned.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Maximum time to spend on checking whether a node that closes connections is waiting for its seeds.
+const JOIN_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects to the cluster of `options`. The client waits up to `unknown_topic_wait` for an unknown topic to
 /// appear.
@@ -56,6 +59,7 @@ async fn connect_with(mut settings: ConnectionSettings, mut client: ClientOption
     let (connection, api_timeout) = (&mut client.connection, client.api_timeout);
     (connection.connect_timeout, connection.request_timeout) = (api_timeout, api_timeout);
     configure(connection, &settings, properties)?;
+    let probe_options = connection.clone();
     let mut connecting = pin!(Client::builder(list.to_string()).options(client).connect());
     let result = match timeout(ClientOptions::SLOW_CALL, &mut connecting).await {
         Ok(result) => result,
@@ -64,7 +68,28 @@ async fn connect_with(mut settings: ConnectionSettings, mut client: ClientOption
             connecting.await
         }
     };
-    result.map_err(|error| explain_failure(&error))
+    let error = match result {
+        Ok(client) => return Ok(client),
+        Err(error) => error,
+    };
+    if let Error::Connect(ConnectError { address, failure: ConnectFailure::Handshake(_) }) =
+        last_cause(&error)
+        && timeout(api_timeout.min(JOIN_PROBE_TIMEOUT), is_joining(address, probe_options)).await == Ok(true)
+    {
+        bail!(
+            "the node at {address} is waiting for its seeds (--join), and does not serve clients yet\n  \
+             A new cluster needs all of its seeds. `ottla health` and the node's log show what is missing."
+        );
+    }
+    Err(explain_failure(&error))
+}
+
+/// Returns the failure at the last bootstrap address.
+fn last_cause(error: &Error) -> &Error {
+    match error {
+        Error::NoBroker { last, .. } => last,
+        error => error,
+    }
 }
 
 fn configure(
@@ -101,13 +126,9 @@ fn configure(
 
 /// Adds the likely cause to the failure of the first connection.
 fn explain_failure(error: &Error) -> anyhow::Error {
-    const TLS_MISSING: &str =
-        "If the port requires TLS, use --tls-ca, or --command-config client.properties.";
-    let cause = match error {
-        Error::NoBroker { last, .. } => last,
-        error => error,
-    };
-    let hint = match cause {
+    const TLS_MISSING: &str = "The node may still be starting. If the port requires TLS, use --tls-ca, or \
+         --command-config client.properties.";
+    let hint = match last_cause(error) {
         Error::Request(RequestError::UnsupportedVersion { api: "Metadata", .. }) => {
             return anyhow!(
                 "the bootstrap address is a controller listener, which does not serve clients\n  \

@@ -10,15 +10,17 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use ottla_client::{
     Client, ConsumeError, Consumer, ConsumerOptions, GroupOptions, ListedOffset, OffsetReset, OffsetSpec,
     StartOffset, Timestamp, TopicPartition,
 };
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
 
 use self::format::Format;
 use self::signals::Signals;
+use super::explain::cluster_error;
 use super::lookup;
 use super::watchdog::{Needs, Watchdog};
 use crate::cli::{ConsumeOptions, Start};
@@ -51,8 +53,33 @@ pub async fn run(mut options: ConsumeOptions) -> anyhow::Result<ExitCode> {
         Some(group) => share::consume(&client, group, &options, &format).await,
         None => consume(&client, &options, &format).await,
     };
+    let result = match result {
+        Err(error) => Err(explain_group_type(&client, &options, &error).await.unwrap_or(error)),
+        result => result,
+    };
     super::close(&client).await;
     result
+}
+
+/// Returns a better error if the cause of `error` is that the group is of another type.
+async fn explain_group_type(
+    client: &Client,
+    options: &ConsumeOptions,
+    error: &anyhow::Error,
+) -> Option<anyhow::Error> {
+    let codes = [ErrorCode::INCONSISTENT_GROUP_PROTOCOL, ErrorCode::GROUP_ID_NOT_FOUND];
+    cluster_error(error)?.code().filter(|code| codes.contains(code))?;
+    let id = options.group.as_ref().or(options.share_group.as_ref())?;
+    let group = client.admin().describe_group(id).await.ok()?;
+    let (kind, remedy) = match (group.group_type.as_str(), options.share_group.is_some()) {
+        ("share", false) => ("share", "Join it with --share-group instead of --group, or use another name."),
+        ("classic" | "consumer", true) => {
+            ("consumer", "Join it with --group instead of --share-group, or use another name.")
+        }
+        ("streams", _) => ("streams", "Only its Kafka Streams application can join it. Use another name."),
+        _ => return None,
+    };
+    Some(anyhow!("group `{id}` is a {kind} group\n  {remedy}"))
 }
 
 async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> anyhow::Result<ExitCode> {
@@ -160,11 +187,14 @@ async fn print(
         // Before the first response for each partition, the topic is not known to be idle.
         has_fetched =
             has_fetched || !is_joining && consumer.assignment().all(|it| consumer.end_offset(it).is_some());
+        let fetch_error = consumer.last_error();
         let expected = if is_joining {
             Some("the group to finish its rebalance")
         } else {
-            (plan.ends.is_some() || !has_fetched).then_some("the leaders to return the records")
+            (plan.ends.is_some() || !has_fetched || fetch_error.is_some())
+                .then_some("the leaders to return the records")
         };
+        watchdog.set_fetch_error(fetch_error);
         if has_advanced { watchdog.record_progress(expected) } else { watchdog.expect(expected) }
     }
     out.flush().context("cannot print")?;

@@ -15,7 +15,7 @@ use ottla_storage::layout::LOCK;
 use ottla_storage::log::ScanDepth;
 use serde_json::json;
 
-use super::output::{bytes, print_json};
+use super::output::{bytes, counted, print_json};
 use crate::cli::DoctorOptions;
 
 /// Runs `ottla doctor`. The exit code is 0 if no problem remains.
@@ -91,7 +91,7 @@ fn to_text(diagnosis: &Diagnosis, repaired: &[String]) -> String {
         text.push_str(&format_directory(directory));
     }
     if let Some(count) = diagnosis.topic_count {
-        let _ = writeln!(text, "The metadata log contains {}.", pluralize(count, "topic"));
+        let _ = writeln!(text, "The metadata log contains {}.", counted(count, "topic"));
     }
     for line in repaired {
         let _ = writeln!(text, "\nDone: {line}");
@@ -114,13 +114,13 @@ fn format_directory(directory: &DirectoryReport) -> String {
     if let Some(id) = directory.directory_id {
         let _ = write!(text, ", directory {id}");
     }
-    let segments = directory.replicas.iter().map(|replica| replica.segment_count).sum();
+    let segments: usize = directory.replicas.iter().map(|replica| replica.segment_count).sum();
     let _ = write!(
         text,
         "\n  {} with {} in {}",
-        pluralize(directory.replicas.len(), "partition"),
+        counted(directory.replicas.len(), "partition"),
         bytes(directory.size()),
-        pluralize(segments, "segment"),
+        counted(segments, "segment"),
     );
     if let Some((total, usable)) = directory.space {
         let _ = write!(text, "; {} of {} are free", bytes(usable), bytes(total));
@@ -164,18 +164,22 @@ fn format_finding(finding: &Finding) -> String {
 fn summarize(diagnosis: &Diagnosis) -> String {
     let problems = diagnosis.findings.iter().filter(|finding| finding.severity == Severity::Problem).count();
     let notes = diagnosis.findings.len() - problems;
+    // The lock of each directory in use is one of the problems.
+    let in_use = diagnosis.directories.iter().filter(|directory| directory.is_in_use).count();
     match (problems, notes) {
+        _ if in_use > 0 => format!(
+            "\nA broker is running on this data. Its files were checked, and have {}.\n\
+             Incomplete writes at the ends of logs were not checked, and nothing can be repaired \
+             until it stops.\n",
+            counted(problems.saturating_sub(in_use), "problem")
+        ),
         (0, 0) => "\nNo problems found.\n".to_owned(),
-        (0, notes) => format!("\nNo problems found; {} above.\n", pluralize(notes, "note")),
+        (0, notes) => format!("\nNo problems found; {} above.\n", counted(notes, "note")),
         (problems, _) if diagnosis.prevents_start() => {
-            format!("\n{} found. The broker would not start.\n", pluralize(problems, "problem"))
+            format!("\n{} found. The broker would not start.\n", counted(problems, "problem"))
         }
-        (problems, _) => format!("\n{} found.\n", pluralize(problems, "problem")),
+        (problems, _) => format!("\n{} found.\n", counted(problems, "problem")),
     }
-}
-
-fn pluralize(count: usize, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
 fn capitalized(text: &str) -> String {

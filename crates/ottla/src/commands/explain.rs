@@ -15,14 +15,34 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Appends the remedy to an error of a cluster, if there is one.
 pub fn with_remedy(error: anyhow::Error) -> anyhow::Error {
-    let cause = error.chain().find_map(|cause| match cause.downcast_ref() {
-        Some(ConsumeError::Cluster(error)) => Some(error),
-        _ => cause.downcast_ref::<Error>(),
-    });
-    match cause.and_then(remedy) {
+    let of_fetch = || error.chain().find_map(|cause| fetch_remedy(cause.downcast_ref()?));
+    match cluster_error(&error).and_then(remedy).or_else(of_fetch) {
         Some(remedy) => anyhow!("{error:#}\n  {remedy}"),
         None => error,
     }
+}
+
+/// Returns the failed call to a cluster that has caused `error`, if there is one.
+pub fn cluster_error(error: &anyhow::Error) -> Option<&Error> {
+    error.chain().find_map(|cause| match cause.downcast_ref() {
+        Some(ConsumeError::Cluster(error)) => Some(error),
+        _ => cause.downcast_ref::<Error>(),
+    })
+}
+
+/// Returns the remedy for a partition that cannot be read.
+pub fn fetch_remedy(error: &ConsumeError) -> Option<String> {
+    let remedy = match error {
+        ConsumeError::Batch { .. }
+        | ConsumeError::Partition { error: ApiError { code: ErrorCode::CORRUPT_MESSAGE, .. }, .. } => {
+            "The leader's log is corrupt. Stop that broker, and run `ottla doctor` on its data directory."
+        }
+        ConsumeError::Partition { error, .. } if error.code.is_retriable() => {
+            "Check the leader with `ottla diagnose`, and read its log."
+        }
+        _ => return None,
+    };
+    Some(remedy.to_owned())
 }
 
 /// Prints an error that affects only a part of a command's result.

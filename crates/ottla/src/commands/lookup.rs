@@ -92,6 +92,10 @@ pub fn unknown(kind: &str, name: &str, names: impl IntoIterator<Item = impl AsRe
 
 /// Returns a sentence with the one of `names` that `name` is most likely a misspelling of.
 pub fn suggestion(name: &str, names: impl IntoIterator<Item = impl AsRef<str>>) -> Option<String> {
+    let names: Vec<_> = names.into_iter().collect();
+    if let Some(key) = in_milliseconds(name).filter(|key| names.iter().any(|other| other.as_ref() == key)) {
+        return Some(format!("Did you mean `{}`? Its value is in milliseconds.", key.escape_debug()));
+    }
     let (lowercase, distance_max) = (name.to_lowercase(), name.len().div_ceil(3));
     let distances = names.into_iter().filter(|other| other.as_ref() != name).filter_map(|other| {
         let other_lowercase = other.as_ref().to_lowercase();
@@ -102,6 +106,12 @@ pub fn suggestion(name: &str, names: impl IntoIterator<Item = impl AsRef<str>>) 
     let (_, nearest) = distances.min_by_key(|(distance, _)| *distance)?;
     // Clients choose the ids of groups, and must not be able to control the terminal.
     Some(format!("Did you mean `{}`?", nearest.as_ref().escape_debug()))
+}
+
+/// Returns the config key that has the suffix `.ms` instead of the time unit of `key`, if `key` has one.
+pub fn in_milliseconds(key: &str) -> Option<String> {
+    let (stem, unit) = key.rsplit_once('.')?;
+    ["days", "hours", "minutes", "seconds"].contains(&unit).then(|| format!("{stem}.ms"))
 }
 
 async fn listed<T>(listing: impl Future<Output = Result<Vec<T>, Error>>) -> Vec<T> {
@@ -120,5 +130,6 @@ mod tests {
         }
         assert_eq!(suggest("pay").as_deref(), Some("Did you mean `payments-eu`?"));
         assert_eq!(suggest("users"), None);
+        assert!(suggestion("retention.hours", ["retention.bytes", "retention.ms"]).unwrap().contains(".ms`"));
     }
 }

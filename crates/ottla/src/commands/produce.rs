@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use ottla_client::{AutoCreate, Client, Delivery, Producer, ProducerOptions, Record};
+use ottla_client::{AutoCreate, Client, Delivery, ProduceError, Producer, ProducerOptions, Record};
 use ottla_protocol::error::ErrorCode;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -44,7 +44,13 @@ pub async fn run(mut options: ProduceOptions) -> anyhow::Result<ExitCode> {
     let client = super::connect(&options.cluster, super::CREATION_WAIT).await?;
     let result = produce(&client, &options).await;
     super::close(&client).await;
-    result
+    result.map_err(|error| match error.chain().find_map(|cause| cause.downcast_ref()) {
+        Some(ProduceError::TooLarge { size_max, .. }) if *size_max == options.request_size_max => anyhow!(
+            "{error:#}\n  Raise the limit with --request-size-max. The topic's max.message.bytes must \
+             also allow the size."
+        ),
+        _ => error,
+    })
 }
 
 async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<ExitCode> {
@@ -103,7 +109,8 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         )?;
     } else if !options.quiet {
         let (size, rate) = (output::bytes(bytes), output::bytes((bytes as f64 / seconds.max(1e-9)) as u64));
-        eprintln!("{delivered} records ({size}) delivered to {} in {seconds:.2} s ({rate}/s)", options.topic);
+        let records = output::counted(delivered, "record");
+        eprintln!("{records} ({size}) delivered to {} in {seconds:.2} s ({rate}/s)", options.topic);
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use super::explain::print_error;
 use super::lookup;
 use super::offsets::OffsetReader;
-use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, counted, or_broken_pipe, print_json, print_table, table};
 use crate::cli::{Mode, TopicArgs, TopicCommand};
 
 /// Runs `ottla topic`.
@@ -91,8 +91,8 @@ impl Topics {
                 if let (Some(partitions), Some(factor)) = (created.partitions, created.replication_factor) {
                     text += &format!(
                         " with {}, {}",
-                        count(partitions, "partition"),
-                        count(i32::from(factor), "replica")
+                        counted(partitions, "partition"),
+                        counted(i32::from(factor), "replica")
                     );
                 }
                 let json = json!({
@@ -253,11 +253,6 @@ fn ids(brokers: &[BrokerId]) -> String {
     brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// Formats a count with its noun: `1 partition`, `2 partitions`.
-fn count(count: i32, noun: &str) -> String {
-    if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
-}
-
 fn describe_json(topic: &Topic, configs: &[ConfigEntry], offsets: &[(Option<i64>, Option<i64>)]) -> Value {
     let raw = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
     let partitions: Vec<Value> = topic
@@ -295,8 +290,8 @@ fn describe_text(
     configs: &[ConfigEntry],
     offsets: &[(Option<i64>, Option<i64>)],
 ) -> std::io::Result<()> {
-    let partitions = count(topic.partition_count(), "partition");
-    let replicas = count(i32::try_from(replication_factor(topic)).unwrap_or(i32::MAX), "replica");
+    let partitions = counted(topic.partition_count(), "partition");
+    let replicas = counted(i32::try_from(replication_factor(topic)).unwrap_or(i32::MAX), "replica");
     writeln!(std::io::stdout(), "{} ({partitions}, {replicas}, id {})", topic.name, topic.id)?;
     for config in configs {
         writeln!(

@@ -13,7 +13,7 @@ use ottla_protocol::types::{Offset, ProducerId};
 use serde_json::{Value, json};
 
 use super::explain::print_error;
-use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, counted, or_broken_pipe, print_json, print_table, table};
 use super::time::format_rfc3339;
 use super::{listing, lookup};
 use crate::cli::{Mode, TxnArgs, TxnCommand};
@@ -127,7 +127,7 @@ impl Transactions {
         }
         if found.is_empty() {
             let count = partitions.len();
-            writeln!(std::io::stdout(), "no hanging transactions on {count} partitions")?;
+            writeln!(std::io::stdout(), "no hanging transactions on {}", counted(count, "partition"))?;
             return Ok(exit);
         }
         let mut table = table(&[
@@ -176,7 +176,7 @@ impl Transactions {
             all.into_iter().partition(|it| cluster.leader(&it.topic, it.partition).is_some());
         let Some(first) = offline.first() else { return Ok((led, ExitCode::SUCCESS)) };
         let error = Error::NoLeader { topic: first.topic.to_string(), partition: first.partition };
-        print_error(anyhow!(error).context(format!("{} partitions were not searched", offline.len())));
+        print_error(anyhow!(error).context(format!("cannot search {}", counted(offline.len(), "partition"))));
         Ok((led, ExitCode::FAILURE))
     }
 

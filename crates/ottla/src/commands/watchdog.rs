@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use ottla_client::{ApiError, AutoCreate, Client, ClientOptions, Error, Producer};
+use ottla_client::{ApiError, AutoCreate, Client, ClientOptions, ConsumeError, Error, Producer};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequest;
 use ottla_protocol::types::BrokerId;
 use tokio::time::{Instant, sleep};
 
-use super::explain::{STALLED, print_notice, remedy};
+use super::explain::{STALLED, fetch_remedy, print_notice, remedy};
 
 /// Maximum time without progress before a probe, and between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,6 +46,8 @@ pub struct Watchdog {
     client: Client,
     needs: Needs,
     state: RefCell<State>,
+    /// The error of the fetch that the consumer is retrying.
+    fetch_error: RefCell<Option<ConsumeError>>,
 }
 
 struct State {
@@ -92,7 +94,12 @@ impl Watchdog {
     /// Creates a watchdog with the API timeout of `client`.
     pub fn new(client: &Client, needs: Needs) -> Self {
         // On a shared connection, a probe would queue after the request that is blocked.
-        Self { client: client.with_own_connections(), needs, state: RefCell::new(State::new(None)) }
+        Self {
+            client: client.with_own_connections(),
+            needs,
+            state: RefCell::new(State::new(None)),
+            fetch_error: RefCell::default(),
+        }
     }
 
     /// Restarts the timeout. `expected` is the event that must follow within the timeout, if there is one.
@@ -105,6 +112,11 @@ impl Watchdog {
         if self.state.borrow().expected != expected {
             self.record_progress(expected);
         }
+    }
+
+    /// Sets the error that the consumer is retrying. It is the cause of a timeout if the probes find none.
+    pub fn set_fetch_error(&self, error: Option<ConsumeError>) {
+        self.fetch_error.replace(error);
     }
 
     /// Waits until the command has been blocked for the timeout, and returns the cause. This is cancel safe.
@@ -153,7 +165,12 @@ impl Watchdog {
         };
         let slow = state.in_flight.as_ref().filter(is_slow).map(|(obstacle, _)| obstacle.clone());
         let rejected = || self.needs.producer.as_ref()?.last_error().map(Obstacle::from);
-        state.obstacle.clone().or_else(rejected).or(slow).unwrap_or_else(|| Obstacle {
+        let retried = self
+            .fetch_error
+            .borrow()
+            .as_ref()
+            .and_then(|error| Some(Obstacle { cause: error.to_string(), remedy: fetch_remedy(error)? }));
+        state.obstacle.clone().or_else(rejected).or(slow).or(retried).unwrap_or_else(|| Obstacle {
             cause: format!("still waiting for {}", state.expected.unwrap_or("a response")),
             remedy: STALLED.to_owned(),
         })

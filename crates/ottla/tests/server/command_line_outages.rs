@@ -226,7 +226,7 @@ async fn commands_report_the_parts_that_a_stopped_broker_takes_offline() {
             ("group list --json", "Their replicas are on broker 3"),
             ("group describe", "the offsets of lost-0 are missing"),
             ("txn list", "some transactions may be missing"),
-            ("txn find-hanging lost", "1 partitions were not searched"),
+            ("txn find-hanging lost", "cannot search 1 partition"),
         ],
     );
     assert_eq!(shell.run("group list", "").unwrap_err().matches("Empty").count(), 2);

@@ -19,6 +19,7 @@ mod cost;
 mod doctor;
 mod dynamic_listeners;
 mod ephemeral;
+mod explanations;
 mod formation;
 mod login;
 mod monitoring;

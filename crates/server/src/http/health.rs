@@ -45,13 +45,16 @@ pub(super) fn routes() -> Router<Arc<Monitor>> {
 
 /// Returns the probes of a node that has no monitor yet, because it is joining a cluster or loading the
 /// metadata log.
-pub(super) fn startup_routes() -> Router {
-    let starting = async || respond(Health::from_iter([Reason::new("starting", "the node is starting")]));
+pub(super) fn startup_routes(wait_reason: watch::Receiver<Option<String>>) -> Router {
+    let starting = move || {
+        let message = wait_reason.borrow().clone().unwrap_or_else(|| "the node is starting".to_owned());
+        std::future::ready(respond(Health::from_iter([Reason::new("starting", message)])))
+    };
     let state = async || Json(json!({ "brokerState": health::broker_state(NodeState::Starting) }));
     Router::new()
         .route("/livez", get(async || respond(Health::from_iter([]))))
-        .route("/readyz", get(starting))
-        .route("/in-sync", get(starting))
+        .route("/readyz", get(starting.clone()))
+        .route("/in-sync", get(starting.clone()))
         .route("/safe-to-stop", get(starting))
         .route("/v1/broker-state", get(state))
 }

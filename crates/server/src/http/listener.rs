@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use ottla_broker::config::BrokerConfig;
+use tokio::sync::watch;
 
 use super::policy::{Access, Policies};
 use crate::network::listener::{bind_host, is_in_use};
@@ -18,6 +19,8 @@ const FALLBACK_ATTEMPTS: usize = 8;
 /// The bound HTTP listener.
 pub(crate) struct HttpListener {
     pub endpoint: HttpEndpoint,
+    /// The reason for which the node waits for its cluster, while it does.
+    pub wait_reason: watch::Sender<Option<String>>,
     pub(super) sockets: Vec<TcpListener>,
 }
 
@@ -69,7 +72,7 @@ impl HttpListener {
         let is_local = |socket: &TcpListener| socket.local_addr().is_ok_and(|it| it.ip().is_loopback());
         let policies = Arc::new(Policies::new(config, Arc::clone(security)));
         let endpoint = HttpEndpoint { address, is_loopback: sockets.iter().all(is_local), policies };
-        Ok(Some(Self { endpoint, sockets }))
+        Ok(Some(Self { endpoint, sockets, wait_reason: watch::Sender::default() }))
     }
 
     /// Returns the host and the port of a value of `ottla.http.listener`. Errors: it is malformed.

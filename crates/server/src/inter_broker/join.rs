@@ -32,6 +32,7 @@ use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 use ottla_storage::io::Disk;
 use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, META_PROPERTIES};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::network::endpoints::host_name;
@@ -40,6 +41,7 @@ use crate::security::NodeSecurity;
 use crate::seed::random_seed;
 use crate::service_manager;
 use responder::{JoinIdentity, Responder};
+pub use seeds::is_joining;
 use seeds::{Decision, Prober, RunningCluster, SeedState};
 use takeover::Takeover;
 
@@ -67,6 +69,8 @@ pub(crate) struct LocalNode<'a> {
     /// The controller listeners, as they are advertised.
     pub(crate) controller_listeners: &'a [Listener],
     pub(crate) disk: &'a Arc<dyn Disk>,
+    /// Receives the reason for which the node waits, which the health probes report.
+    pub(crate) wait_reason: watch::Sender<Option<String>>,
 }
 
 /// Completes the configuration of a node that belongs to the cluster at `seeds`.
@@ -387,7 +391,9 @@ impl Joiner<'_> {
         if waited < RETRY_INTERVAL {
             return;
         }
-        service_manager::report_status(&format!("waiting for the cluster: {reason}"));
+        let status = format!("waiting for the cluster: {reason}");
+        service_manager::report_status(&status);
+        self.local.wait_reason.send_replace(Some(status));
         // Seeds rarely start at the same moment, so only a repeated message is a warning.
         match self.wait_log.allow(Monotonic(0) + waited) {
             Some(0) => tracing::info!(reason, "waiting for the cluster"),

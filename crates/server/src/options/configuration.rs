@@ -77,6 +77,9 @@ impl Configuration {
         let mut resolved = settings.to_static();
         providers::resolve(&mut resolved, |name| environment.raw(name).map(str::to_owned))?;
         settings.adopt_resolved(&resolved);
+        if !is_kafka_configuration {
+            inherit_min_isr(&mut settings);
+        }
 
         let secure_options = SecureOptions {
             secure: flags.secure,
@@ -208,6 +211,17 @@ fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyho
         settings.set("log.dirs", TemporaryDirectory::placeholder().to_string_lossy(), &EPHEMERAL);
     }
     Ok((settings, is_kafka_configuration))
+}
+
+/// Makes a configured `min.insync.replicas` the default of the internal topics that have their own key, so
+/// that their state is as durable as the records.
+fn inherit_min_isr(settings: &mut Settings) {
+    // An invalid value is reported later, under its own key.
+    let min_isr = settings.get("min.insync.replicas").and_then(|value| value.trim().parse::<i16>().ok());
+    let Some(min_isr) = min_isr.filter(|count| *count > 0) else { return };
+    for key in ["transaction.state.log.min.isr", "share.coordinator.state.topic.min.isr"] {
+        settings.set(key, min_isr.to_string(), &Source::Default("default from min.insync.replicas"));
+    }
 }
 
 fn set_secure_defaults(mode: &SecureMode, settings: &mut Settings) {

@@ -95,6 +95,7 @@ impl Supervisor {
             _ => HttpListener::bind(&config, &security)?,
         };
         let http = http_listener.as_ref().map(|listener| listener.endpoint.clone());
+        let wait_reason = http_listener.as_ref().map(|it| it.wait_reason.clone()).unwrap_or_default();
         let monitor_thread = MonitorThread::start(http_listener)?;
         if let Some(seeds) = seeds {
             let local = join::LocalNode {
@@ -105,8 +106,10 @@ impl Supervisor {
                 listeners: listeners.advertised(&config),
                 controller_listeners: &listeners.advertised_controllers,
                 disk: &disk,
+                wait_reason,
             };
             join::join(seeds, &mut static_config, &local)?;
+            local.wait_reason.send_replace(None);
             config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
         }
         let static_config = Arc::new(static_config);

@@ -146,8 +146,14 @@ fn check_key(broker: &BrokerStatus, key: &str, options: &BrokerAlterOptions) -> 
     }
     // Brokers also report the keys of plug-ins as read-only.
     let Some(def) = broker_def(key) else { return Ok(()) };
+    let is_read_only = |key: &str| broker.config(key).map(|config| config.is_read_only);
+    if let Some(synonym) = lookup::in_milliseconds(key)
+        && (is_read_only(key), is_read_only(&synonym)) == (Some(true), Some(false))
+    {
+        bail!("{key} is read-only\n  Use its dynamic synonym {synonym}, whose value is in milliseconds.");
+    }
     ensure!(
-        !broker.config(key).is_some_and(|config| config.is_read_only),
+        is_read_only(key) != Some(true),
         "{key} is read-only: a broker reads it only at startup\n  Set it in the broker's configuration file \
          or environment, and restart the broker."
     );

@@ -14,6 +14,7 @@ use super::plan::Move;
 use super::progress::Progress;
 use super::{bandwidth, elections, find_partition, wait_for_metadata};
 use crate::cli::MoveOptions;
+use crate::commands::output::counted;
 
 /// Maximum number of partitions in one request. Only moves that copy nothing reach it.
 const BATCH_MAX: usize = 500;
@@ -140,11 +141,11 @@ pub async fn run(
     verify_and_elect(admin, &ended, &elections, &mut outcome).await?;
     (outcome.copied_bytes, outcome.elapsed) = (progress.copied_bytes, progress.started.elapsed());
     if outcome.left > 0 {
-        eprintln!("stopped; {} partitions were not moved: run it again to resume", outcome.left);
+        eprintln!("stopped; {} not moved: run it again to resume", counted(outcome.left, "partition"));
     } else if outcome.failed > 0 {
-        let count = outcome.failed;
+        let partitions = counted(outcome.failed, "partition");
         eprintln!(
-            "error: {count} partitions failed\n  Fix what `ottla cluster` reports, and run this command \
+            "error: {partitions} failed\n  Fix what `ottla cluster` reports, and run this command \
              again."
         );
     }

@@ -118,7 +118,8 @@ fn of_quorum(cluster: &Snapshot) -> Option<Problem> {
     let tolerance = voters::fault_tolerance(quorum);
     for (label, affected) in [("away", voters::unavailable(quorum)), ("lagging", voters::lagging(quorum))] {
         if !affected.is_empty() {
-            let summary = format!("voters {label}: {}; {tolerance}", ids(&affected));
+            let (noun, verb) = if affected.len() == 1 { ("voter", "is") } else { ("voters", "are") };
+            let summary = format!("{noun} {} {verb} {label}; {tolerance}", ids(&affected));
             return Some(Problem::new("unhealthy_voters", summary, voters::REMEDY));
         }
     }

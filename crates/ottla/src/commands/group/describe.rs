@@ -13,7 +13,7 @@ use super::lag::{self, Lag};
 use super::{Groups, error_json};
 use crate::commands::explain::print_error;
 use crate::commands::offsets::OffsetReader;
-use crate::commands::output::{align_right, print_json, print_table, table};
+use crate::commands::output::{align_right, counted, print_json, print_table, table};
 use crate::commands::{listing, lookup};
 
 /// The result of describing one group ID.
@@ -177,25 +177,27 @@ fn max_time_lag(lags: &BTreeMap<TopicPartition, Lag>) -> Option<Duration> {
 
 fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>) -> std::io::Result<()> {
     let count = group.members.len();
-    let members = if count == 1 { "1 member".to_owned() } else { format!("{count} members") };
+    let members = counted(count, "member");
     let assignor = Some(group.assignor.as_str()).filter(|name| !name.is_empty());
     let details =
         [Some(group.group_type.as_str()), assignor].into_iter().flatten().collect::<Vec<_>>().join(", ");
     let records = lags.values().filter_map(Lag::records).reduce(|a, b| a + b);
     let records = if lags.is_empty() { Some(0) } else { records };
-    let records = records.map_or("an unknown number of".to_owned(), |count| count.to_string());
+    let records = records.map_or("an unknown number of records".to_owned(), |count| counted(count, "record"));
     let time_lag =
         max_time_lag(lags).map(|time_lag| format!(", {}", format_duration(time_lag))).unwrap_or_default();
     writeln!(
         std::io::stdout(),
-        "{} ({}, {details}, {members}, coordinator {}), {records} records{time_lag} behind",
+        "{} ({}, {details}, {members}, coordinator {}), {records}{time_lag} behind",
         group.id,
         group.state,
         group.coordinator
     )?;
     if !lags.is_empty() {
         let owners = owners(group);
-        let mut table = table(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "BEHIND", "MEMBER"]);
+        let is_share_group = group.group_type == "share";
+        let position = if is_share_group { "START" } else { "COMMITTED" };
+        let mut table = table(&["TOPIC", "PARTITION", position, "END", "LAG", "BEHIND", "MEMBER"]);
         let number = |number: Option<i64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
         for (partition, lag) in lags {
             table.add_row([
@@ -210,6 +212,17 @@ fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
         }
         align_right(&mut table, &[1, 2, 3, 4, 5]);
         print_table(&table)?;
+        let has_finished_records = |lag: &Lag| {
+            lag.committed
+                .zip(lag.end)
+                .zip(lag.records())
+                .is_some_and(|((start, end), records)| records < end.0 - start.0)
+        };
+        if is_share_group && lags.values().any(has_finished_records) {
+            eprintln!(
+                "note: START is the start offset; LAG omits later records that are accepted or rejected"
+            );
+        }
     }
     if count > 0 {
         let mut table = table(&["MEMBER", "CLIENT", "HOST", "INSTANCE", "PARTITIONS"]);

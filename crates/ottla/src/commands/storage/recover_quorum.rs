@@ -72,7 +72,10 @@ fn describe(out: &mut impl Write, recovery: &QuorumRecovery) -> std::io::Result<
     writeln!(out, "later changes of topics, configs, ACLs and ISRs are lost, if other voters had any")?;
     let stranded = &recovery.stranded_partitions;
     if stranded.is_empty() {
-        return writeln!(out, "every partition has an in-sync replica outside the other voters");
+        return writeln!(
+            out,
+            "no partition needs the other voters: each has an in-sync replica on a remaining node"
+        );
     }
     let named = stranded[..stranded.len().min(NAMED_PARTITIONS_MAX)].join(" ");
     let more = if stranded.len() > NAMED_PARTITIONS_MAX { " ..." } else { "" };

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{Topics, error_json};
 use crate::cli::{DeleteRecordsOptions, RecordBound, TopicPartitions};
-use crate::commands::output::{align_right, print_json, print_table, table};
+use crate::commands::output::{align_right, counted, print_json, print_table, table};
 use crate::commands::{explain, lookup};
 
 /// The planned change of one partition.
@@ -54,7 +54,12 @@ impl Topics {
             let done = || plan.iter().filter(|it| !errors.contains_key(&it.partition));
             print_table(&deletion_table(done()))?;
             let count: i64 = done().map(|it| it.new_start.0 - it.old_start.0).sum();
-            writeln!(std::io::stdout(), "\n{} {count} offsets", mode.select("deleted", "would delete"))?;
+            writeln!(
+                std::io::stdout(),
+                "\n{} {}",
+                mode.select("deleted", "would delete"),
+                counted(count, "offset")
+            )?;
         }
         mode.finish();
         Ok(if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

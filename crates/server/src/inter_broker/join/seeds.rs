@@ -247,14 +247,28 @@ pub(super) fn pinned(options: &ConnectionOptions, to: SocketAddr) -> ConnectionO
     ConnectionOptions { resolver: Resolver::new(move |_| Ok(vec![to])), ..options.clone() }
 }
 
+/// Returns `true` if the node at `address` was started with `--join`, and is still waiting for its cluster.
+/// Such a node closes the connections of clients.
+pub async fn is_joining(address: &Address, options: ConnectionOptions) -> bool {
+    let options = ConnectionOptions { client_id: CLIENT_ID.to_owned(), ..options };
+    let described = describe_cluster(address, options).await;
+    described.is_ok_and(|(_, cluster)| JoinIdentity::from_response(&cluster).is_some())
+}
+
 async fn describe_cluster(
     address: &Address,
     options: ConnectionOptions,
 ) -> anyhow::Result<(Connection, DescribeClusterResponse)> {
+    // A seed closes the connections of probes when it goes on to start.
+    let hint = if options.tls.is_some() || options.sasl.is_some() {
+        "the seed is starting, or this is not its inter-broker listener"
+    } else {
+        "the seed may be starting"
+    };
     let connection = Connection::connect(address, options).await.map_err(|error| error.failure)?;
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
     let cluster = connection.send(&request).await;
-    let cluster = cluster.context("a secured seed must be named by its inter-broker listener")?;
+    let cluster = cluster.context(hint)?;
     Ok((connection, cluster))
 }
 

@@ -186,9 +186,11 @@ pub(super) fn read_one(
         Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
         Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
         Err(ReadError::Storage(error)) => {
-            tracing::error!(partition = partition.name(), %error, "read failed");
+            // The finding `corrupt_log` reads these fields.
+            let is_corrupt = error.is_corruption();
+            tracing::error!(partition = partition.name(), %error, is_corrupt, "read failed");
             // Clients retry after a storage error. Corruption is permanent, so they must report it instead.
-            if error.is_corruption() {
+            if is_corrupt {
                 return Err(ErrorCode::CORRUPT_MESSAGE);
             }
             let leader = partition.replicas.as_ref().and_then(|replicas| replicas.leading());

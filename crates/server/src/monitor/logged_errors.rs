@@ -1,0 +1,103 @@
+//! The diagnosis rules for errors that leave no state behind. They read the recent log lines of this node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use ottla_broker::authorizer::AclOperation;
+use ottla_client::Address;
+use ottla_console::report::{Finding, Severity, Subject};
+use ottla_console::view::format::{duration, plural};
+use ottla_protocol::types::BrokerId;
+use tracing::Level;
+
+use super::viewer::Viewer;
+use crate::logging::recent::{self, Line};
+
+/// Time for which a corrupt read is reported, in seconds. Retention may delete the segment meanwhile.
+const CORRUPTION_AGE_MAX: f64 = 24.0 * 3_600.0;
+/// Time for which a request to or from another cluster is reported, in seconds. Nodes repeat such requests.
+const MISMATCH_AGE_MAX: f64 = 60.0;
+/// Maximum number of sentences of evidence.
+const EVIDENCE_MAX: usize = 10;
+
+pub(super) fn findings(node: BrokerId, viewer: &Viewer<'_>) -> Vec<Finding> {
+    let mut errors = recent::lines();
+    errors.retain(|line| line.level == Level::ERROR);
+    corrupt_log(node, viewer, &errors).into_iter().chain(cluster_id_mismatch(node, viewer, &errors)).collect()
+}
+
+fn corrupt_log(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>]) -> Option<Finding> {
+    let mut partitions = BTreeMap::new();
+    for line in errors.iter().filter(|line| line.message == "read failed" && age(line) < CORRUPTION_AGE_MAX) {
+        let Some((partition, error)) = field(line, "partition").zip(field(line, "error")) else { continue };
+        let topic = partition.rsplit_once('-').map_or(partition, |(topic, _)| topic);
+        if field(line, "is_corrupt") == Some("true")
+            && viewer.image.topics.by_name(topic).is_some()
+            && viewer.sees_topic(topic)
+        {
+            // The error names a file, which a restricted viewer must not see.
+            let details = if viewer.sees_all() { format!(": {error}") } else { String::new() };
+            let evidence = format!("A read of {partition} failed {} ago{details}.", duration(age(line)));
+            partitions.entry(partition).or_insert(evidence);
+        }
+    }
+    (!partitions.is_empty()).then(|| Finding {
+        kind: "corrupt_log".to_owned(),
+        severity: Severity::Critical,
+        subject: Subject::Broker(node.0),
+        summary: format!(
+            "Broker {node} cannot read corrupt records in {}.",
+            plural(partitions.len(), "partition")
+        ),
+        evidence: partitions.into_values().take(EVIDENCE_MAX).collect(),
+        remedy:
+            "Stop the broker, and run `ottla doctor` on its data directory. If other replicas are in sync, \
+                 replacing its disk loses nothing."
+                .to_owned(),
+    })
+}
+
+fn cluster_id_mismatch(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>]) -> Option<Finding> {
+    viewer.check_cluster(AclOperation::Describe).ok()?;
+    let has_joined = |seed: &str| {
+        let mut endpoints = viewer.image.cluster.brokers.values().flat_map(|broker| &broker.endpoints);
+        endpoints.any(|it| Address::new(&*it.host, it.port).to_string() == seed)
+    };
+    let describe = |line: &Arc<Line>| {
+        let other = field(line, "other_cluster_id")
+            .map_or("another cluster".to_owned(), |id| format!("the cluster {id}"));
+        match field(line, "seed") {
+            // Seeds are probed only at startup, so this error is not repeated.
+            Some(seed) => (!has_joined(seed))
+                .then(|| format!("When this node started, its seed {seed} belonged to {other}.")),
+            None => (age(line) < MISMATCH_AGE_MAX).then(|| {
+                let host = field(line, "remote_addr").or_else(|| field(line, "host"));
+                let peer = host.map_or("The controller".to_owned(), |host| format!("A node at {host}"));
+                format!("{peer} belongs to {other}.")
+            }),
+        }
+    };
+    let mismatches = errors.iter().filter(|line| line.message.starts_with("cluster id mismatch"));
+    let evidence: BTreeSet<_> = mismatches.filter_map(describe).collect();
+    (!evidence.is_empty()).then(|| Finding {
+        kind: "cluster_id_mismatch".to_owned(),
+        severity: Severity::Warning,
+        subject: Subject::Broker(node.0),
+        summary: format!("Broker {node} has contacted a node of another cluster, with other topics."),
+        evidence: evidence.into_iter().take(EVIDENCE_MAX).collect(),
+        remedy: "Clusters cannot be merged. Stop the node whose data is not needed, empty its data \
+                 directory, and start it with `--join`. If the clusters should be separate, correct their \
+                 `--join` lists."
+            .to_owned(),
+    })
+}
+
+fn field<'a>(line: &'a Line, name: &str) -> Option<&'a str> {
+    line.fields.iter().find(|(it, _)| *it == name).map(|(_, value)| value.text.as_str())
+}
+
+/// Returns the seconds since `line` was logged.
+fn age(line: &Line) -> f64 {
+    Timestamp::now().duration_since(line.at).as_secs_f64().max(0.0)
+}
