@@ -41,7 +41,9 @@ def dead_links(directory):
     return [
         f"{page.relative_to(directory)}: {link}"
         for page in directory.rglob("*.md")
-        for link in re.findall(r'(?:\]\(|src=")([^)"#]+)', page.read_text())
+        for link in re.findall(
+            r'(?:\]\(|src=")([^)"#]+)', re.sub(r"(?s)```.*?```|`[^`]*`", "", page.read_text())
+        )
         if ":" not in link and not (page.parent / link).exists()
     ]
 
