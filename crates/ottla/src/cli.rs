@@ -56,7 +56,9 @@ pub use self::standard_form::standard_form;
 pub use self::storage::{
     FormatOptions, RecoverQuorumOptions, StorageArgs, StorageCommand, StorageInfoOptions,
 };
-pub use self::topic::{DeleteRecordsOptions, RecordBound, TopicAlterOptions, TopicArgs, TopicCommand};
+pub use self::topic::{
+    DeleteRecordsOptions, PartitionFilter, RecordBound, TopicAlterOptions, TopicArgs, TopicCommand,
+};
 pub use self::txn::{TxnArgs, TxnCommand};
 pub use self::user::{PasswordOptions, UserArgs, UserCommand};
 pub use self::values::{ByteCount, Escaped, KeyValue, ReplicaAssignment, Seconds, Start};

@@ -14,7 +14,6 @@ mod commands;
 use std::process::ExitCode;
 
 use clap::Parser;
-use ottla_server::Environment;
 use ottla_server::logging::{self, LogFormat};
 
 use cli::{Cli, Command, ServeOptions};
@@ -28,13 +27,13 @@ fn main() -> ExitCode {
         command => commands::run(command),
     };
     result.unwrap_or_else(|error| {
-        eprintln!("error: {error:#}");
+        eprintln!("error: {}", logging::hide_passwords(&format!("{error:#}")));
         ExitCode::FAILURE
     })
 }
 
 fn serve(options: ServeOptions) -> anyhow::Result<ExitCode> {
-    let environment = if options.ephemeral { Environment::default() } else { Environment::of_process() };
+    let environment = options.environment();
     let format = match options.log_format(&environment)? {
         cli::LogFormat::Text => LogFormat::Text,
         cli::LogFormat::Json => LogFormat::Json,

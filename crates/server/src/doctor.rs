@@ -1,18 +1,21 @@
 //! The diagnosis of `ottla doctor`: the contents of a node's directories, and a dry run of its startup with
 //! its configuration. Nothing is written, and no listener is bound.
 
+mod obstacles;
 mod permissions;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
-use ottla_broker::doctor::{Diagnosis, Finding, examine};
+use ottla_broker::doctor::{Diagnosis, Finding, Severity, examine};
 use ottla_broker::node::NodeSetup;
 use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::io::posix::PosixDisk;
+use ottla_storage::layout::CLUSTER_METADATA_DIR;
 use ottla_storage::log::ScanDepth;
 
+pub(crate) use self::obstacles::{check_metadata_log, check_next_start};
 use crate::options::{Configuration, Options};
 use crate::runtime::clock::Clock;
 use crate::runtime::limits::ProcessLimits;
@@ -139,7 +142,17 @@ fn check_startup(
         auto_format: configuration.prepare_directories(&overlay, &config, None, now.wall)?,
         release_version: configuration.release_version,
     };
+    let known = diagnosis.findings.clone();
     diagnosis.check_startup(&overlay, &setup, metadata_dir, now);
+    if configuration.is_sole_controller(&config) {
+        // The dry run counts the node itself among the controllers that may have a lost log.
+        let log = metadata_dir.join(CLUSTER_METADATA_DIR);
+        let is_new = |found: &Finding| !known.iter().any(|it| it.description == found.description);
+        let of_log = diagnosis.findings.iter_mut().filter(|found| found.path == log);
+        for found in of_log.filter(|found| found.severity == Severity::Problem && is_new(found)) {
+            *found = found.clone().preventing_start();
+        }
+    }
     Ok(())
 }
 

@@ -254,8 +254,14 @@ impl FromStr for Span {
             // they have no fixed length.
             Some(iso) => {
                 let (days, time) = iso.split_once('T').unwrap_or((iso, ""));
-                let is_valid = (days.is_empty() || days.ends_with('D')) && !time.contains('D');
+                let is_valid =
+                    (days.is_empty() || days.ends_with('D')) && !days.contains('M') && !time.contains('D');
                 format!("{days}{time}").split('T').next().filter(|_| is_valid).map(str::to_owned)
+            }
+            None if text.contains('M') => {
+                return Err(
+                    "`M` could mean minutes or months: use `m` for minutes, or `d` for days".to_owned()
+                );
             }
             None => Some(upper),
         };
@@ -301,7 +307,7 @@ mod tests {
         for (text, millis) in cases {
             assert_eq!(text.parse(), Ok(Span(millis)), "{text}");
         }
-        for text in ["", "5", "P", "PT", "P1M", "PT1D", "1x", "-5s", "h", "1.2.3s"] {
+        for text in ["", "5", "P", "PT", "P1M", "P1M1D", "6M", "1M2d", "PT1D", "1x", "-5s", "h", "1.2.3s"] {
             assert!(text.parse::<Span>().is_err(), "{text}");
         }
     }

@@ -22,6 +22,9 @@ pub struct ProduceOptions {
     /// Topic to send to
     #[arg(value_name = "TOPIC")]
     pub topic: String,
+    /// Never accepted; it exists for its error message
+    #[arg(hide = true, value_name = "RECORD", value_parser = reject_record)]
+    _records: Vec<String>,
     /// Read from a file instead of standard input; repeatable
     #[arg(long, short, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub file: Vec<PathBuf>,
@@ -77,6 +80,10 @@ pub struct ProduceOptions {
     /// Output options for the summary.
     #[command(flatten)]
     pub output: OutputOptions,
+}
+
+fn reject_record(_: &str) -> Result<String, &'static str> {
+    Err("records are read from standard input, as in `echo hello | ottla produce greetings`")
 }
 
 /// The input format of `ottla produce`.

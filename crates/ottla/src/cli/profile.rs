@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{ConnectionSettings, OutputOptions};
+use super::{ConnectionSettings, Mode, OutputOptions};
 
 /// Arguments of `ottla profile`.
 #[derive(Debug, Args)]
@@ -37,6 +37,9 @@ pub enum ProfileCommand {
         /// Also make it the current profile
         #[arg(long = "use")]
         is_current: bool,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
     /// List the profiles.
     List,
@@ -45,6 +48,9 @@ pub enum ProfileCommand {
         /// Name of the profile, or `none`
         #[arg(value_name = "PROFILE")]
         name: String,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
     /// Show the settings of a profile, without its secrets.
     Show {
@@ -60,12 +66,18 @@ pub enum ProfileCommand {
         /// Remove a setting, named as by `ottla profile show`; repeatable
         #[arg(long, value_name = "SETTING")]
         unset: Vec<String>,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
     /// Delete a profile.
     Delete {
         /// Name of the profile
         #[arg(value_name = "PROFILE")]
         name: String,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
     },
 }
 

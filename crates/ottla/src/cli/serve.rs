@@ -69,6 +69,9 @@ pub struct ServeOptions {
     /// `ottla serve` still apply
     #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
+    /// The same as --config, in the form of kafka-server-start.sh
+    #[arg(hide = true, value_name = "FILE", conflicts_with = "config")]
+    pub config_file: Option<PathBuf>,
     /// Set a config, such as log.retention.hours=48; repeatable
     #[arg(long = "set", short = 's', value_name = "KEY=VALUE")]
     pub set: Vec<String>,
@@ -96,7 +99,7 @@ impl ServeOptions {
     /// Returns the options of the node, with the environment of this process.
     pub fn into_options(self) -> Options {
         Options {
-            config: self.config,
+            config: self.config.or(self.config_file),
             data_dir: self.data_dir,
             listen: self.listen,
             advertise: self.advertise,
@@ -114,6 +117,11 @@ impl ServeOptions {
             address_file: self.address_file,
             environment: Environment::of_process(),
         }
+    }
+
+    /// Returns the variables that apply: those of this process, or none for an ephemeral broker.
+    pub fn environment(&self) -> Environment {
+        if self.ephemeral { Environment::default() } else { Environment::of_process() }
     }
 
     /// Returns the format of `--log-format` or `OTTLA_LOG_FORMAT`. Errors: the variable is invalid.

@@ -39,6 +39,8 @@ pub enum Replacement {
     Fixed(&'static str, &'static str),
     /// The option with this name. The value is a number of milliseconds.
     Milliseconds(&'static str),
+    /// The option without a value that is paired with the given value.
+    Choice(&'static [(&'static str, &'static str)]),
     /// The positional argument whose value name starts with this one.
     Positional(&'static str),
     /// Nothing, because this subcommand behaves like that by default.
@@ -61,16 +63,22 @@ pub const OPTIONS: &[(&str, Replacement)] = &[
     ("members", Replacement::DefaultOf("describe")),
     ("num", Replacement::Option("count")),
     ("offset", Replacement::Option("from")),
+    ("offset", Replacement::Option("before-offset")),
     ("offsets", Replacement::DefaultOf("describe")),
+    ("override", Replacement::Option("set")),
     ("partitions", Replacement::Option("partition")),
     ("replicas", Replacement::Option("replication-factor")),
     ("request-required-acks", Replacement::Option("acks")),
+    ("state", Replacement::DefaultOf("describe")),
     ("timeout", Replacement::Option("wait")),
     // Kafka's console consumer exits after this time without a record.
     ("timeout-ms", Replacement::Milliseconds("idle-timeout")),
     ("timeout-ms", Replacement::Milliseconds("timeout")),
+    ("to", Replacement::Choice(&[("start", "to-earliest"), ("end", "to-latest")])),
     ("topic", Replacement::Positional("TOPIC")),
     ("topic-config", Replacement::Option("config")),
+    ("topics", Replacement::Option("topic")),
     ("transactional-id", Replacement::Positional("ID")),
     ("user", Replacement::Positional("USER")),
+    ("verbose", Replacement::DefaultOf("describe")),
 ];

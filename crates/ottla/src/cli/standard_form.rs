@@ -27,6 +27,13 @@ pub fn standard_form(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsStr
     if is_dry_run && command.get_name() == "reset" {
         line.push("--dry-run".into());
     }
+    // `rpk group seek --to` applies to all topics of the group by default.
+    let names = |name: &str| rest.iter().any(|word| long_name(&word.to_string_lossy()) == Some(name));
+    let has_scope = ["topic", "topics", "all-topics"].into_iter().any(names)
+        || rest.iter().any(|word| word.as_encoded_bytes().starts_with(b"-t"));
+    if command.get_name() == "reset" && names("to") && !has_scope {
+        line.push("--all-topics".into());
+    }
     take_options(command, rest, &mut line);
     line
 }
@@ -49,28 +56,51 @@ fn take_command<'a>(
         let own = find_option(command, &text);
         // Kafka's tools select the action with an option, such as `--list`.
         let action = text.strip_prefix("--").filter(|_| own.is_none() && !std::ptr::eq(command, root));
-        if let Some(subcommand) = find_subcommand(command, action.unwrap_or(&text)) {
+        if let Some(subcommand) = find_subcommand(command, action.unwrap_or(&text))
+            // `--delete KEY` is also an option of `alter`, and must never delete the object instead.
+            && (action.is_none() || subcommand.get_name() != "delete" || has_only_options(subcommand, rest))
+        {
             line.push(subcommand.get_name().into());
             command = subcommand;
             continue;
         }
         let option = own.or_else(|| find_inner_option(command, &text));
-        let has_value = match (option, replacements(&text).next()) {
-            (Some(option), _) => has_separate_value(option, &text),
-            (None, Some(Replacement::Fixed(..) | Replacement::DefaultOf(_))) => false,
-            (None, Some(_)) => !text.contains('='),
-            (None, None) => {
-                line.push(word);
-                break;
-            }
+        let Some(has_value) = takes_next_word(option, &text) else {
+            line.push(word);
+            break;
         };
         let stays = own.is_some_and(|option| !option.is_global_set());
         let target = if stays { &mut *line } else { &mut moved };
         target.push(word);
+        // An option may have a value in only some subcommands, as in `--state --describe`.
+        let has_value =
+            has_value && rest.front().is_some_and(|next| !next.as_encoded_bytes().starts_with(b"--"));
         target.extend(if has_value { rest.pop_front() } else { None });
     }
     *rest = moved.into_iter().chain(rest.drain(..)).collect();
     command
+}
+
+/// Returns `true` if `words` are options of `command` with their values, as for Kafka's tools.
+fn has_only_options(command: &Command, words: &VecDeque<OsString>) -> bool {
+    let mut words = words.iter().map(|word| word.to_string_lossy());
+    while let Some(word) = words.next() {
+        match takes_next_word(find_option(command, &word), &word) {
+            Some(true) => drop(words.next()),
+            Some(false) => {}
+            None => return false,
+        }
+    }
+    true
+}
+
+/// Returns whether the word after `word` is its value, or `None` if `word` is not a known option.
+fn takes_next_word(option: Option<&Arg>, word: &str) -> Option<bool> {
+    match (option, replacements(word).next()) {
+        (Some(option), _) => Some(has_separate_value(option, word)),
+        (None, Some(Replacement::Fixed(..) | Replacement::DefaultOf(_))) => Some(false),
+        (None, replacement) => replacement.map(|_| !word.contains('=')),
+    }
 }
 
 /// Moves the options and the positional arguments of `command` from `rest` to `line`.
@@ -92,6 +122,11 @@ fn take_options(command: &Command, mut rest: VecDeque<OsString>, line: &mut Vec<
                 }
                 Some(Replacement::Milliseconds(name)) => {
                     line.push(format!("--{name}={}ms", value().unwrap_or_default().display()).into());
+                }
+                Some(Replacement::Choice(choices)) => {
+                    let value = value().unwrap_or_default();
+                    let chosen = choices.iter().find(|(choice, _)| value == *choice);
+                    line.push(chosen.map_or(word, |(_, name)| format!("--{name}").into()));
                 }
                 Some(Replacement::Positional(_)) => match value() {
                     Some(value) if attached.is_some() || !value.as_encoded_bytes().starts_with(b"-") => {
@@ -165,6 +200,9 @@ fn applies(replacement: Replacement, command: &Command) -> bool {
         Replacement::Positional(name) => command.get_positionals().any(|argument| {
             argument.get_value_names().is_some_and(|names| names.iter().any(|it| it.starts_with(name)))
         }),
+        Replacement::Choice(choices) => {
+            choices.iter().all(|(_, name)| applies(Replacement::Option(name), command))
+        }
         Replacement::DefaultOf(name) => command.get_name() == name,
     }
 }
@@ -187,6 +225,16 @@ mod tests {
             "topic -b host consume t --from-beginning => consume -b host t --from=beginning",
             "topic --topic list --partitions 3 --create => topic create --partitions 3 -- list",
             "topic alter t --delete retention.ms => topic alter t --delete retention.ms",
+            "topic --delete retention.ms alter t => topic alter --delete retention.ms t",
+            "group --delete a.b alter g => group alter --delete a.b g",
+            "topic --topic t --delete retention.ms => topic --topic t --delete retention.ms",
+            "topic --delete --topic t retention.ms => topic retention.ms --delete --topic t",
+            "topic --remove retention.ms --topic t => topic --remove retention.ms --topic t",
+            "topic --delete --topic t -b host --if-exists => topic delete -b host --if-exists -- t",
+            "group --group g --delete => group delete -- g",
+            "group --state --describe --group g => group describe -- g",
+            "group seek g --to end => group reset --all-topics g --to-latest",
+            "group seek g --to=start --topics t => group reset g --to-earliest --topic=t",
             "groups --reset-offsets --group g --topic t => group reset --dry-run --topic t -- g",
             "group --reset-offsets g --execute => group reset g --execute",
             "group describe --all-groups --timeout-ms 500 => group describe --timeout=500ms",

@@ -46,7 +46,7 @@ Examples:
         #[arg(long, value_name = "LIST")]
         replica_assignment: Option<ReplicaAssignment>,
         /// A topic config, such as retention.ms=86400000; repeatable
-        #[arg(long, short, value_name = "KEY=VALUE")]
+        #[arg(long, short, alias = "set", value_name = "KEY=VALUE")]
         config: Vec<KeyValue>,
         /// Succeed without changes if the topic already exists
         #[arg(long)]
@@ -73,6 +73,9 @@ Examples:
         /// Show all configs, not only the topic's overrides
         #[arg(long)]
         all_configs: bool,
+        /// The partitions to show.
+        #[command(flatten)]
+        filter: PartitionFilter,
     },
     /// Change configs or the replication factor, or add partitions.
     #[command(after_help = "\
@@ -94,7 +97,7 @@ Examples:
   ottla topic delete-records orders:0,2 --before-offset 1742
   ottla topic delete-records orders returns --all")]
     DeleteRecords(DeleteRecordsOptions),
-    /// Delete topics with all their records.
+    /// Delete topics with all their records. If one of them does not exist, none is deleted.
     Delete {
         /// Names of the topics
         #[arg(required = true, value_name = "TOPIC")]
@@ -106,6 +109,20 @@ Examples:
         #[command(flatten)]
         mode: Mode,
     },
+}
+
+/// Options that select partitions by their health. A partition is shown if any of them applies.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct PartitionFilter {
+    /// Only partitions with a replica that is not in sync
+    #[arg(long)]
+    pub under_replicated_partitions: bool,
+    /// Only partitions with fewer in-sync replicas than min.insync.replicas
+    #[arg(long)]
+    pub under_min_isr_partitions: bool,
+    /// Only partitions without a leader
+    #[arg(long)]
+    pub unavailable_partitions: bool,
 }
 
 /// Options of `ottla topic alter`.

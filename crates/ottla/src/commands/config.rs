@@ -18,7 +18,9 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
     let ConfigCommand::Check(options) = args.command;
     // Loading the credentials reports some problems only through the log.
     logging::init(Some("warn"), LogFormat::Text)?;
-    let (values, warnings, result) = match Configuration::load(&options.serve.into_options()) {
+    let log_format = options.serve.log_format(&options.serve.environment());
+    let loaded = log_format.and_then(|_| Configuration::load(&options.serve.into_options()));
+    let (values, warnings, result) = match loaded {
         Ok(configuration) => {
             let values = if options.all { configuration.all_values() } else { configuration.values() };
             (values, configuration.warnings().to_vec(), configuration.check())
@@ -26,9 +28,10 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
         Err(error) => (Vec::new(), Vec::new(), Err(error)),
     };
     let printed = if options.output.json {
+        let error = result.as_ref().err().map(|error| format!("{error:#}"));
         print_json(&json!({
             "valid": result.is_ok(),
-            "error": result.as_ref().err().map(|error| format!("{error:#}")),
+            "error": error.as_deref().map(logging::hide_passwords),
             "warnings": warnings.iter().map(warning_json).collect::<Vec<_>>(),
             "configs": values.iter().map(value_json).collect::<Vec<_>>(),
         }))

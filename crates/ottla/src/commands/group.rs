@@ -105,11 +105,16 @@ impl Groups {
     async fn delete(&self, groups: &[String], mode: Mode) -> anyhow::Result<ExitCode> {
         let names: Vec<&str> = groups.iter().map(String::as_str).collect();
         let mut results = Vec::new();
-        if mode.is_dry_run {
+        // A wrong name may be a misplaced word, and then the other names are in doubt too.
+        if mode.is_dry_run || groups.len() > 1 {
             for group in groups {
                 results.push((group.clone(), self.check_deletable(group).await));
             }
-        } else {
+        }
+        if results.iter().any(|(_, result)| result.is_err()) {
+            results.retain(|(_, result)| result.is_err());
+            eprintln!("no group was deleted");
+        } else if !mode.is_dry_run {
             results = self.admin.delete_groups(&names).await?;
         }
         let done = mode.select("deleted", "would delete");

@@ -12,51 +12,52 @@ use serde_json::{Value, json};
 use self::store::{NONE, Profiles};
 use super::output::{print, print_json, print_table, table};
 use super::password;
-use crate::cli::{ConnectionSettings, ProfileArgs, ProfileCommand, ProfileOptions};
+use crate::cli::{ConnectionSettings, Mode, ProfileArgs, ProfileCommand, ProfileOptions};
 
 /// Runs `ottla profile`.
 pub fn run(args: ProfileArgs) -> anyhow::Result<ExitCode> {
     let is_json = args.output.json;
-    let (name, text) = match args.command {
+    let (name, text, mode) = match args.command {
         ProfileCommand::List => return list(is_json),
         ProfileCommand::Show { name } => return show(name, is_json),
-        ProfileCommand::Create { options, is_current } => {
+        ProfileCommand::Create { options, is_current, mode } => {
             let name = options.name.clone();
-            create(options, is_current)?;
+            create(options, is_current, mode)?;
             let usage = format!("; select it with `ottla profile use {name}` or --profile {name}");
             let text = format!("created profile {name}{}", if is_current { "" } else { &usage });
-            (name, text)
+            (name.clone(), mode.select(text, format!("would create profile {name}")), mode)
         }
-        ProfileCommand::Set { options, unset } => {
+        ProfileCommand::Set { options, unset, mode } => {
             let name = options.name.clone();
-            set(options, &unset)?;
-            (name.clone(), format!("changed profile {name}"))
+            set(options, &unset, mode)?;
+            (name.clone(), format!("{} profile {name}", mode.select("changed", "would change")), mode)
         }
-        ProfileCommand::Use { name } => {
-            Profiles::update(|all| {
+        ProfileCommand::Use { name, mode } => {
+            Profiles::update(mode, |all| {
                 all.current = (name != NONE).then(|| all.get(&name).map(|_| name.clone())).transpose()?;
                 Ok(())
             })?;
             if std::env::var("OTTLA_PROFILE").is_ok_and(|other| !other.is_empty() && other != name) {
                 eprintln!("warning: OTTLA_PROFILE overrides the current profile");
             }
-            (name.clone(), format!("the current profile is {name}"))
+            (name.clone(), format!("the current profile {} {name}", mode.select("is", "would be")), mode)
         }
-        ProfileCommand::Delete { name } => {
-            Profiles::update(|all| {
+        ProfileCommand::Delete { name, mode } => {
+            Profiles::update(mode, |all| {
                 all.get(&name)?;
                 all.profiles.remove(&name);
                 all.current.take_if(|current| *current == name);
                 Ok(())
             })?;
-            (name.clone(), format!("deleted profile {name}"))
+            (name.clone(), format!("{} profile {name}", mode.select("deleted", "would delete")), mode)
         }
     };
     if is_json { print_json(&json!({ "profile": name })) } else { print(&format_args!("{text}\n")) }?;
+    mode.finish();
     Ok(ExitCode::SUCCESS)
 }
 
-fn create(options: ProfileOptions, is_current: bool) -> anyhow::Result<()> {
+fn create(options: ProfileOptions, is_current: bool, mode: Mode) -> anyhow::Result<()> {
     let name = options.name.clone();
     let is_valid = |c: char| c.is_alphanumeric() || "._-".contains(c);
     ensure!(
@@ -65,7 +66,7 @@ fn create(options: ProfileOptions, is_current: bool) -> anyhow::Result<()> {
     );
     let settings = prepare(options, None)?;
     validate(&settings)?;
-    Profiles::update(|all| {
+    Profiles::update(mode, |all| {
         let existing = all.profiles.insert(name.clone(), settings);
         ensure!(existing.is_none(), "profile `{name}` already exists; `ottla profile set` changes it");
         if is_current {
@@ -75,11 +76,11 @@ fn create(options: ProfileOptions, is_current: bool) -> anyhow::Result<()> {
     })
 }
 
-fn set(options: ProfileOptions, unset: &[String]) -> anyhow::Result<()> {
+fn set(options: ProfileOptions, unset: &[String], mode: Mode) -> anyhow::Result<()> {
     let name = options.name.clone();
     let changes = prepare(options, Profiles::load()?.get(&name)?.sasl_user.as_deref())?;
     ensure!(!unset.is_empty() || !shown(&changes)?.is_empty(), "nothing to change: give options or --unset");
-    Profiles::update(|all| {
+    Profiles::update(mode, |all| {
         let mut saved = toml::Table::try_from(all.get(&name)?)?;
         for key in unset {
             let removed =

@@ -2,7 +2,9 @@
 
 mod alter;
 mod delete_records;
+mod filter;
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use super::explain::print_error;
 use super::lookup;
 use super::offsets::OffsetReader;
 use super::output::{align_right, counted, or_broken_pipe, print_json, print_table, table};
-use crate::cli::{Mode, TopicArgs, TopicCommand};
+use crate::cli::{Mode, PartitionFilter, TopicArgs, TopicCommand};
 
 /// Runs `ottla topic`.
 pub async fn run(args: TopicArgs) -> anyhow::Result<ExitCode> {
@@ -40,7 +42,9 @@ impl Topics {
         match command {
             command @ TopicCommand::Create { .. } => self.create(command).await,
             TopicCommand::List { internal } => self.list(internal).await,
-            TopicCommand::Describe { topics, all_configs } => self.describe(topics, all_configs).await,
+            TopicCommand::Describe { topics, all_configs, filter } => {
+                self.describe(topics, all_configs, filter).await
+            }
             TopicCommand::Alter(options) => self.alter(&options).await,
             TopicCommand::DeleteRecords(options) => self.delete_records(&options).await,
             TopicCommand::Delete { topics, if_exists, mode } => self.delete(&topics, if_exists, mode).await,
@@ -138,7 +142,12 @@ impl Topics {
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn describe(&self, names: Vec<String>, all_configs: bool) -> anyhow::Result<ExitCode> {
+    async fn describe(
+        &self,
+        names: Vec<String>,
+        all_configs: bool,
+        filter: PartitionFilter,
+    ) -> anyhow::Result<ExitCode> {
         let described: EachResult<String, Arc<Topic>> = if names.is_empty() {
             let topics = self.admin.list_topics().await?;
             topics.into_iter().map(|topic| (topic.name.to_string(), Ok(topic))).collect()
@@ -149,7 +158,8 @@ impl Topics {
         let mut list = Vec::new();
         let mut exit = ExitCode::SUCCESS;
         let mut offset_reader = OffsetReader::new(self.admin.client());
-        for (index, (name, topic)) in described.into_iter().enumerate() {
+        let mut is_first = true;
+        for (name, topic) in described {
             let topic = match topic {
                 Ok(topic) => topic,
                 Err(error) => {
@@ -160,16 +170,20 @@ impl Topics {
             };
             let mut configs =
                 self.admin.describe_configs(&ConfigResource::Topic(topic.name.to_string())).await?;
+            let selected = filter.select(&topic, &configs);
+            if selected.is_empty() {
+                continue;
+            }
             configs.retain(|config| all_configs || config.source == ConfigSource::Topic);
             configs.sort_by(|a, b| a.name.cmp(&b.name));
             let offsets = offsets(&mut offset_reader, &topic).await;
             if self.is_json {
-                list.push(describe_json(&topic, &configs, &offsets));
+                list.push(describe_json(&topic, &selected, &configs, &offsets));
             } else {
-                if index > 0 {
+                if !std::mem::take(&mut is_first) {
                     writeln!(std::io::stdout())?;
                 }
-                describe_text(&topic, &configs, &offsets)?;
+                describe_text(&topic, &selected, &configs, &offsets)?;
             }
         }
         let exit = offset_reader.report(exit);
@@ -181,14 +195,22 @@ impl Topics {
 
     async fn delete(&self, names: &[String], if_exists: bool, mode: Mode) -> anyhow::Result<ExitCode> {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let results = if mode.is_dry_run {
+        let ignored = if_exists.then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        let mut results: EachResult<String, ()> = Vec::new();
+        // A wrong name may be a misplaced word, and then the other names are in doubt too.
+        if mode.is_dry_run || names.len() > 1 {
             let described = self.admin.describe_topics(&names).await?;
-            described.into_iter().map(|(name, topic)| (name, topic.map(drop))).collect()
-        } else {
-            self.admin.delete_topics(&names).await?
-        };
+            results.extend(described.into_iter().map(|(name, topic)| (name, topic.map(drop))));
+        }
+        let fails = |error: &Error| ignored.is_none() || error.code() != ignored;
+        if results.iter().any(|(_, result)| result.as_ref().is_err_and(fails)) {
+            results.retain(|(_, result)| result.is_err());
+            eprintln!("no topic was deleted");
+        } else if !mode.is_dry_run {
+            results = self.admin.delete_topics(&names).await?;
+        }
         let done = mode.select("deleted", "would delete");
-        self.report(mode, results, if_exists.then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION), |name, ()| {
+        self.report(mode, results, ignored, |name, ()| {
             (format!("{done} topic {name}"), json!({ "topic": name }))
         })
         .await
@@ -253,12 +275,18 @@ fn ids(brokers: &[BrokerId]) -> String {
     brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-fn describe_json(topic: &Topic, configs: &[ConfigEntry], offsets: &[(Option<i64>, Option<i64>)]) -> Value {
+fn describe_json(
+    topic: &Topic,
+    selected: &BTreeSet<i32>,
+    configs: &[ConfigEntry],
+    offsets: &[(Option<i64>, Option<i64>)],
+) -> Value {
     let raw = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
     let partitions: Vec<Value> = topic
         .partitions
         .iter()
         .zip(offsets)
+        .filter(|(partition, _)| selected.contains(&partition.index))
         .map(|(partition, (earliest, latest))| {
             json!({
                 "partition": partition.index,
@@ -287,6 +315,7 @@ fn describe_json(topic: &Topic, configs: &[ConfigEntry], offsets: &[(Option<i64>
 
 fn describe_text(
     topic: &Topic,
+    selected: &BTreeSet<i32>,
     configs: &[ConfigEntry],
     offsets: &[(Option<i64>, Option<i64>)],
 ) -> std::io::Result<()> {
@@ -303,7 +332,8 @@ fn describe_text(
     }
     let mut table = table(&["PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE", "EARLIEST", "LATEST"]);
     let shown = |offset: &Option<i64>| offset.map_or_else(|| "?".to_owned(), |offset| offset.to_string());
-    for (partition, (earliest, latest)) in topic.partitions.iter().zip(offsets) {
+    let rows = topic.partitions.iter().zip(offsets);
+    for (partition, (earliest, latest)) in rows.filter(|(partition, _)| selected.contains(&partition.index)) {
         table.add_row([
             partition.index.to_string(),
             partition.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string()),

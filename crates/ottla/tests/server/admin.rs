@@ -188,7 +188,11 @@ async fn records_are_deleted(cluster: &Cluster) {
     assert_eq!(starts(), json!([0, 0]));
     cluster.prints("topic delete-records events:1 --before-offset 3", "deleted 3 offsets");
     assert_eq!(starts(), json!([0, 3]));
-    cluster.run("topic delete-records events:0 --before-time 2200-01-01");
+    for time in ["2200-01-01", "20261226000000"] {
+        cluster.shell.fails(&format!("topic delete-records events --before-time {time}"), "use --all");
+    }
+    cluster.shell.fails("topic delete-records events --older-than 6M", "minutes or months");
+    cluster.run("topic delete-records events:0 --older-than 0s");
     assert_eq!(starts(), json!([4, 3]));
     assert_eq!(column(&cluster.json("topic delete-records events --all"), "new_start_offset"), json!([4, 4]));
     assert_eq!(starts(), json!([4, 4]));

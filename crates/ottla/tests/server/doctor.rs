@@ -195,10 +195,6 @@ async fn doctor_and_serve_agree_on_damaged_directories() {
     let cases = REJECTED.iter().map(|case| (case, false)).chain(ACCEPTED.iter().map(|case| (case, true)));
     for ((expected, damage), is_accepted) in cases {
         let mut server = node();
-        if expected.contains("is missing") {
-            // Without its metadata log, the node waits for a controller until this timeout.
-            server = server.set("initial.broker.registration.timeout.ms", "200");
-        }
         // A node in cluster mode reaches its own controller at the address in the metadata log.
         server.arguments.extend(["--controller-listen".into(), format!("127.0.0.1:{}", healthy.port + 1)]);
         let root = server.path("");

@@ -29,7 +29,7 @@ fn serve_endless_handler() -> (SocketAddr, mpsc::UnboundedReceiver<oneshot::Rece
     let options = Options { http_listen: Some("127.0.0.1:0".into()), ..Options::default() };
     let config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(options.into_config().unwrap())));
     let listener = HttpListener::bind(&config.unwrap(), &Arc::default()).unwrap().unwrap();
-    let HttpServer { endpoint, mut connections } = HttpServer::new(listener).unwrap();
+    let HttpServer { endpoint, mut connections, .. } = HttpServer::new(listener).unwrap();
     let (to_test, calls) = mpsc::unbounded_channel();
     let router = Router::new().fallback(async move |Extension(peer): Extension<Peer>| {
         let handler = async {

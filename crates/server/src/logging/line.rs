@@ -2,6 +2,7 @@
 //!
 //! Any value may come from a client. Both formats escape it, so that it can forge neither a line nor a field.
 
+use std::borrow::Cow;
 use std::fmt::{self, Write};
 
 use jiff::Timestamp;
@@ -101,7 +102,10 @@ impl Value {
 }
 
 fn truncated(arguments: fmt::Arguments<'_>) -> String {
-    let text = arguments.to_string();
+    let mut text = arguments.to_string();
+    if let Cow::Owned(hidden) = super::hide_passwords(&text) {
+        text = hidden;
+    }
     if text.len() <= TEXT_SIZE_MAX {
         return text;
     }

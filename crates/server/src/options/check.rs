@@ -1,18 +1,21 @@
 //! The results of `ottla config check`: the effective values, and the startup checks that change nothing.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
 use ottla_broker::config::{BrokerConfig, ConfigDef, ConfigLayers, broker_defs, check_startup};
-use ottla_broker::node::format;
+use ottla_broker::node::{BootError, format};
 use ottla_security::kerberos::EnvironmentError;
 use ottla_storage::io::posix::PosixDisk;
-use ottla_storage::layout::META_PROPERTIES;
+use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
 
 use super::formatting::{directories, has_logs, is_local, is_writable};
 use super::settings::Source;
 use super::{Configuration, review};
+use crate::doctor;
 use crate::http::HttpListener;
+use crate::logging::hide_passwords;
 use crate::security::NodeSecurity;
 
 /// The value that a key has at startup. A dynamic config of the cluster may override it.
@@ -40,7 +43,7 @@ impl Configuration {
             let value = setting.unresolved.as_ref().unwrap_or(&setting.value).trim();
             EffectiveValue {
                 key: key.to_owned(),
-                value: (!is_secret).then(|| value.to_owned()),
+                value: (!is_secret).then(|| hide_passwords(value).into_owned()),
                 is_secret,
                 source: setting.source.clone(),
                 why_ignored: review::why_ignored(key, &setting.value),
@@ -85,7 +88,8 @@ impl Configuration {
         }
         check_addresses(&config)?;
         self.check_identities(&config)?;
-        self.check_directories(&config)
+        self.check_directories(&config)?;
+        doctor::check_next_start(self, &config)
     }
 
     fn check_identities(&self, config: &BrokerConfig) -> anyhow::Result<()> {
@@ -98,6 +102,10 @@ impl Configuration {
                 ensure!(!has_logs(dir), "{path} holds logs but no valid `{META_PROPERTIES}`");
                 continue;
             };
+            let log = dir.join(CLUSTER_METADATA_DIR);
+            if dir != Path::new(metadata_dir) && log.is_dir() {
+                bail!(BootError::UnexpectedMetadataLog { found: log, configured: metadata_dir.into() });
+            }
             let (found, expected) = (stored.node_id, config.node.id);
             ensure!(
                 found == expected || self.seeds.is_some() && !self.is_node_id_set(),

@@ -205,7 +205,7 @@ fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyho
             settings.set(key, value, &Source::Default("zero-configuration default"));
         }
     }
-    discovery::set_data_dir(&options.environment, &mut settings)?;
+    discovery::set_data_dir(&options.environment, &mut settings, warnings)?;
     if options.ephemeral {
         ephemeral::DEFAULTS.into_iter().for_each(|(key, value)| settings.set(key, value, &EPHEMERAL));
         settings.set("log.dirs", TemporaryDirectory::placeholder().to_string_lossy(), &EPHEMERAL);

@@ -10,7 +10,9 @@ use rustix::fs::Access;
 
 use super::Environment;
 use super::formatting::has_logs;
+use super::review::Warning;
 use super::settings::{Settings, Source};
+use super::variables::NO_EFFECT;
 use crate::runtime::mounts;
 
 const CONFIG_FILES: &str = "OTTLA_DEFAULT_CONFIG_FILES";
@@ -26,13 +28,28 @@ pub(super) fn config_file(environment: &Environment) -> Option<PathBuf> {
 /// Sets `log.dirs` to one of `OTTLA_DEFAULT_DATA_DIRS`, unless a layer has set it.
 ///
 /// Errors: several of them hold data, or the data belongs to another user.
-pub(super) fn set_data_dir(environment: &Environment, settings: &mut Settings) -> anyhow::Result<()> {
+pub(super) fn set_data_dir(
+    environment: &Environment,
+    settings: &mut Settings,
+    warnings: &mut Vec<Warning>,
+) -> anyhow::Result<()> {
     let candidates: Vec<_> = candidates(environment, DATA_DIRS).collect();
     if candidates.is_empty() {
         return Ok(());
     }
+    let mount_points: Vec<_> = mounts::of_process().into_iter().map(|mount| mount.point).collect();
+    // `KAFKA_LOG_DIR` does not move the data in every image: in Bitnami's it is the directory of the
+    // application log, and Confluent's presets `log.dirs`, which takes precedence.
+    if !settings.is_explicit("log.dirs")
+        && let Some(source @ Source::Variable(_)) = settings.source("log.dir")
+        && let Some(named) = settings.get("log.dir").map(Path::new)
+        && let Some(dir) = preferred_to(named, &candidates, &mount_points)?
+    {
+        let reason = format!("the data directory is {}; KAFKA_LOG_DIRS selects another", dir.display());
+        warnings.push(Warning::new(NO_EFFECT, "log.dir", source, reason));
+        settings.remove("log.dir");
+    }
     if !settings.is_explicit("log.dirs") && !settings.is_explicit("log.dir") {
-        let mount_points: Vec<_> = mounts::of_process().into_iter().map(|mount| mount.point).collect();
         let dir = select(&candidates, &mount_points)?;
         settings.set("log.dirs", dir.display().to_string(), &Source::Default(DATA_DIRS));
     }
@@ -43,16 +60,36 @@ fn candidates<'a>(environment: &'a Environment, name: &str) -> impl Iterator<Ite
     environment.get(name).unwrap_or_default().split(':').filter(|path| !path.is_empty()).map(Path::new)
 }
 
+fn has_data(dir: &Path) -> bool {
+    dir.join(META_PROPERTIES).exists() || has_logs(dir)
+}
+
+/// Returns the candidate that holds data or is on a volume, if `named` is neither.
+fn preferred_to<'a>(
+    named: &'a Path,
+    candidates: &[&'a Path],
+    mount_points: &[PathBuf],
+) -> anyhow::Result<Option<&'a Path>> {
+    let resolve = |dir: &Path| dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    let others = candidates.iter().copied().filter(|dir| resolve(dir) != resolve(named));
+    // The first candidate is always on a volume, so only its data counts.
+    let others = others.filter(|dir| *dir != candidates[0] || has_data(dir));
+    let dir = select(&[named].into_iter().chain(others).collect::<Vec<_>>(), mount_points)?;
+    Ok((dir != named && (has_data(dir) || !is_on_volume(named, mount_points))).then_some(dir))
+}
+
+fn is_on_volume(dir: &Path, mount_points: &[PathBuf]) -> bool {
+    // A container with a read-only root has a mount at /tmp, which is not meant to last.
+    let is_volume = |point: &&PathBuf| *point != Path::new("/") && *point != Path::new("/tmp");
+    mount_points.iter().filter(is_volume).any(|point| dir.starts_with(point))
+}
+
 /// Returns the candidate that holds data, or else one on a volume, or else the first.
 fn select<'a>(candidates: &[&'a Path], mount_points: &[PathBuf]) -> anyhow::Result<&'a Path> {
-    let has_data = |dir: &&Path| dir.join(META_PROPERTIES).exists() || has_logs(dir);
-    // A container with a read-only root has a mount at /tmp, which is not meant to last.
-    let volumes =
-        || mount_points.iter().filter(|point| *point != Path::new("/") && *point != Path::new("/tmp"));
-    let is_on_volume = |dir: &&Path| volumes().any(|point| dir.starts_with(point));
-    match candidates.iter().copied().filter(has_data).collect::<Vec<_>>()[..] {
+    let is_mounted = |dir: &&Path| is_on_volume(dir, mount_points);
+    match candidates.iter().copied().filter(|dir| has_data(dir)).collect::<Vec<_>>()[..] {
         // The image declares the first candidate as a volume, so that mount does not indicate a choice.
-        [] => Ok(candidates[1..].iter().copied().find(is_on_volume).unwrap_or(candidates[0])),
+        [] => Ok(candidates[1..].iter().copied().find(is_mounted).unwrap_or(candidates[0])),
         [dir] => Ok(dir),
         [one, other, ..] => bail!(
             "both {} and {} hold data: select one with KAFKA_LOG_DIRS, or unmount the other",

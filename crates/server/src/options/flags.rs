@@ -74,6 +74,18 @@ impl Flags {
             let name = format!("OTTLA_{}", flag.trim_start_matches('-').replace('-', "_").to_uppercase());
             of_flag(flag, value).or_else(|| variable(environment, &name))
         };
+        // A flag that names only a host or a port keeps the other part of its variable.
+        let address = |flag, value: &Option<String>| -> anyhow::Result<Option<Given<HostPort>>> {
+            let lower = || parsed::<HostPort>(given(flag, None));
+            match parsed::<HostPort>(of_flag(flag, value.clone()))? {
+                Some(Given { value, source }) if !value.is_complete() => {
+                    let value = lower()?.into_iter().fold(value, |value, lower| value.or(lower.value));
+                    Ok(Some(Given { value, source }))
+                }
+                None => lower(),
+                complete => Ok(complete),
+            }
+        };
         let path = |path: &Option<PathBuf>, name| path.clone().or(environment.get(name).map(PathBuf::from));
         // An empty value disables the HTTP listener.
         let http_listen = of_flag("--http-listen", options.http_listen.clone()).or_else(|| {
@@ -98,9 +110,9 @@ impl Flags {
         Ok(Self {
             config: path(&options.config, "OTTLA_CONFIG").or_else(|| discovery::config_file(environment)),
             keys: keys.into_iter().filter_map(|(key, given)| Some((key, given?))).collect(),
-            listen: parsed(given("--listen", options.listen.clone()))?,
-            controller_listen: parsed(given("--controller-listen", options.controller_listen.clone()))?,
-            advertise: parsed(given("--advertise", options.advertise.clone()))?,
+            listen: address("--listen", &options.listen)?,
+            controller_listen: address("--controller-listen", &options.controller_listen)?,
+            advertise: address("--advertise", &options.advertise)?,
             default_listen: parsed(variable(environment, "OTTLA_DEFAULT_LISTEN"))?,
             default_advertise: parsed(variable(environment, "OTTLA_DEFAULT_ADVERTISE"))?,
             cluster_id,

@@ -183,6 +183,20 @@ impl Configuration {
         Ok(AutoFormat::Always { cluster_id, scram_credentials })
     }
 
+    /// Returns `true` if the configuration names no other node from which the metadata log can be fetched.
+    pub(crate) fn is_sole_controller(&self, config: &BrokerConfig) -> bool {
+        self.seeds.is_none()
+            && config.node.roles.controller
+            && match self.initial_quorum(config) {
+                Ok(InitialQuorum::Standalone(_)) => true,
+                Ok(InitialQuorum::Static) => config.quorum.voters.len() == 1,
+                Ok(InitialQuorum::Controllers(voters)) => {
+                    voters.len() == 1 && config.quorum.bootstrap_servers.len() <= 1
+                }
+                _ => false,
+            }
+    }
+
     fn format_id(&self) -> Option<&str> {
         self.cluster_id.as_ref().or(self.default_cluster_id.as_ref()).map(|given| given.value.as_str())
     }

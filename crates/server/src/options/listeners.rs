@@ -35,6 +35,17 @@ pub(super) struct HostPort {
     port: Option<u16>,
 }
 
+impl HostPort {
+    pub(super) fn is_complete(&self) -> bool {
+        self.host.is_some() && self.port.is_some()
+    }
+
+    /// Takes the missing part from `lower`.
+    pub(super) fn or(self, lower: Self) -> Self {
+        Self { host: self.host.or(lower.host), port: self.port.or(lower.port) }
+    }
+}
+
 impl FromStr for HostPort {
     type Err = anyhow::Error;
 

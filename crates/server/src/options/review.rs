@@ -12,6 +12,7 @@ use ottla_broker::image::ConfigResourceType;
 
 use super::listeners;
 use super::settings::{Setting, Settings, Source};
+use crate::logging::hide_passwords;
 
 const NO_EFFECT: &str = "configuration key has no effect";
 
@@ -42,7 +43,12 @@ pub struct Warning {
 
 impl Warning {
     pub(super) fn new(event: &'static str, key: &str, source: &Source, reason: impl Into<String>) -> Self {
-        Self { event, key: key.to_owned(), source: Some(source.clone()), reason: reason.into() }
+        Self {
+            event,
+            key: key.to_owned(),
+            source: Some(source.clone()),
+            reason: hide_passwords(&reason.into()).into_owned(),
+        }
     }
 }
 
@@ -68,7 +74,12 @@ pub(super) fn review(settings: &Settings, warnings: &mut Vec<Warning>) -> anyhow
         support::check(&ConfigLayers::of_static(alone)).map_err(|error| anyhow!("{source}: {error}"))?;
         if !is_known(key) {
             let suggestion = suggestion(key, &names);
-            warnings.push(Warning::new(NO_EFFECT, key, source, why_unknown(key, suggestion)));
+            warnings.push(if suggestion.is_some() || resembles_key(key) {
+                Warning::new(NO_EFFECT, key, source, why_unknown(key, suggestion))
+            } else {
+                let reason = "a value continues on the next line only after a backslash";
+                Warning::new(NO_EFFECT, "a line without a valid key", source, reason)
+            });
         } else if let Some(listener) = listener_of(key).filter(|it| !names.contains(&it.to_lowercase())) {
             warnings.push(Warning::new(NO_EFFECT, key, source, format!("no listener is named {listener}")));
         } else if let Some(reason) = why_ignored(key, value).filter(|_| !is_tuning_key(key)) {
@@ -155,6 +166,13 @@ pub(super) fn why_unknown(key: &str, suggestion: Option<String>) -> String {
         Some(suggestion) => format!("the key is unknown; did you mean {suggestion}?"),
         None => "the key is unknown".to_owned(),
     }
+}
+
+/// Returns `true` if `text` has the form of a key. Anything else may be a line of a private key.
+fn resembles_key(text: &str) -> bool {
+    let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase());
+    text.split_once('.').is_some_and(|(first, _)| is_word(first))
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 /// Returns the edit distance of two keys, in which all separators are equal.

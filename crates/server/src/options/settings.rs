@@ -96,6 +96,10 @@ impl Settings {
         self.0.insert(key.to_owned(), setting);
     }
 
+    pub(super) fn remove(&mut self, key: &str) {
+        self.0.remove(key);
+    }
+
     /// Replaces the value of a key that is set, and keeps its source.
     pub(super) fn amend(&mut self, key: &str, value: String) {
         if let Some(setting) = self.0.get_mut(key) {

@@ -84,6 +84,7 @@ impl Supervisor {
         check_startup(&layers)?;
         let mut config = BrokerConfig::resolve(&layers)?;
         configuration.check_directories(&config)?;
+        crate::doctor::check_metadata_log(&configuration, &config)?;
         if let Some(mode) = secure_mode {
             mode.prepare_files(&config)?;
         }

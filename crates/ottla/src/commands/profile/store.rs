@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow};
 use serde::{Deserialize, Serialize};
 
-use crate::cli::ConnectionSettings;
+use crate::cli::{ConnectionSettings, Mode};
 use crate::commands::lookup::unknown;
 
 /// The reserved name that selects no profile.
@@ -46,7 +46,10 @@ impl Profiles {
 
     /// Applies `change` to the saved profiles. Concurrent changes are serialized, and a crash leaves either
     /// the old or the new file.
-    pub fn update(change: impl FnOnce(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    pub fn update(mode: Mode, change: impl FnOnce(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        if mode.is_dry_run {
+            return change(&mut Self::load()?);
+        }
         let path = path().context("cannot save profiles, because neither XDG_CONFIG_HOME nor HOME is set")?;
         let context = || format!("cannot write {}", path.display());
         let _lock = lock(path.parent().unwrap_or(&path)).with_context(context)?;

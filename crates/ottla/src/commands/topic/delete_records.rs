@@ -27,6 +27,11 @@ struct Deletion {
 
 impl Topics {
     pub(super) async fn delete_records(&self, options: &DeleteRecordsOptions) -> anyhow::Result<ExitCode> {
+        ensure!(
+            options.bound.before_time.is_none_or(|time| time.0 <= now()),
+            "--before-time is in the future, so it selects all records\n  A number counts milliseconds since \
+             1970; a date is written as 2026-11-24T08:00:00Z. To delete all records, use --all."
+        );
         let plan =
             self.plan_deletion(&self.deletable_partitions(&options.topics).await?, &options.bound).await?;
         let (confirmation, mode) = (options.confirmation, options.confirmation.mode);
@@ -153,10 +158,14 @@ impl Deletion {
 
 /// Returns the time before which records are deleted, if `bound` is a time.
 fn time(bound: &RecordBound) -> Option<Timestamp> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let now = i64::try_from(now).unwrap_or(i64::MAX);
-    let aged = bound.older_than.map(|span| now.saturating_sub(span.0).max(0));
+    let aged = bound.older_than.map(|span| now().saturating_sub(span.0).max(0));
     bound.before_time.map(|time| time.0).or(aged).map(Timestamp)
+}
+
+/// Returns the current time in milliseconds since the epoch.
+fn now() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    i64::try_from(now).unwrap_or(i64::MAX)
 }
 
 fn deletion_table<'a>(plan: impl IntoIterator<Item = &'a Deletion>) -> Table {

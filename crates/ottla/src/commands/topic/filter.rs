@@ -1,0 +1,25 @@
+//! The selection of unhealthy partitions for `ottla topic describe`.
+
+use std::collections::BTreeSet;
+
+use ottla_client::{ConfigEntry, Topic};
+
+use crate::cli::PartitionFilter;
+
+impl PartitionFilter {
+    /// Returns the indexes of the partitions to show. `configs` are all configs of `topic`.
+    pub(super) fn select(self, topic: &Topic, configs: &[ConfigEntry]) -> BTreeSet<i32> {
+        let min_isr = configs.iter().find(|config| config.name == "min.insync.replicas");
+        let min_isr = min_isr.and_then(|config| config.value.as_deref()?.parse().ok()).unwrap_or(1);
+        let selected = topic.partitions.iter().filter(|partition| {
+            let (in_sync, is_offline) = (partition.isr.len(), partition.leader.is_none());
+            let conditions = [
+                (self.under_replicated_partitions, in_sync < partition.replicas.len()),
+                (self.under_min_isr_partitions, is_offline || in_sync < min_isr),
+                (self.unavailable_partitions, is_offline),
+            ];
+            conditions.iter().all(|(is_wanted, _)| !is_wanted) || conditions.contains(&(true, true))
+        });
+        selected.map(|partition| partition.index).collect()
+    }
+}

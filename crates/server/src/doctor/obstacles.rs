@@ -1,0 +1,53 @@
+//! The findings of the diagnosis that prevent a start, as errors of `ottla serve` and `ottla config check`.
+
+use std::path::Path;
+
+use anyhow::bail;
+use ottla_broker::config::BrokerConfig;
+use ottla_broker::doctor::examine;
+use ottla_storage::io::posix::PosixDisk;
+use ottla_storage::layout::CLUSTER_METADATA_DIR;
+use ottla_storage::log::ScanDepth;
+use tracing::subscriber::{NoSubscriber, with_default};
+
+use super::{check_startup, directories, infer_identity};
+use crate::options::Configuration;
+use crate::runtime::clock::Clock;
+
+/// Rejects a sole controller that has lost its metadata log. It would wait forever for a leader, or form a
+/// cluster without topics and set all partitions aside. A node that has a log is not examined.
+pub(crate) fn check_metadata_log(configuration: &Configuration, config: &BrokerConfig) -> anyhow::Result<()> {
+    let log = Path::new(&config.node.metadata_log_dir).join(CLUSTER_METADATA_DIR);
+    let files = std::fs::read_dir(log).into_iter().flatten().flatten();
+    let mut segments = files.filter(|file| file.path().extension().is_some_and(|it| it == "log"));
+    let has_records = segments.any(|file| file.metadata().is_ok_and(|it| it.len() > 0));
+    if has_records || !configuration.is_sole_controller(config) {
+        return Ok(());
+    }
+    check_next_start(configuration, config)
+}
+
+/// Returns the first finding that prevents the start of a stopped node that has run before. The files of a
+/// running node change while they are read, so it passes.
+pub(crate) fn check_next_start(configuration: &Configuration, config: &BrokerConfig) -> anyhow::Result<()> {
+    let mut dirs = directories(config);
+    dirs.retain(|dir| dir.is_dir());
+    let now = Clock::start().now();
+    let mut diagnosis = examine(&PosixDisk::shared(), &dirs, ScanDepth::Quick, now, &mut |_| {});
+    let has_run = diagnosis.directories.iter().any(|dir| dir.was_clean || !dir.replicas.is_empty());
+    if !has_run || diagnosis.directories.iter().any(|dir| dir.is_in_use) {
+        return Ok(());
+    }
+    let static_config = infer_identity(configuration, config, false, &mut diagnosis);
+    // The events of a dry run would read like changes to the directories.
+    with_default(NoSubscriber::default(), || check_startup(configuration, static_config, &mut diagnosis))?;
+    // The dry run has no seeds, from which a node can fetch a lost metadata log.
+    let is_fetched = |path: &Path| configuration.seeds.is_some() && path.ends_with(CLUSTER_METADATA_DIR);
+    match diagnosis.findings.iter().find(|found| found.prevents_start() && !is_fetched(&found.path)) {
+        Some(found) => {
+            let remedy = found.remedy.as_deref().unwrap_or("run `ottla doctor`");
+            bail!("{}: {}\n  Remedy: {remedy}", found.path.display(), found.description)
+        }
+        None => Ok(()),
+    }
+}
