@@ -126,7 +126,9 @@ def test_start_of_the_first_seed_waits_for_the_others(host):
     assert (show(host, "ActiveState"), show(host, "TimeoutStartUSec")) == ("activating", "infinity")
     for port in (9192, 9292):
         serve = f"ottla serve --join {seeds} --listen localhost:{port} --data-dir /var/lib/{port}"
-        output(host, f"systemd-run --unit node-{port} {serve}")
+        output(host, f"systemd-run --no-block --service-type=notify --unit node-{port} {serve}")
     assert start.wait(120) == 0
+    # A topic with the default replication factor can be created only after all seeds have registered.
+    output(host, "systemctl start node-9192 node-9292")
     check_round_trip(host)
     check_clean_stop(host)
