@@ -75,6 +75,7 @@ impl Cluster {
         let probe = async || {
             let json = Some(self.json(line)).filter(|json| !json.is_null() && accepts(json));
             if json.is_none() {
+                // Each probe starts a process, so it polls less often than `eventually` does.
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             json
