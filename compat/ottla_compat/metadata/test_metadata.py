@@ -143,21 +143,15 @@ class Case:
         return ["\n".join(sorted(text.strip().splitlines())) for text in (topics, *configs, features)]
 
     def changed_state(self):
-        """Returns the state once it shows the last changes. Kafka's broker applies them asynchronously."""
-        last = (
-            f"Topic: topic-{self.created}\t",
-            f"max.message.bytes={5000 + self.created}",
-            f"log.retention.ms={100000 * self.created}",
-            f"client-{self.created}",
-        )
+        """Returns the state once it shows the last change. Kafka's broker applies changes asynchronously."""
+        # `state` runs several tools, so its first parts may predate a change that its last part shows.
         deadline = time.monotonic() + 30
-        while True:
-            state = self.state()
-            missing = [word for word in last if word not in "\n".join(state)]
-            if not missing:
-                return state
+        while f"client-{self.created}" not in self.call_tool(
+            CONFIGS, "--describe", "--entity-type", "clients"
+        ):
             if time.monotonic() > deadline:
-                raise AssertionError(f"what was changed does not show: {missing}")
+                raise AssertionError(f"the quota of client-{self.created} does not show")
+        return self.state()
 
     def check_files(self):
         """Runs DumpLogSegments on every metadata file. Returns the numbers of files and batches."""
