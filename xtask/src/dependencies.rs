@@ -19,6 +19,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &["ottla-protocol", "ottla-storage", "ottla-replication", "ottla-metadata", "ottla-coordinator"],
     ),
     ("ottla-security", &[]),
+    (
+        "ottla-migration",
+        &["ottla-protocol", "ottla-storage", "ottla-metadata", "ottla-broker", "ottla-security"],
+    ),
     ("ottla-client", &["ottla-protocol", "ottla-security"]),
     ("ottla-console", &["ottla-protocol", "ottla-client"]),
     (
@@ -28,6 +32,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "ottla-storage",
             "ottla-broker",
             "ottla-security",
+            "ottla-migration",
             "ottla-client",
             "ottla-console",
         ],
@@ -39,6 +44,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "ottla-storage",
             "ottla-broker",
             "ottla-security",
+            "ottla-migration",
             "ottla-client",
             "ottla-console",
             "ottla-server",

@@ -92,7 +92,7 @@ pub use event_log::CLUSTER_EVENT_TARGET;
 pub use job::{NodeJob, NodeJobDone};
 pub use lifecycle::registration::{JoiningNode, claim};
 pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput};
-pub(crate) use metadata_log::{OpenMetadataLogError, StoredMetadata, read_stored};
+pub use metadata_log::{OpenMetadataLogError, StoredMetadata, read_stored};
 
 /// Stage of the node between startup and shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -84,10 +84,15 @@ impl MetadataVersion {
     pub const LATEST_PRODUCTION: Self = Self(33);
     /// The latest known level: 4.5-IV0. It is unstable and may change before its release.
     pub const LATEST_TESTING: Self = Self(34);
+    /// First level whose brokers all read flexible versions of the coordinators' records (KIP-915).
+    pub const IBP_3_5_IV0: Self = Self(9);
     /// First level with metadata transactions (KIP-868).
     pub const IBP_3_6_IV1: Self = Self(13);
     /// First level with directory assignment (KIP-858).
     pub const IBP_3_7_IV2: Self = Self(17);
+    /// First level with a dynamic quorum (KIP-853), and the level of a cluster that is taken over from
+    /// ZooKeeper.
+    pub const IBP_3_9_IV0: Self = Self(21);
     /// First level with CIDR blocks as ACL hosts.
     pub const IBP_4_4_IV1: Self = Self(32);
     /// First level with `UnregisterControllerRecord`.

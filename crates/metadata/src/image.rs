@@ -81,3 +81,18 @@ pub struct MetadataImage {
     /// Delegation tokens.
     pub delegation_tokens: DelegationTokensImage,
 }
+
+/// The cluster-wide config that is set from the takeover of a ZooKeeper-based cluster until the migration is
+/// finalized (docs/decisions/0050).
+pub const ZOOKEEPER_ROLLBACK_ENABLE: &str = "ottla.zookeeper.rollback.enable";
+
+impl MetadataImage {
+    /// Returns `true` if the cluster can still be returned to ZooKeeper-mode Kafka.
+    #[must_use]
+    pub fn is_zookeeper_rollback_enabled(&self) -> bool {
+        // The version check spares most clusters the lookup, which every offset commit makes.
+        self.features.metadata_version == Some(crate::features::MetadataVersion::IBP_3_9_IV0)
+            && (self.configs.get(&ConfigResource::cluster_default()))
+                .is_some_and(|configs| configs.contains_key(ZOOKEEPER_ROLLBACK_ENABLE))
+    }
+}

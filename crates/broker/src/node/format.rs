@@ -207,7 +207,7 @@ pub fn format(
 }
 
 /// Creates a directory and its missing parents, and syncs them so that they survive a power loss.
-pub(crate) fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
+pub fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
     let is_missing = |dir: &&Path| disk.list(dir).is_err_and(|error| error.is_not_found());
     let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
     disk.create_dir_all(path)?;
@@ -250,7 +250,7 @@ pub(crate) fn format_dirs(
         if matches!(kind, DirectoryKind::DynamicMetadata | DirectoryKind::DynamicMetadataVoter)
             && let Some(voters) = initial_voters(options, directory_id)
         {
-            write_voters(&*disk, dir.path(), kraft_version, &voters, now)?;
+            write_first_snapshot(&*disk, dir.path(), kraft_version, &voters, Vec::new(), now)?;
         }
         dir.write_meta_properties(MetaProperties::new(cluster_id.clone(), options.node_id, directory_id))?;
         used.push(directory_id);
@@ -367,18 +367,38 @@ fn initial_voters(options: &FormatOptions, directory_id: DirectoryId) -> Option<
     }
 }
 
-fn write_voters(
+/// Writes the first snapshot of a dynamic quorum whose only voter is `key`, durably. When that voter first
+/// leads, it appends `bootstrap` in one metadata transaction (KIP-1170). `meta.properties` is left to the caller.
+///
+/// Errors: the disk failed.
+pub fn write_standalone_bootstrap(
+    disk: &dyn Disk,
+    metadata_log_dir: &Path,
+    key: ReplicaKey,
+    endpoint: VoterEndpoint,
+    bootstrap: BootstrapMetadata,
+    now: Timestamp,
+) -> Result<(), StorageError> {
+    let voter = Voter { key, endpoints: vec![endpoint], kraft_versions: KRAFT_VERSIONS };
+    let kraft_version = KRaftVersion::from_level(KRAFT_VERSION_LATEST).expect("the latest level is known");
+    let voters = [voter].into_iter().collect();
+    write_first_snapshot(disk, metadata_log_dir, kraft_version, &voters, bootstrap.records, now)?;
+    disk.sync_dir(metadata_log_dir)
+}
+
+fn write_first_snapshot(
     disk: &dyn Disk,
     log_dir: &Path,
     kraft_version: KRaftVersion,
     voters: &VoterSet,
+    records: Vec<MetadataRecord>,
     now: Timestamp,
 ) -> Result<(), StorageError> {
     let snapshot = Snapshot {
         last_contained_log_timestamp: now,
         kraft_version: Some(kraft_version.level()),
         voters: Some(voters.to_record()),
-        records: Vec::new(),
+        records,
     };
     let dir = log_dir.join(CLUSTER_METADATA_DIR);
     disk.create_dir_all(&dir)?;

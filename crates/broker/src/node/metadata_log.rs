@@ -61,7 +61,7 @@ use snapshots::{SnapshotTask, Snapshots};
 pub use batch::MetadataReadError;
 pub(crate) use batch::{BatchContent, content as batch_content};
 pub(crate) use job::{QuorumJob, QuorumJobDone};
-pub(crate) use offline::{StoredMetadata, read_stored};
+pub use offline::{StoredMetadata, read_stored};
 pub use open::OpenMetadataLogError;
 pub(crate) use open::{LoadedBatch, MetadataLogOptions, read_quorum_state};
 pub(crate) use snapshots::BOOTSTRAP_SNAPSHOT;

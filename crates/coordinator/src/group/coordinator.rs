@@ -353,7 +353,7 @@ impl GroupCoordinator {
             return Some(response);
         }
         let (batch, kind, records) = self.shared.journal.poll(|replay| match replay {
-            Replay::Offset(key, _) => records::offset_commit(key, None),
+            Replay::Offset(key, _) => records::offset_commit(key, None, false),
             Replay::Group => unreachable!("group records are encoded eagerly"),
         })?;
         let contents = match kind {

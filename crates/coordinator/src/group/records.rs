@@ -2,6 +2,8 @@
 //! Unknown types, as written by newer brokers, are skipped. Source: Kafka `GroupCoordinatorRecordSerde`,
 //! `GroupCoordinatorRecordHelpers`.
 
+use ottla_metadata::features::MetadataVersion;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::message::{Message, StoredRecord};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -22,6 +24,8 @@ use crate::record::{Unreadable, decode_value, encode};
 const GROUP_METADATA_VERSION: i16 = 3;
 /// Version of [`OffsetCommitValue`] that is written.
 const OFFSET_COMMIT_VERSION: i16 = 4;
+/// The last version that Kafka before 3.5 can read. It has no topic id.
+const OFFSET_COMMIT_VERSION_NOT_FLEXIBLE: i16 = 3;
 /// The only version that can carry an expire timestamp.
 const OFFSET_COMMIT_VERSION_WITH_EXPIRY: i16 = 1;
 
@@ -69,14 +73,21 @@ pub(super) fn offset_key_size(group: &str, topic: &str) -> usize {
     2 + 2 + group.len() + 2 + topic.len() + 4
 }
 
-/// Encodes a committed offset, or its tombstone for `None`.
-pub(super) fn offset_commit(key: &OffsetKey, value: Option<&CommittedOffset>) -> Record {
+/// Returns `true` if every broker that may load the log can read flexible versions (KIP-915).
+pub(super) fn is_flexible_allowed(image: &MetadataImage) -> bool {
+    image.features.metadata_version.is_none_or(|version| version >= MetadataVersion::IBP_3_5_IV0)
+        && !image.is_zookeeper_rollback_enabled()
+}
+
+/// Encodes a committed offset, or its tombstone for `None`. The topic id is stored only if `is_flexible`.
+pub(super) fn offset_commit(key: &OffsetKey, value: Option<&CommittedOffset>, is_flexible: bool) -> Record {
     let OffsetKey { group, topic, partition } = key;
     let key = OffsetCommitKey { group: (**group).into(), topic: (**topic).into(), partition: *partition };
     let value = value.map(|value| {
         let version = match value.expire_timestamp {
             Some(_) => OFFSET_COMMIT_VERSION_WITH_EXPIRY,
-            None => OFFSET_COMMIT_VERSION,
+            None if is_flexible => OFFSET_COMMIT_VERSION,
+            None => OFFSET_COMMIT_VERSION_NOT_FLEXIBLE,
         };
         let value = OffsetCommitValue {
             offset: value.offset.0,

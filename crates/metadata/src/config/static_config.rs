@@ -68,6 +68,7 @@ impl StaticConfig {
             let known = broker_def(key).or_else(|| listener_scoped(key).and_then(broker_def));
             match known {
                 Some(def) if DYNAMIC_ONLY_BROKER_CONFIGS.contains(def) => unknown.push(key),
+                Some(_) if key == crate::image::ZOOKEEPER_ROLLBACK_ENABLE => unknown.push(key),
                 Some(def) => {
                     let parsed = def.parse(value);
                     parsed.map_err(|error| StaticConfigError::InvalidValue(error.to_string()))?;

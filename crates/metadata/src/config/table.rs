@@ -542,7 +542,7 @@ pub(super) static DYNAMIC_ONLY_BROKER_CONFIGS: [ConfigDef; 3] = [
 
 /// Ottla-specific broker keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 15] = [
+pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 16] = [
     key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "durability of a record acknowledged with acks=all: synced = fdatasync on every in-sync replica, replicated = in the page cache of every in-sync replica, auto = synced if min.insync.replicas is 1 or ELR is disabled, otherwise replicated", Implemented),
     key("ottla.coordinator.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ClusterWide, "estimated memory of a broker's groups, offsets, transactions and share state at which new groups, members and transactional ids are rejected; existing ones may exceed it by 25%; 0 = a quarter of the memory", Implemented),
     key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "free space on a log directory's file system that is reserved for the broker's own writes and not available to producers; at most 5% of the file system", Implemented),
@@ -558,6 +558,7 @@ pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 15] = [
     key("ottla.monitor.interval.ms", Int, Text("5000"), Between(100.0, 60000.0), ReadOnly, "interval between the samples for lag, charts and diagnosis", Implemented),
     key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "internal topics and topics without a replication factor get one replica per registered broker, up to this number, unless Kafka's key for them is set; internal topics grow as brokers join; 0 = off", Implemented),
     key("ottla.shard.count", Int, Text("0"), Between(0.0, 256.0), ReadOnly, "number of data-plane shards; 0 = the number of cores minus one, at most 8", Implemented),
+    key("ottla.zookeeper.rollback.enable", Boolean, Text("false"), Any, ClusterWide, "set by the takeover of a ZooKeeper-based cluster, and deleted by `ottla migrate finalize`; while it is set, feature levels cannot be raised and offsets are written in the format of Kafka 2.4", Implemented),
 ];
 
 /// Ottla-specific topic keys, sorted by name.

@@ -26,7 +26,7 @@ use super::{Controller, Outcome, RequestContext};
 use crate::api_error::{ApiError, code_and_message};
 use crate::config::{ConfigLayers, describe, validate};
 use crate::features::MetadataVersion;
-use crate::image::{ConfigMap, ConfigResource, ConfigResourceType};
+use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
@@ -195,9 +195,10 @@ impl Controller {
             resource.kind != ConfigResourceType::Broker
                 && existing.get(name.as_str()).map(|text| &**text) == value.as_deref()
         };
+        // Only an explicit deletion gives up the rollback.
         let deleted = existing
             .keys()
-            .filter(|name| !requested.contains_key(&***name))
+            .filter(|name| !requested.contains_key(&***name) && ***name != *ZOOKEEPER_ROLLBACK_ENABLE)
             .map(|name| (name.to_string(), None));
         let mut values: NewValues = deleted.collect();
         values.extend(requested.into_iter().filter(|(name, value)| !unchanged(name, value)));
@@ -271,6 +272,15 @@ impl Controller {
             && let Some(value) = value.filter(|value| existing.get(name).is_none_or(|old| **old != **value))
         {
             crate::config::support::check_dynamic(name, value).map_err(ApiError::invalid_config)?;
+        }
+        if is_broker
+            && name == ZOOKEEPER_ROLLBACK_ENABLE
+            && value.is_some_and(|value| existing.get(name).is_none_or(|old| **old != *value))
+        {
+            return reject(format!(
+                "{name} is set only by the takeover of a ZooKeeper-based cluster. `ottla migrate finalize` \
+                 deletes it."
+            ));
         }
         if is_broker && name == MIN_INSYNC_REPLICAS && self.latest.features.is_elr_enabled() {
             if !resource.name.is_empty() {

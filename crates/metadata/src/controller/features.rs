@@ -121,6 +121,12 @@ impl Controller {
         if level > current && upgrade_type != UPGRADE {
             return reject("Can't downgrade to a newer version.");
         }
+        if level != current && self.latest.is_zookeeper_rollback_enabled() {
+            return reject(
+                "Feature levels cannot change while the cluster can be rolled back to ZooKeeper. Run `ottla \
+                 migrate finalize` first.",
+            );
+        }
         if is_kraft_version {
             return match upgrade_type {
                 // Write a `NoOpRecord`, so that the response has a commit to wait for.

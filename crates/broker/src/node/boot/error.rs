@@ -33,7 +33,7 @@ pub enum BootError {
     DataWithoutIdentity(PathBuf),
     /// A log directory belongs to a ZooKeeper-based cluster.
     #[error(
-        "{path} belongs to a ZooKeeper-based cluster, according to its meta.properties: migrate the cluster to KRaft with Apache Kafka 3.9 first",
+        "{path} belongs to a ZooKeeper-based cluster, according to its meta.properties: to take it over, start with that broker's server.properties, which sets zookeeper.connect and not process.roles (docs/guide/migration.md)",
         path = .0.display()
     )]
     BeforeKraft(PathBuf),

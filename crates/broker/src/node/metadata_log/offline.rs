@@ -22,19 +22,22 @@ use super::snapshots::Snapshots;
 const READ_SIZE: u32 = 1 << 20;
 
 /// The content of a metadata log, including records that may not be committed.
-pub(crate) struct StoredMetadata {
+#[derive(Debug)]
+pub struct StoredMetadata {
     /// The image of all records.
-    pub(crate) image: MetadataImage,
+    pub image: MetadataImage,
     /// The log end offset, and the epoch of the last record.
-    pub(crate) end: OffsetAndEpoch,
+    pub end: OffsetAndEpoch,
     /// The latest voters of a dynamic quorum; `None` for a static one.
-    pub(crate) voters: Option<VoterSet>,
+    pub voters: Option<VoterSet>,
     /// The repairs that opening the log made.
-    pub(crate) report: RecoveryReport,
+    pub report: RecoveryReport,
 }
 
 /// Reads the metadata log in `dir`. Opening recovers the log, so pass an overlay disk to leave it unchanged.
-pub(crate) fn read_stored(
+///
+/// Errors: the log or its newest snapshot cannot be read.
+pub fn read_stored(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     now: Now,

@@ -242,10 +242,14 @@ impl GroupCoordinator {
         group: &Arc<str>,
         topic: &str,
         partition: i32,
-        offset: CommittedOffset,
+        mut offset: CommittedOffset,
     ) -> (Record, Replay) {
         let key = self.offsets.key(group, topic, partition);
-        (records::offset_commit(&key, Some(&offset)), Replay::Offset(key, Some(offset)))
+        let is_flexible = records::is_flexible_allowed(self.topics.image());
+        if !is_flexible {
+            offset.topic_id = TopicId::ZERO;
+        }
+        (records::offset_commit(&key, Some(&offset), is_flexible), Replay::Offset(key, Some(offset)))
     }
 
     /// Writes the offsets, creating a simple group if the group does not exist.
