@@ -14,6 +14,7 @@ mod group;
 mod health;
 mod log;
 mod manual;
+pub mod migrate;
 mod perf;
 mod produce;
 mod profile;
@@ -128,6 +129,8 @@ pub enum Command {
     Config(Box<ConfigArgs>),
     /// Format and inspect data directories.
     Storage(StorageArgs),
+    /// Move a cluster from Apache Kafka to Ottla without copying its data, or back.
+    Migrate(Box<migrate::MigrateArgs>),
     /// Print a script that completes commands and options in a shell.
     Completion(CompletionOptions),
     /// Write the man pages of all commands.

@@ -18,6 +18,7 @@ pub mod listing;
 pub mod log;
 pub mod lookup;
 pub mod manual;
+pub mod migrate;
 pub mod offsets;
 pub mod output;
 pub mod password;
@@ -69,6 +70,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Perf(args) => block_on(perf::run(args)),
         Command::Config(args) => config::run(*args),
         Command::Storage(args) => storage::run(args),
+        Command::Migrate(args) => migrate::run(*args),
         Command::Completion(options) => manual::print_completion(&options),
         Command::Man(options) => manual::write_man_pages(&options),
     }

@@ -1,0 +1,33 @@
+//! The command-line definition of `ottla migrate`. The options of each subcommand are in their own module.
+
+pub mod check;
+
+use clap::{Args, Subcommand};
+
+/// Arguments of `ottla migrate`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Ottla runs on Kafka's own directories and configuration files, so no data is copied. Start with `check`,
+which prints the plan for the cluster.
+
+With ZooKeeper, all brokers are stopped once, and `ottla serve` takes the cluster over. `rollback` returns it
+to Kafka, until `finalize` gives that up. With KRaft, `roll` replaces one node at a time, in either direction.
+
+Examples:
+  ottla migrate check --config server.properties
+  ottla migrate roll --to ottla --bootstrap-server node-1:9092
+  ottla migrate status
+  ottla migrate rollback --config server.properties
+  ottla migrate finalize")]
+pub struct MigrateArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: MigrateCommand,
+}
+
+/// Subcommands of `ottla migrate`.
+#[derive(Debug, Subcommand)]
+pub enum MigrateCommand {
+    /// Report whether a Kafka cluster can move to Ottla, and print the plan. Nothing is changed.
+    Check(Box<check::CheckOptions>),
+}

@@ -1,0 +1,14 @@
+//! `ottla migrate`: the move of a cluster from Apache Kafka to Ottla, and back (docs/decisions/0050).
+
+mod check;
+
+use std::process::ExitCode;
+
+use crate::cli::migrate::{MigrateArgs, MigrateCommand};
+
+/// Runs `ottla migrate`.
+pub fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
+    match args.command {
+        MigrateCommand::Check(options) => check::run(*options),
+    }
+}
