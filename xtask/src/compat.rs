@@ -29,6 +29,12 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/mixed -m compat"],
     ),
     Suite::new(
+        "zookeeper",
+        15,
+        "the takeover of a Kafka cluster with ZooKeeper, and the rollback",
+        &["pytest compat/ottla_compat/zookeeper -m compat"],
+    ),
+    Suite::new(
         "security",
         15,
         "TLS, SASL, ACLs, delegation tokens and quotas; attacks on them",

@@ -119,6 +119,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/upgrade -m full"],
     ),
     long(
+        "zookeeper",
+        "takeover and rollback of Kafka 2.4, 2.8 and 3.9 with ZooKeeper, also with crashes",
+        &["pytest compat/ottla_compat/zookeeper -m full"],
+    ),
+    long(
         "dist",
         "the release archive, `cargo install`, and the service under a real systemd (needs root)",
         &["pytest compat/ottla_compat/packaging -m full"],

@@ -1,0 +1,1 @@
+"""The takeover of ZooKeeper-mode Kafka clusters, and the rollback."""
