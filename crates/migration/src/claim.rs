@@ -69,11 +69,19 @@ pub struct Claim {
     pub origin: Origin,
     /// The state of the cluster.
     pub state: ClaimState,
+    /// `true` once the claimant has durably written the first snapshot of the metadata log. It is never
+    /// written again, and no other node changes its directories before.
+    pub has_metadata_log: bool,
+    /// The brokers with passwords that the claimant could not decrypt. Each of them sets its own.
+    pub brokers_without_passwords: Vec<i32>,
 }
 
-/// The content of a child of [`NODES_PATH`]. A node registers before it changes its directories.
+/// The content of a child of [`NODES_PATH`]. A node registers before it changes Kafka's directories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRegistration {
+    /// Id of the node's metadata directory. Another id shows that the disk was replaced or restored.
+    #[serde(with = "directory_id")]
+    pub directory_id: DirectoryId,
     /// The node's controller listener, as `host:port`.
     pub controller: String,
     /// The node's inter-broker listener, as `host:port`.
