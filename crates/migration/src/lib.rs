@@ -1,6 +1,7 @@
 //! The takeover of a ZooKeeper-based Kafka cluster in place, and its rollback (docs/decisions/0050).
 
 pub mod claim;
+pub mod ensemble;
 pub mod node_state;
 pub mod problem;
 pub mod tree;
