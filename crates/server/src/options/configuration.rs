@@ -16,7 +16,7 @@ use super::bitnami::{self, User};
 use super::flags::{self, Flags, Given};
 use super::formatting::InitialController;
 use super::listeners::{self, Defaults};
-use super::review::{self, Warning};
+use super::review::{self, Rejected, Warning};
 use super::settings::{Settings, Source};
 use super::{Environment, Options, confluent, discovery, providers, variables};
 use crate::ephemeral::{self, TemporaryDirectory};
@@ -64,6 +64,16 @@ impl Configuration {
     /// Errors: a file cannot be read or parsed, a placeholder cannot be resolved, a value is invalid or
     /// unsupported, or the options contradict each other.
     pub fn load(options: &Options) -> anyhow::Result<Self> {
+        let mut rejected = Vec::new();
+        let loaded = Self::load_without_rejected(options, &mut rejected);
+        rejected.into_iter().next().map_or(loaded, |first| Err(first.error))
+    }
+
+    /// Like [`Self::load`], but moves each setting that is invalid by itself to `rejected`, and continues.
+    pub(super) fn load_without_rejected(
+        options: &Options,
+        rejected: &mut Vec<Rejected>,
+    ) -> anyhow::Result<Self> {
         let (options, topics) = ephemeral::complete(options)?;
         let options = &*options;
         let (environment, flags) = (&options.environment, Flags::parse(options)?);
@@ -75,8 +85,9 @@ impl Configuration {
              name the controllers in controller.quorum.bootstrap.servers instead"
         );
         let mut resolved = settings.to_static();
-        providers::resolve(&mut resolved, |name| environment.raw(name).map(str::to_owned))?;
+        rejected.extend(providers::resolve(&mut resolved, |name| environment.raw(name).map(str::to_owned)));
         settings.adopt_resolved(&resolved);
+        rejected.iter().for_each(|it| settings.remove(&it.key));
         if !is_kafka_configuration {
             inherit_min_isr(&mut settings);
         }
@@ -102,7 +113,7 @@ impl Configuration {
         confluent::apply(environment, &mut settings, &mut warnings)?;
         let has_jaas_file = jvm_properties.contains_key(JAAS_FILE_PROPERTY);
         let scram_users = bitnami::apply(environment, &mut settings, has_jaas_file, &mut warnings)?;
-        review::review(&settings, &mut warnings)?;
+        review::review(&mut settings, &mut warnings, rejected);
 
         let default_cluster_id = flags::variable(environment, "OTTLA_DEFAULT_CLUSTER_ID");
         default_cluster_id.iter().try_for_each(flags::check_cluster_id)?;

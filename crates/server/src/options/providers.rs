@@ -13,43 +13,61 @@ use anyhow::{Context, anyhow, bail, ensure};
 use ottla_broker::config::{Placeholder, StaticConfig, parse_properties, placeholders};
 use regex::bytes::Regex;
 
+use super::review::Rejected;
+
 const PROVIDERS: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
 /// Replaces every placeholder with its value. `environment` looks up an environment variable.
 ///
-/// Errors: a provider is misconfigured, a placeholder cannot be resolved, or its value is invalid for its
-/// key.
+/// Returns the misconfigured providers, and the keys whose placeholders cannot be resolved to a valid value.
 pub(super) fn resolve(
     config: &mut StaticConfig,
     environment: impl Fn(&str) -> Option<String>,
-) -> anyhow::Result<()> {
-    let mut providers = BTreeMap::new();
+) -> Vec<Rejected> {
+    let (mut providers, mut rejected) = (BTreeMap::new(), Vec::new());
     let aliases = config.get(PROVIDERS).unwrap_or_default().split(',').map(str::trim);
     for alias in aliases.filter(|alias| !alias.is_empty()) {
-        let provider = Provider::new(config, alias).with_context(|| format!("config provider {alias}"))?;
-        providers.insert(alias.to_owned(), provider);
+        let provider = Provider::new(config, alias).with_context(|| format!("config provider {alias}"));
+        let key = format!("{PROVIDERS}.{alias}.class");
+        providers
+            .insert(alias.to_owned(), provider.map_err(|error| rejected.push(Rejected { key, error })).ok());
     }
     for (key, text) in config.clone().iter().filter(|(_, text)| placeholders(text).next().is_some()) {
-        ensure!(!key.starts_with(PROVIDERS), "{key} cannot contain a placeholder");
-        let (mut value, mut position) = (String::new(), 0);
-        for placeholder in placeholders(text) {
-            let resolved = providers
-                .get(placeholder.provider)
-                .ok_or_else(|| anyhow!("{} is not listed in {PROVIDERS}", placeholder.provider))
-                .and_then(|provider| provider.get(&placeholder, &environment))
-                .with_context(|| format!("cannot resolve {} in {key}", &text[placeholder.range.clone()]))?;
-            value.push_str(&text[position..placeholder.range.start]);
-            value.push_str(&resolved);
-            position = placeholder.range.end;
+        match resolve_value(key, text, &providers, &environment) {
+            Ok(value) => config.set(key, value),
+            Err(error) => rejected.push(Rejected { key: key.to_owned(), error }),
         }
-        value.push_str(&text[position..]);
-        // The error of `check` quotes the value, which may be a secret, so it must not be propagated.
-        let is_valid = StaticConfig::from_iter([(key, value.as_str())]).check().is_ok();
-        ensure!(is_valid, "the value of {text} is not valid for {key}");
-        config.set(key, value);
     }
-    Ok(())
+    rejected
+}
+
+/// Returns `text` with its placeholders replaced. A misconfigured provider is `None`.
+fn resolve_value(
+    key: &str,
+    text: &str,
+    providers: &BTreeMap<String, Option<Provider>>,
+    environment: impl Fn(&str) -> Option<String>,
+) -> anyhow::Result<String> {
+    ensure!(!key.starts_with(PROVIDERS), "{key} cannot contain a placeholder");
+    let (mut value, mut position) = (String::new(), 0);
+    for placeholder in placeholders(text) {
+        let resolved = match providers.get(placeholder.provider) {
+            Some(Some(provider)) => provider.get(&placeholder, &environment),
+            Some(None) => Err(anyhow!("the provider {} is unusable", placeholder.provider)),
+            None => Err(anyhow!("{} is not listed in {PROVIDERS}", placeholder.provider)),
+        };
+        let resolved = resolved
+            .with_context(|| format!("cannot resolve {} in {key}", &text[placeholder.range.clone()]))?;
+        value.push_str(&text[position..placeholder.range.start]);
+        value.push_str(&resolved);
+        position = placeholder.range.end;
+    }
+    value.push_str(&text[position..]);
+    // The error of `check` quotes the value, which may be a secret, so it must not be propagated.
+    let is_valid = StaticConfig::from_iter([(key, value.as_str())]).check().is_ok();
+    ensure!(is_valid, "the value of {text} is not valid for {key}");
+    Ok(value)
 }
 
 /// One configured provider.
@@ -166,8 +184,10 @@ mod tests {
         let properties = properties.replace("DIR", dir.path().to_str().unwrap());
         let mut config = StaticConfig::from_properties(&properties).unwrap();
         let environment = |name: &str| (name != "UNSET").then(|| "r1".to_owned());
-        resolve(&mut config, environment).map_err(|error| format!("{error:#}"))?;
-        Ok(config.get(key).unwrap().to_owned())
+        match resolve(&mut config, environment).first() {
+            Some(rejected) => Err(format!("{:#}", rejected.error)),
+            None => Ok(config.get(key).unwrap().to_owned()),
+        }
     }
 
     #[test]

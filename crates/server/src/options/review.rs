@@ -63,15 +63,26 @@ impl fmt::Display for Warning {
     }
 }
 
-/// Validates every value, and adds a warning for each key without effect, except for tuning keys.
-///
-/// Errors: a value is invalid or unsupported.
-pub(super) fn review(settings: &Settings, warnings: &mut Vec<Warning>) -> anyhow::Result<()> {
-    let names = listeners::known_names(settings);
+/// A setting that prevents the start.
+pub(super) struct Rejected {
+    pub key: String,
+    /// The cause. It names the key.
+    pub error: anyhow::Error,
+}
+
+/// Moves each invalid or unsupported setting to `rejected`, and adds a warning for each key without effect,
+/// except for tuning keys.
+pub(super) fn review(settings: &mut Settings, warnings: &mut Vec<Warning>, rejected: &mut Vec<Rejected>) {
     for (key, Setting { value, source, .. }) in settings.iter() {
         let alone = Arc::new(StaticConfig::from_iter([(key, value.as_str())]));
-        alone.check().map_err(|error| anyhow!("{source}: {error}"))?;
-        support::check(&ConfigLayers::of_static(alone)).map_err(|error| anyhow!("{source}: {error}"))?;
+        let parsed = alone.check().map(drop);
+        if let Err(error) = parsed.and_then(|()| support::check(&ConfigLayers::of_static(alone))) {
+            rejected.push(Rejected { key: key.to_owned(), error: anyhow!("{source}: {error}") });
+        }
+    }
+    rejected.iter().for_each(|it| settings.remove(&it.key));
+    let names = listeners::known_names(settings);
+    for (key, Setting { value, source, .. }) in settings.iter() {
         if !is_known(key) {
             let suggestion = suggestion(key, &names);
             warnings.push(if suggestion.is_some() || resembles_key(key) {
@@ -94,7 +105,6 @@ pub(super) fn review(settings: &Settings, warnings: &mut Vec<Warning>) -> anyhow
         source: None,
         reason,
     }));
-    Ok(())
 }
 
 /// Rejects a configuration for a ZooKeeper-based cluster. As in Kafka, a KRaft node ignores `zookeeper.*`.
