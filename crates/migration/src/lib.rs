@@ -2,6 +2,9 @@
 
 pub mod claim;
 pub mod ensemble;
+pub mod import;
 pub mod node_state;
+pub mod passwords;
 pub mod problem;
 pub mod tree;
+pub mod znodes;

@@ -1,0 +1,204 @@
+//! The import of dynamic broker configs and their passwords.
+//!
+//! Ottla reads some keys only from the configuration file. They are not imported, and the broker to which
+//! they apply refuses the takeover until its file has the same values.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_metadata::config::{
+    BrokerConfig, ConfigLayers, StaticConfig, broker_def, placeholders, support, validate,
+};
+use ottla_metadata::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
+use ottla_protocol::types::BrokerId;
+
+use super::{Importer, old_configs};
+use crate::passwords::is_password_key;
+use crate::znodes::{ConfigZnode, DEFAULT_ENTITY, paths};
+
+const LISTENERS: &str = "listeners";
+const ADVERTISED_LISTENERS: &str = "advertised.listeners";
+const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+const SEGMENT_SIZE: &str = "log.segment.bytes";
+const SEGMENT_SIZE_MIN: i32 = 1 << 20;
+
+/// Returns `false` for a dynamic broker config that the import omits whatever its value, because it has no
+/// effect in Kafka or must be in the configuration file. A rollback should leave it in ZooKeeper.
+#[must_use]
+pub fn is_imported_broker_config(key: &str, is_per_broker: bool) -> bool {
+    !is_file_only(key) && !is_ignored_by_kafka(key, is_per_broker)
+}
+
+/// Dynamic listeners would replace the static ones, and so remove the controller listener.
+fn is_file_only(key: &str) -> bool {
+    [LISTENERS, ADVERTISED_LISTENERS, PROTOCOL_MAP].contains(&key)
+        || key.starts_with("config.providers")
+        || support::why_static_only(key).is_some()
+}
+
+/// Returns `true` for a key that Kafka drops when it loads the znode. In the metadata log it would take effect.
+/// Source: Kafka `DynamicBrokerConfig.fromPersistentProps`.
+fn is_ignored_by_kafka(key: &str, is_per_broker: bool) -> bool {
+    if key == ADVERTISED_LISTENERS || is_password_key(key) && !is_per_broker {
+        return !is_per_broker;
+    }
+    // Only the key is of interest, so it is validated with a value that is valid for it.
+    let def = broker_def(without_listener(key).unwrap_or(key));
+    let value = def.and_then(|def| def.default_text()).unwrap_or("1");
+    validate::dynamic_broker_configs(&[(key.to_owned(), value.to_owned())].into(), is_per_broker).is_err()
+}
+
+impl Importer<'_> {
+    pub(super) fn import_broker_configs(&mut self) {
+        for (name, _) in self.tree.children(paths::BROKER_CONFIGS) {
+            let path = format!("{}/{name}", paths::BROKER_CONFIGS);
+            let id = name.parse().ok().map(BrokerId).filter(|id| id.0 >= 0 && id.to_string() == name);
+            if id.is_none() && name != DEFAULT_ENTITY {
+                self.warn(&path, "the znode is not imported, because its name is not a broker id");
+                continue;
+            }
+            let Some(ConfigZnode { mut config }) = self.read(&path) else { continue };
+            config.remove(ZOOKEEPER_ROLLBACK_ENABLE);
+            old_configs::translate(&mut config);
+            for (key, value) in config {
+                self.import_broker_config(&path, id, key, value);
+            }
+        }
+    }
+
+    /// Imports one config of broker `id` or, for `None`, of all brokers.
+    fn import_broker_config(&mut self, path: &str, id: Option<BrokerId>, key: String, stored: String) {
+        if is_ignored_by_kafka(&key, id.is_some()) {
+            return self.warn(path, format!("{key} is not imported: Kafka ignores it in this znode too"));
+        }
+        let is_own = id.is_some() && id == self.node.id;
+        let is_password = is_password_key(&key);
+        let value = if is_password { self.node.encoder.decrypt(&stored) } else { Ok(stored) };
+        let has_placeholder = value.as_ref().is_ok_and(|value| placeholders(value).next().is_some());
+        let mut value = match (value, id) {
+            (Err(error), _) if is_own => return self.block(path, format!("cannot decrypt {key}: {error}")),
+            (value, _) if is_file_only(&key) || has_placeholder => {
+                let is_local = is_own || id.is_none() && self.node.id.is_some();
+                return self.check_file_only(path, &key, value.ok().filter(|_| is_local).as_deref());
+            }
+            (Ok(value), _) => value,
+            (Err(_), id) => {
+                self.result
+                    .undecrypted_passwords
+                    .entry(id.unwrap_or_default())
+                    .or_default()
+                    .push(key.clone());
+                let reason = "that broker needs its own password.encoder.secret, and sets the value itself";
+                return self.warn(path, format!("{key} cannot be decrypted here: {reason}"));
+            }
+        };
+        if key == SEGMENT_SIZE
+            && value.trim().parse().is_ok_and(|size: i32| (14..SEGMENT_SIZE_MIN).contains(&size))
+        {
+            self.warn(path, format!("{key} is raised from {value} to its minimum, {SEGMENT_SIZE_MIN}"));
+            value = SEGMENT_SIZE_MIN.to_string();
+        }
+        if let Err(error) = validate::dynamic_broker_configs(&[(key.clone(), value.clone())].into(), true) {
+            // An old Kafka may accept the value, and Ottla would ignore it.
+            return self.block(path, format!("{}. Correct it with kafka-configs.sh", error.text()));
+        }
+        if let Err(error) = support::check(&self.layers_with_only(&key, &value)) {
+            return self.block(path, error.to_string());
+        }
+        if let Some(reason) = support::why_ignored(ConfigResourceType::Broker, &key, &value)
+            && !old_configs::is_harmless(&key, &value)
+        {
+            self.warn(path, format!("{key} has no effect: {reason}"));
+        }
+        if is_own && is_password {
+            self.result.own_passwords.insert(key.clone(), value.clone());
+        }
+        self.push_config(
+            path,
+            &id.map_or_else(ConfigResource::cluster_default, ConfigResource::broker),
+            key,
+            value,
+        );
+    }
+
+    /// Reports a config that must be in the file. `local_value` is its value if it applies to the local node.
+    fn check_file_only(&mut self, path: &str, key: &str, local_value: Option<&str>) {
+        let reason = format!("Ottla reads {key} only from the configuration file");
+        match local_value {
+            None => self.warn(path, format!("{reason}, so the broker's file must have the same value")),
+            Some(value) if is_in_file(self.node.config, key, value) => {}
+            Some(_) if is_password_key(key) => {
+                self.block(path, format!("{reason}: copy the value of this dynamic config into the file"));
+            }
+            Some(value) => self.block(path, format!("{reason}: set {key}={value} there")),
+        }
+    }
+
+    /// Returns layers with one dynamic config, and without static settings that could be rejected themselves.
+    fn layers_with_only(&self, key: &str, value: &str) -> ConfigLayers {
+        let settings = self.node.config.iter().filter(|(key, _)| key.starts_with("ottla."));
+        let configs = ConfigMap::unit(key.into(), value.into());
+        ConfigLayers::of_static(Arc::new(settings.collect())).with_dynamic(configs, true)
+    }
+
+    /// Checks that the local node can run with all of its imported dynamic configs together.
+    pub(super) fn check_effective_config(&mut self) {
+        let Some(id) = self.node.id else { return };
+        let file = Arc::new(self.node.config.clone());
+        let errors = |layers: &ConfigLayers| {
+            let mut errors = validate::broker_errors(layers);
+            errors.extend(BrokerConfig::resolve(layers).err().map(|error| error.to_string()));
+            errors
+        };
+        let known = errors(&ConfigLayers::of_static(Arc::clone(&file)));
+        let found = errors(&ConfigLayers::new(file, &self.result.image.configs, id));
+        for error in found.into_iter().filter(|error| !known.contains(error)) {
+            self.block(paths::BROKER_CONFIGS, format!("{error}: correct it with kafka-configs.sh"));
+        }
+    }
+}
+
+/// Returns `true` if the static configuration has the same effect as the dynamic `value`.
+fn is_in_file(config: &StaticConfig, key: &str, value: &str) -> bool {
+    let controllers = items(config.get("controller.listener.names").unwrap_or_default());
+    let broker_listeners = |text: Option<&str>| {
+        let mut listeners = items(text?);
+        listeners.retain(|it| !controllers.contains(it.split(':').next().unwrap_or_default()));
+        Some(listeners).filter(|listeners| !listeners.is_empty())
+    };
+    let listeners = || broker_listeners(config.get(LISTENERS).or(Some("PLAINTEXT://:9092")));
+    match key {
+        // The file's value has been resolved, and the dynamic one cannot be.
+        _ if placeholders(value).next().is_some() => config.get(key).is_some(),
+        LISTENERS => listeners() == Some(items(value)),
+        ADVERTISED_LISTENERS => broker_listeners(config.get(key)).or_else(listeners) == Some(items(value)),
+        PROTOCOL_MAP => {
+            let protocols = support::listener_protocols(&ConfigLayers::of_static(Arc::new(config.clone())));
+            let is_same = |entry: &String| {
+                let Some((name, protocol)) = entry.split_once(':') else { return false };
+                // The file must map every listener that it uses, so the other entries do not matter.
+                let known = protocols.as_ref().ok().and_then(|protocols| protocols.get(name.trim()));
+                known.is_none_or(|known| known.name() == protocol.trim())
+            };
+            items(value).iter().all(is_same)
+        }
+        _ => {
+            // A key with a listener prefix falls back to the key without it.
+            let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+            config
+                .get(key)
+                .or_else(|| config.get(without_listener(key)?))
+                .is_some_and(|text| words(text) == words(value))
+        }
+    }
+}
+
+/// Returns the items of a list in upper case, because the case of listener and host names does not matter.
+fn items(list: &str) -> BTreeSet<String> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_uppercase).collect()
+}
+
+/// Returns the `<key>` in `listener.name.<listener>.<key>`.
+fn without_listener(key: &str) -> Option<&str> {
+    key.strip_prefix("listener.name.")?.split_once('.').map(|(_, key)| key)
+}
