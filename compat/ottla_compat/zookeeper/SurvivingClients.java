@@ -1,0 +1,63 @@
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.common.serialization.StringSerializer;
+
+/**
+ * An idempotent producer and a group consumer that keep running while their brokers are replaced.
+ *
+ * <p>Usage: SurvivingClients BROKERS TOPIC PARTITIONS. The producer sends five numbers per second until
+ * standard input is closed, and then prints "sent COUNT". The other lines are "acked PARTITION OFFSET NUMBER",
+ * "consumed PARTITION OFFSET NUMBER" and "failed ERROR".
+ */
+public final class SurvivingClients {
+    private static volatile boolean isEnding;
+
+    public static void main(String[] args) throws Exception {
+        Thread.setDefaultUncaughtExceptionHandler((thread, error) -> System.out.println("failed " + error));
+        new Thread(() -> consume(args[0], args[1])).start();
+        new Thread(() -> produce(args[0], args[1], Integer.parseInt(args[2]))).start();
+        System.in.readAllBytes();
+        isEnding = true;
+    }
+
+    private static void produce(String brokers, String topic, int partitions) {
+        Map<String, Object> configs =
+            Map.of("bootstrap.servers", brokers, "delivery.timeout.ms", 1_800_000, "max.block.ms", 1_800_000);
+        int count = 0;
+        try (var producer = new KafkaProducer<>(configs, new StringSerializer(), new StringSerializer())) {
+            for (; !isEnding; count++) {
+                String number = Integer.toString(count);
+                producer.send(new ProducerRecord<>(topic, count % partitions, null, number), (sent, error) ->
+                    System.out.println(error != null
+                        ? "failed " + error
+                        : "acked " + sent.partition() + " " + sent.offset() + " " + number));
+                Thread.sleep(200);
+            }
+        } catch (InterruptedException interrupted) {
+            throw new IllegalStateException(interrupted);
+        }
+        System.out.println("sent " + count);
+    }
+
+    private static void consume(String brokers, String topic) {
+        Map<String, Object> configs = Map.of(
+            "bootstrap.servers", brokers,
+            "group.id", topic,
+            "auto.offset.reset", "earliest",
+            "auto.commit.interval.ms", 1000);
+        try (var consumer = new KafkaConsumer<>(configs, new StringDeserializer(), new StringDeserializer())) {
+            consumer.subscribe(List.of(topic));
+            while (true) {
+                for (ConsumerRecord<String, String> record : consumer.poll(Duration.ofSeconds(1))) {
+                    System.out.println("consumed " + record.partition() + " " + record.offset() + " " + record.value());
+                }
+            }
+        }
+    }
+}
