@@ -196,8 +196,13 @@ class Cluster:
 
     def start_as(self, kind, node_ids=None, timeout=180.0):
         """Starts the nodes (by default all) at once, and waits until every running node lists all others."""
-        nodes = [self.nodes[node_id].launch_as(kind) for node_id in node_ids or self.nodes]
-        for node in nodes:
+        for node_id in node_ids or self.nodes:
+            self.nodes[node_id].launch_as(kind)
+        return self.wait_until_ready(timeout)
+
+    def wait_until_ready(self, timeout=180.0):
+        """Waits until every running node lists all others. Raises `broker.StartFailed`."""
+        for node in self.running:
             node.wait_until_ready(timeout)
         ids = sorted(node.node_id for node in self.running)
         if (

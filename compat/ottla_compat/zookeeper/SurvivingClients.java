@@ -12,8 +12,8 @@ import org.apache.kafka.common.serialization.StringSerializer;
  * An idempotent producer and a group consumer that keep running while their brokers are replaced.
  *
  * <p>Usage: SurvivingClients BROKERS TOPIC PARTITIONS. The producer sends five numbers per second until
- * standard input is closed, and then prints "sent COUNT". The other lines are "acked PARTITION OFFSET NUMBER",
- * "consumed PARTITION OFFSET NUMBER" and "failed ERROR".
+ * standard input is closed, and then prints "sent COUNT". The other lines are "acked PARTITION OFFSET
+ * NUMBER", "consumed PARTITION OFFSET NUMBER" and "failed ERROR".
  */
 public final class SurvivingClients {
     private static volatile boolean isEnding;
@@ -51,11 +51,13 @@ public final class SurvivingClients {
             "group.id", topic,
             "auto.offset.reset", "earliest",
             "auto.commit.interval.ms", 1000);
-        try (var consumer = new KafkaConsumer<>(configs, new StringDeserializer(), new StringDeserializer())) {
+        StringDeserializer text = new StringDeserializer();
+        try (var consumer = new KafkaConsumer<>(configs, text, text)) {
             consumer.subscribe(List.of(topic));
             while (true) {
                 for (ConsumerRecord<String, String> record : consumer.poll(Duration.ofSeconds(1))) {
-                    System.out.println("consumed " + record.partition() + " " + record.offset() + " " + record.value());
+                    String position = record.partition() + " " + record.offset();
+                    System.out.println("consumed " + position + " " + record.value());
                 }
             }
         }

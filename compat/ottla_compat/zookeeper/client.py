@@ -25,7 +25,7 @@ VERSIONS = {
     "DescribeAcls": 1,
     "DescribeClientQuotas": 0,
     "DescribeConfigs": 2,
-    "DescribeDelegationToken": 1,
+    "DescribeQuorum": 0,
     "EndTxn": 1,
     "Fetch": 11,
     "FindCoordinator": 2,
@@ -38,7 +38,7 @@ VERSIONS = {
     "ShareGroupHeartbeat": 1,
     "TxnOffsetCommit": 2,
 }
-API_KEYS = {"Metadata": wire.METADATA, "AlterClientQuotas": 49, "ConsumerGroupHeartbeat": 68}
+API_KEYS = {"Metadata": wire.METADATA, "AlterClientQuotas": 49}
 # Errors of leader elections, of coordinators that are loading, and of a transaction that is completing.
 RETRIABLE = {3, 5, 6, 7, 14, 15, 16, 19, 20, 41, 51}
 TOPIC_ALREADY_EXISTS = 36
@@ -118,7 +118,7 @@ class Client:
         return self.send(node_id, "Metadata", Topics=topics, AllowAutoTopicCreation=False)
 
     def partitions(self, node_id=None):
-        """Returns `{(topic, index): partition}` of a node's Metadata, each with the `TopicId` of its topic."""
+        """Returns `{(topic, index): partition}` of a node's Metadata, each with its `TopicId`."""
         return {
             (topic["Name"], partition["PartitionIndex"]): partition
             | {"TopicId": topic.get("TopicId", messages.ZERO_UUID)}

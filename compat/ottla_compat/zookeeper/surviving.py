@@ -5,8 +5,9 @@ import subprocess
 
 from ottla_compat.lib import clients, cluster, javatools, paths
 from ottla_compat.zookeeper.client import TIMEOUT_S
+from ottla_compat.zookeeper.topics import LIVE
 
-TOPIC, PARTITIONS = "live", 3
+PARTITIONS = 3
 
 
 class Clients:
@@ -18,7 +19,7 @@ class Clients:
             lambda target: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", target, source),
         )
         *jvm, class_path = javatools.jvm("-Xmx128m")
-        command = [*jvm, f"{classes}:{class_path}", "SurvivingClients", addresses, TOPIC, str(PARTITIONS)]
+        command = [*jvm, f"{classes}:{class_path}", "SurvivingClients", addresses, LIVE, str(PARTITIONS)]
         self.path = os.path.join(directory, "surviving-clients")
         with open(self.path, "wb") as output, open(f"{self.path}.log", "wb") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=log)
@@ -31,7 +32,7 @@ class Clients:
         return [tuple(map(int, event)) for event in self._events(kind)]
 
     def check_progress(self, checks, stage):
-        """Checks that the consumer receives, from every partition, a record that is acknowledged from now on."""
+        """Checks that the consumer receives a newly acknowledged record from every partition."""
         earlier = set(self._records("acked"))
 
         def has_progress():

@@ -12,6 +12,8 @@ from ottla_compat.zookeeper import client as wire_client
 from ottla_compat.zookeeper.client import GROUP, TRANSACTION
 
 EVENTS, LEDGER, COMPACTED, RECYCLED, GROWING = "events", "ledger", "compacted", "recycled", "growing"
+# The topic of `surviving`, which checks its records.
+LIVE = "live"
 # The first has the old message format in its first round only, and the second for good.
 UPGRADED, OLD_FORMAT = "upgraded-format", "old-format"
 FORMAT_CONFIG = "message.format.version"
@@ -87,6 +89,7 @@ class Topics:
             self.create(client, EVENTS, 3, {"retention.ms": "-1"})
             self.create(client, LEDGER, 2, {"min.insync.replicas": "2"})
             self.create(client, COMPACTED, 1, COMPACTION)
+            self.create(client, LIVE, 3)
             self.create(client, GROWING, 1, replicas=2)
             if has_old_formats:
                 self.create(client, UPGRADED, 1, {FORMAT_CONFIG: "0.9.0"})
@@ -159,8 +162,12 @@ class Topics:
         client.to_leader(EVENTS, 2, "DeleteRecords", Topics=wanted, TimeoutMs=90_000)
 
     def write_plain_records(self, client, label):
+        """Appends to every partition that has a running replica."""
+        running = {node.node_id for node in client.cluster.running}
         for topic, index in self.partitions:
-            if topic != COMPACTED:
+            if topic not in (COMPACTED, LIVE) and running.intersection(
+                self.replicas.get((topic, index), running)
+            ):
                 pairs = [(b"%d" % count, f"{label} {topic}-{index} {count}".encode()) for count in range(5)]
                 self.append(client, topic, index, pairs)
 
@@ -253,8 +260,7 @@ class Topics:
         """Reads every replica of every partition."""
         for key, partition in self.partitions.items():
             expected = partition.expected(is_read_committed)
-            # The topic of the surviving clients has no record in the model.
-            for node_id in self.replicas.get(key, ()) if partition.records else ():
+            for node_id in self.replicas.get(key, ()) if key[0] != LIVE else ():
                 found = client.read(node_id, *key, partition.start_offset, is_read_committed)
                 if found != expected:
                     return f"{key} on node {node_id} has {found}, not {expected}"
