@@ -23,6 +23,7 @@ const SOFTWARE_VERSION: &str = env!("CARGO_PKG_VERSION");
 pub struct ApiVersions {
     ranges: BTreeMap<i16, (i16, i16)>,
     features: BTreeMap<String, i16>,
+    supported_features: BTreeMap<String, RangeInclusive<i16>>,
 }
 
 impl ApiVersions {
@@ -43,6 +44,18 @@ impl ApiVersions {
     #[must_use]
     pub fn feature(&self, name: &str) -> Option<i16> {
         self.features.get(name).copied()
+    }
+
+    /// Returns the level of every finalized feature, by name.
+    #[must_use]
+    pub fn features(&self) -> &BTreeMap<String, i16> {
+        &self.features
+    }
+
+    /// Returns the levels that the broker supports, by feature name.
+    #[must_use]
+    pub fn supported_features(&self) -> &BTreeMap<String, RangeInclusive<i16>> {
+        &self.supported_features
     }
 
     /// Returns the highest version of `R` that both sides support.
@@ -86,6 +99,11 @@ impl From<&ApiVersionsResponse> for ApiVersions {
                 .finalized_features
                 .iter()
                 .map(|feature| (feature.name.clone(), feature.max_version_level))
+                .collect(),
+            supported_features: response
+                .supported_features
+                .iter()
+                .map(|feature| (feature.name.clone(), feature.min_version..=feature.max_version))
                 .collect(),
         }
     }

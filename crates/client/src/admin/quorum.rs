@@ -7,7 +7,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
-use ottla_protocol::messages::describe_quorum_response::ReplicaState;
+use ottla_protocol::messages::describe_quorum_response::{DescribeQuorumResponse, ReplicaState};
 use ottla_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, Offset, Uuid};
 
@@ -55,7 +55,9 @@ impl Admin {
     ///
     /// Errors: [`Error::TimedOut`] if the quorum has no leader until the API timeout expires.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, Error> {
-        self.client.retry("describe the quorum", || self.describe_quorum_once()).await
+        let request = QuorumDescription::request();
+        let attempt = || async { QuorumDescription::from_response(self.client.send_to_any(&request).await?) };
+        self.client.retry("describe the quorum", attempt).await
     }
 
     /// Returns the address of each registered controller. Sends the request once, directly to the active
@@ -117,13 +119,21 @@ impl Admin {
             })
             .await
     }
+}
 
-    async fn describe_quorum_once(&self) -> Result<QuorumDescription, Error> {
+impl QuorumDescription {
+    /// Returns the request for the quorum of the metadata log.
+    #[must_use]
+    pub fn request() -> DescribeQuorumRequest {
         const TOPIC: &str = "__cluster_metadata";
         let partitions = vec![PartitionData { partition_index: 0 }];
-        let request =
-            DescribeQuorumRequest { topics: vec![TopicData { topic_name: TOPIC.into(), partitions }] };
-        let response = self.client.send_to_any(&request).await?;
+        DescribeQuorumRequest { topics: vec![TopicData { topic_name: TOPIC.into(), partitions }] }
+    }
+
+    /// Reads the response to [`Self::request`].
+    ///
+    /// Errors: [`Error::Api`] if the response has an error code.
+    pub fn from_response(response: DescribeQuorumResponse) -> Result<Self, Error> {
         let failed = |error| Error::api("describe the quorum", error);
         ApiError::check(response.error_code, response.error_message).map_err(failed)?;
         let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
@@ -142,7 +152,7 @@ impl Admin {
         };
         let leader = response.nodes.iter().find(|node| node.node_id == partition.leader_id);
         let listener = leader.and_then(|node| node.listeners.first());
-        Ok(QuorumDescription {
+        Ok(Self {
             leader_address: listener.map(|listener| Address::new(listener.host.clone(), listener.port)),
             listener_name: listener.map(|listener| listener.name.clone()),
             leader: Some(BrokerId(partition.leader_id)).filter(|id| *id != BrokerId::NONE),

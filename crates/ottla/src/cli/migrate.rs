@@ -1,6 +1,8 @@
 //! The command-line definition of `ottla migrate`. The options of each subcommand are in their own module.
 
 pub mod check;
+pub mod roll;
+pub mod status;
 
 use clap::{Args, Subcommand};
 
@@ -30,4 +32,8 @@ pub struct MigrateArgs {
 pub enum MigrateCommand {
     /// Report whether a Kafka cluster can move to Ottla, and print the plan. Nothing is changed.
     Check(Box<check::CheckOptions>),
+    /// Replace the nodes of a KRaft cluster one at a time, with Ottla or with Apache Kafka.
+    Roll(Box<roll::RollOptions>),
+    /// Show the program that each node runs, and whether going back to Apache Kafka is still possible.
+    Status(Box<status::StatusOptions>),
 }

@@ -4,7 +4,7 @@
 mod bandwidth;
 mod cordon;
 mod elections;
-mod features;
+pub mod features;
 mod moves;
 mod outcome;
 mod plan;
@@ -116,7 +116,7 @@ impl ClusterAdmin {
 }
 
 /// Adds the remedy to an error that any of the commands can meet.
-fn add_remedy(error: anyhow::Error) -> anyhow::Error {
+pub fn add_remedy(error: anyhow::Error) -> anyhow::Error {
     let remedy = match error.downcast_ref::<Error>() {
         Some(cause) if cause.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             "Log in as an administrator, or grant the right with `ottla acl add PRINCIPAL --cluster \
@@ -159,7 +159,7 @@ fn topic_options<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> St
 }
 
 /// Formats a count and at most [`LISTED_PARTITIONS_MAX`] names, as in `3 (a-0, a-1, b-0)`.
-fn list_partitions(partitions: &[String]) -> String {
+pub fn list_partitions(partitions: &[String]) -> String {
     if partitions.is_empty() {
         return "0".to_owned();
     }
@@ -168,11 +168,13 @@ fn list_partitions(partitions: &[String]) -> String {
     format!("{} ({shown}{more})", partitions.len())
 }
 
-fn ids(brokers: &[BrokerId]) -> String {
+/// Formats ids as in `1,2,3`.
+pub fn ids(brokers: &[BrokerId]) -> String {
     brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-fn raw_ids(brokers: &[BrokerId]) -> Vec<i32> {
+/// Returns the ids as numbers, for JSON.
+pub fn raw_ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|broker| broker.0).collect()
 }
 

@@ -2,7 +2,7 @@
 
 mod format;
 mod share;
-mod signals;
+pub mod signals;
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, IsTerminal, Write};

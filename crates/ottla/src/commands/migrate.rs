@@ -1,6 +1,11 @@
 //! `ottla migrate`: the move of a cluster from Apache Kafka to Ottla, and back (docs/decisions/0050).
 
 mod check;
+mod program;
+mod roll;
+mod status;
+mod survey;
+mod way_back;
 
 use std::process::ExitCode;
 
@@ -10,5 +15,7 @@ use crate::cli::migrate::{MigrateArgs, MigrateCommand};
 pub fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
     match args.command {
         MigrateCommand::Check(options) => check::run(*options),
+        MigrateCommand::Roll(options) => super::block_on(roll::run(*options)),
+        MigrateCommand::Status(options) => super::block_on(status::run(*options)),
     }
 }

@@ -144,7 +144,7 @@ fn level_of(features: &[FeatureDescription], name: &str) -> i16 {
 }
 
 /// Formats a level: by name for a known `metadata.version`, and otherwise as a number.
-fn level_name(feature: &str, level: i16) -> String {
+pub fn level_name(feature: &str, level: i16) -> String {
     let version = MetadataVersion::from_level(level).filter(|_| feature == METADATA_VERSION);
     version.map_or_else(|| level.to_string(), |version| version.to_string())
 }

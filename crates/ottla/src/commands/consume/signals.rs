@@ -1,4 +1,4 @@
-//! The signals that make a consumer leave its group.
+//! The signals that end a command in an orderly way, such as by making a consumer leave its group.
 
 use std::io;
 use std::time::Duration;

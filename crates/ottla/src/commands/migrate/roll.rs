@@ -1,0 +1,198 @@
+//! `ottla migrate roll`: the replacement of a KRaft cluster's nodes, one at a time, in either direction.
+//!
+//! The command keeps no state between runs. A node that runs the target is done, and a node that is down was
+//! stopped by an interrupted run, so it is only started.
+
+mod limits;
+mod operator;
+mod plan;
+mod safety;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{anyhow, ensure};
+use ottla_client::{Client, ElectionType};
+use ottla_protocol::types::BrokerId;
+use ottla_server::logging::hide_passwords;
+use serde_json::{Value, json};
+
+use self::limits::Limits;
+use self::plan::Plan;
+use self::safety::Baseline;
+use self::steps::Roll;
+use super::status::{node_json, nodes_table};
+use super::survey::{Node, Survey, Surveyor};
+use super::way_back::{WayBack, oldest_release};
+use crate::cli::migrate::roll::{RollOptions, Target};
+use crate::commands::cluster::{add_remedy, ids, raw_ids};
+use crate::commands::consume::signals::Signals;
+use crate::commands::output::{counted, print_json};
+use crate::commands::{BRIEF_WAIT, connect};
+
+/// Time between two surveys. A survey that takes longer is followed by a pause of its own duration.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// Time for which a reason not to start is checked again. A node that has just stopped, a leader election or a
+/// new topic causes one for a moment.
+const START_WAIT: Duration = Duration::from_secs(5);
+
+/// Runs `ottla migrate roll`.
+pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
+    ensure!(!options.step_timeout.0.is_zero(), "--step-timeout must be greater than 0");
+    ensure!(
+        options.stop.is_some() || options.mode.is_dry_run || operator::can_prompt(),
+        "there is no terminal to prompt on\n  Pass the commands that stop and start a node with --stop and \
+         --start."
+    );
+    let client = connect(&options.cluster, BRIEF_WAIT).await?;
+    let plan = Plan {
+        target: options.to,
+        selected: options.node.iter().copied().map(BrokerId).collect(),
+        accepts_downtime: options.accept_downtime,
+        rolled: Vec::new(),
+    };
+    let mut surveyor = Surveyor::new(&client);
+    let (survey, limits) = prepare(&options, &plan, &client, &mut surveyor).await?;
+    let baseline = Baseline::new(&plan, &survey);
+    if options.mode.is_dry_run {
+        print_dry_run(&options, &plan, &survey)?;
+        let first = plan.remaining(&survey).first().copied().filter(|node| node.is_running());
+        if let Some(obstacle) = first.and_then(|node| baseline.obstacle(&plan, &survey, &limits, node.id)) {
+            eprintln!("the roll would wait first: {obstacle}");
+        }
+        options.mode.finish();
+        return Ok(ExitCode::SUCCESS);
+    }
+    let (signals, started) = (Signals::install()?, Instant::now());
+    let mut roll = Roll { options: &options, client, surveyor, survey, plan, baseline, signals };
+    let result = roll.run().await;
+    let Roll { survey, plan, .. } = roll;
+    if options.output.json {
+        print_json(&json!({
+            "to": plan.target.name(),
+            "rolled": raw_ids(&plan.rolled),
+            "left": plan.remaining(&survey).iter().map(|node| node.id.0).collect::<Value>(),
+            "nodes": survey.nodes.values().map(|node| node_json(&survey, node)).collect::<Value>(),
+            "seconds": started.elapsed().as_secs_f64(),
+            "error": result.as_ref().err().map(|error| json!({ "message": format!("{error:#}") })),
+        }))?;
+    }
+    result.map_err(|error| anyhow!("{error:#}\n\n{}", way_out(&plan, &survey)))?;
+    let nodes = if plan.selected.is_empty() { "every node" } else { "every selected node" };
+    let summary = match plan.rolled.len() {
+        0 => "nothing to do".to_owned(),
+        count => format!("rolled {} in {} s", counted(count, "node"), started.elapsed().as_secs()),
+    };
+    report(&options, &format!("{summary}: {nodes} runs {}", plan.target.title()));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the survey from which the roll starts, and prints the warnings.
+///
+/// Errors: the roll is refused. Nothing has changed then.
+async fn prepare(
+    options: &RollOptions,
+    plan: &Plan,
+    client: &Client,
+    surveyor: &mut Surveyor,
+) -> anyhow::Result<(Survey, Limits)> {
+    let started = Instant::now();
+    let (survey, limits) = loop {
+        let survey = surveyor.survey().await;
+        let limits = Limits::fetch(surveyor, &survey).await;
+        match limits.and_then(|limits| plan.check_start(&survey, &limits).map(|()| limits)) {
+            Ok(limits) => break (survey, limits),
+            Err(_) if survey.is_zookeeper_mode => break (survey, Limits::default()),
+            Err(error) if started.elapsed() > START_WAIT => return Err(error),
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    };
+    let way_back = match plan.target {
+        Target::Kafka => WayBack::fetch(surveyor, &survey).await?,
+        Target::Ottla => WayBack::default(),
+    };
+    plan.check_cluster(&survey, &way_back)?;
+    plan.check_downtime(&survey, &limits)?;
+    let remaining = plan.remaining(&survey);
+    for node in &remaining {
+        commands_of(options, node)?;
+    }
+    if survey.active_controller.is_some() {
+        // An election of no partition shows whether the user may restore the preferred leaders.
+        let election = client.admin().elect_leaders(ElectionType::Preferred, &[]).await;
+        election.map_err(|error| add_remedy(error.into()))?;
+    }
+    for warning in way_back.warnings.iter().chain(&plan.downtime(&survey, &limits)) {
+        eprintln!("warning: {warning}");
+    }
+    let release = oldest_release(&survey.features).filter(|_| plan.target == Target::Kafka);
+    if let Some(release) = release.filter(|_| !remaining.is_empty()) {
+        report(options, &format!("the feature levels need Apache Kafka {release} or newer"));
+    }
+    Ok((survey, limits))
+}
+
+/// Returns the operator's commands that `node` needs. Errors: one cannot be expanded.
+fn commands_of(options: &RollOptions, node: &Node) -> anyhow::Result<Vec<String>> {
+    let templates = options.stop.iter().filter(|_| node.is_running()).chain(&options.start);
+    templates.map(|template| operator::expand(template, node).map(|it| hide_passwords(&it).into())).collect()
+}
+
+fn print_dry_run(options: &RollOptions, plan: &Plan, survey: &Survey) -> anyhow::Result<()> {
+    let (remaining, mut list) = (plan.remaining(survey), Vec::new());
+    for (index, node) in remaining.iter().enumerate() {
+        let action = if node.is_running() { "stop it, and start" } else { "start" };
+        let (position, target) = (index + 1, plan.target.title());
+        report(
+            options,
+            &format!("{position}/{} {}: would {action} {target}", remaining.len(), describe(node)),
+        );
+        let (mut json, commands) = (node_json(survey, node), commands_of(options, node)?);
+        commands.iter().for_each(|command| report(options, &format!("  {command}")));
+        json["commands"] = commands.into();
+        list.push(json);
+    }
+    if remaining.is_empty() {
+        report(options, &format!("nothing to do: the nodes run {}", plan.target.title()));
+    }
+    if options.output.json {
+        print_json(&list.into())?;
+    }
+    Ok(())
+}
+
+/// Returns the state of the cluster after a roll has stopped, and the ways to proceed from there.
+fn way_out(plan: &Plan, survey: &Survey) -> String {
+    let mut lines: Vec<String> = nodes_table(survey).lines().map(|line| line.trim_end().to_owned()).collect();
+    lines.push(String::new());
+    let down = survey.ids(|node| !node.is_running());
+    if !down.is_empty() {
+        lines.push(format!("Down: {}. The next run starts a single node that is down first.", ids(&down)));
+    }
+    lines.push(format!(
+        "To continue, run this command again, with `-b {}` if its bootstrap server is down.",
+        survey.bootstrap_servers().escape_debug()
+    ));
+    let opposite = plan.target.opposite().name();
+    lines.push(format!("To go back, run it with `--to {opposite}` and the commands for that direction."));
+    lines.join("\n")
+}
+
+/// Formats a node as in `node 1 (broker,controller on kafka-1)`.
+fn describe(node: &Node) -> String {
+    let host = node.host().map(|host| format!(" on {}", host.escape_debug())).unwrap_or_default();
+    format!("node {} ({}{host})", node.id, node.roles())
+}
+
+/// Prints a line of progress: to standard error if standard output carries JSON. A closed output is ignored,
+/// because it must not end a roll while a node is stopped.
+fn report(options: &RollOptions, line: &str) {
+    match options.output.json {
+        true => eprintln!("{line}"),
+        false => drop(crate::commands::output::print(&format!("{line}\n"))),
+    }
+}

@@ -1,0 +1,144 @@
+//! The conditions that a roll waits for, and the signs of trouble that end it. Pure functions.
+//!
+//! The rule for stopping a node is that of `ottla health --safe-to-stop`, on a survey instead of a node's own
+//! metadata. It is stricter: all other replicas must be in sync, which also waits for reassignments.
+
+use std::collections::BTreeSet;
+
+use ottla_client::TopicPartition;
+use ottla_protocol::types::BrokerId;
+
+use super::limits::Limits;
+use super::plan::Plan;
+use crate::commands::cluster::list_partitions;
+use crate::commands::migrate::survey::{Node, Survey};
+
+/// The state of the cluster that a roll must not make worse.
+#[derive(Clone, Debug, Default)]
+pub struct Baseline {
+    /// The nodes that were down at the start, and are no part of the roll.
+    excused: BTreeSet<BrokerId>,
+    /// The nodes that have been up, and must stay up.
+    watched: BTreeSet<BrokerId>,
+    /// The partitions that have not had a leader since the start.
+    offline: BTreeSet<TopicPartition>,
+}
+
+/// A sign of trouble.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Trouble {
+    /// The description.
+    pub message: String,
+    /// `false` if a slow response or a leader election can cause the same sign for a moment.
+    pub is_certain: bool,
+}
+
+impl Baseline {
+    /// Returns the baseline of a roll that starts from `survey`.
+    pub fn new(plan: &Plan, survey: &Survey) -> Self {
+        let excused = survey.ids(|node| !node.is_running() && !plan.includes(node.id)).into_iter().collect();
+        let offline = survey.partitions.iter().filter(|(_, state)| state.leaders.is_empty());
+        let offline = offline.map(|(partition, _)| partition.clone()).collect();
+        Self { excused, watched: survey.ids(Node::is_up).into_iter().collect(), offline }
+    }
+
+    /// Records that the node `id` is stopped on purpose, which takes the partitions offline that it alone has.
+    pub fn release(&mut self, id: BrokerId, survey: &Survey) {
+        self.watched.remove(&id);
+        let own = survey.partitions.iter().filter(|(_, state)| state.replicas == [id]);
+        self.offline.extend(own.map(|(partition, _)| partition.clone()));
+    }
+
+    /// Includes the nodes and partitions that have recovered, and returns the first sign of trouble.
+    pub fn watch(&mut self, survey: &Survey) -> Option<Trouble> {
+        self.watched.extend(survey.ids(Node::is_ready));
+        self.offline.retain(|it| survey.partitions.get(it).is_none_or(|state| state.leaders.is_empty()));
+        let failed = survey.nodes.values().filter(|node| self.watched.contains(&node.id) && !node.is_up());
+        // Without an active controller, nothing is known about a controller that cannot be reached.
+        let failed = failed.filter(|node| node.was_reachable || survey.active_controller.is_some());
+        if let Some(node) = failed.max_by_key(|node| node.is_refused) {
+            let reason = node.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+            let message = format!("node {} has gone down{reason}", node.id);
+            return Some(Trouble { message, is_certain: node.is_refused && node.was_reachable });
+        }
+        let offline = survey.partitions.iter().filter(|(_, state)| state.leaders.is_empty());
+        let new = offline.filter(|(partition, _)| !self.offline.contains(partition));
+        let new: Vec<String> = new.map(|(partition, _)| partition.to_string()).collect();
+        let message = format!("partitions have gone offline: {}", list_partitions(&new));
+        (!new.is_empty()).then_some(Trouble { message, is_certain: false })
+    }
+
+    /// Returns the first reason that the cluster is not fully in sync, apart from the node `except`.
+    pub fn lag(&self, survey: &Survey, except: Option<BrokerId>) -> Option<String> {
+        if let Some(error) = &survey.quorum_error {
+            return Some(format!("there is no active controller: {error}"));
+        }
+        let counts = |id: &BrokerId| Some(*id) != except && !self.excused.contains(id);
+        if let Some(node) = survey.nodes.values().find(|node| counts(&node.id) && !node.is_ready()) {
+            let state = if node.is_up() { "behind the metadata log" } else { node.state() };
+            return Some(format!("node {} is {state}", node.id));
+        }
+        let lagging = survey
+            .partitions
+            .iter()
+            .filter(|(_, state)| state.replicas.iter().any(|id| counts(id) && !state.isr.contains(id)));
+        let lagging: Vec<String> = lagging.map(|(partition, _)| partition.to_string()).collect();
+        (!lagging.is_empty()).then(|| format!("partitions are not in sync: {}", list_partitions(&lagging)))
+    }
+
+    /// Returns the first reason not to stop the node `id`, or `None` if that is safe.
+    pub fn obstacle(&self, plan: &Plan, survey: &Survey, limits: &Limits, id: BrokerId) -> Option<String> {
+        if let Some(lag) = self.lag(survey, Some(id)) {
+            return Some(lag);
+        }
+        // The ISR still contains a broker that has just failed.
+        let remaining = |members: &[BrokerId]| {
+            members.iter().filter(|it| **it != id && survey.nodes.get(it).is_some_and(Node::is_ready)).count()
+        };
+        let needed = |needed: usize, members: &[BrokerId]| match plan.accepts_downtime {
+            true => needed.min(members.len() - 1),
+            false => needed,
+        };
+        let voters = survey.ids(|node| node.is_voter);
+        let (count, majority) = (remaining(&voters), voters.len() / 2 + 1);
+        if voters.contains(&id) && count < needed(majority, &voters) {
+            return Some(format!("the quorum needs {majority} of its voters, and {count} would remain"));
+        }
+        if let Some(topic) = limits.hidden_topics.first() {
+            return Some(format!("topic {topic} cannot be described"));
+        }
+        let harmed = survey.partitions.iter().filter(|(partition, state)| {
+            state.replicas.contains(&id)
+                && remaining(&state.isr) < needed(limits.min_isr(&partition.topic), &state.replicas)
+        });
+        let harmed: Vec<String> = harmed.map(|(partition, _)| partition.to_string()).collect();
+        let list = list_partitions(&harmed);
+        (!harmed.is_empty()).then(|| format!("partitions would fall below min.insync.replicas: {list}"))
+    }
+}
+
+/// Returns the reason to assume that `node` still runs, or `None` if it has stopped.
+///
+/// A node fetches the metadata log until it has closed its logs. A broker that was killed stays in the ISRs
+/// until it is fenced, so its successor would seem to be in sync at once.
+pub fn sign_of_life(survey: &Survey, node: &Node) -> Option<String> {
+    match &node.program {
+        Some(program) => Some(format!("{program} still responds")),
+        None if node.is_fetching => Some("it has just fetched from the active controller".to_owned()),
+        None if survey.active_controller.is_some() => {
+            node.is_unfenced.then(|| "it is not fenced yet".to_owned())
+        }
+        None if survey.ids(|node| node.is_voter).len() < 3 && node.is_voter => None,
+        None => Some("there is no active controller to confirm it".to_owned()),
+    }
+}
+
+/// Returns the partitions whose preferred replica is in sync and ready, but does not lead.
+pub fn not_preferred(survey: &Survey) -> Vec<TopicPartition> {
+    let can_lead = |id: &BrokerId| survey.nodes.get(id).is_some_and(Node::is_ready);
+    let partitions = survey.partitions.iter().filter(|(_, state)| {
+        let preferred = state.replicas.first().filter(|id| state.isr.contains(id) && can_lead(id));
+        preferred.is_some_and(|preferred| state.leaders.iter().any(|leader| leader != preferred))
+    });
+    partitions.map(|(partition, _)| partition.clone()).collect()
+}

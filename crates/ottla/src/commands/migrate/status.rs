@@ -1,0 +1,171 @@
+//! `ottla migrate status`: the program of each node, the ways back to Apache Kafka, and the next step.
+
+use std::process::ExitCode;
+
+use comfy_table::Table;
+use ottla_protocol::types::BrokerId;
+use serde_json::{Value, json};
+
+use super::program::Program;
+use super::survey::{Node, Survey, Surveyor};
+use super::way_back::{WayBack, oldest_release};
+use crate::cli::migrate::status::StatusOptions;
+use crate::commands::cluster::features::level_name;
+use crate::commands::cluster::{ids, raw_ids};
+use crate::commands::output::{print, print_json, print_table, table};
+use crate::commands::{BRIEF_WAIT, connect};
+
+/// Runs `ottla migrate status`.
+pub async fn run(options: StatusOptions) -> anyhow::Result<ExitCode> {
+    let client = connect(&options.cluster, BRIEF_WAIT).await?;
+    let mut surveyor = Surveyor::new(&client);
+    let mut survey = surveyor.survey().await;
+    let way_back = WayBack::fetch(&surveyor, &survey).await?;
+    survey.features.retain(|_, level| *level > 0);
+    if options.output.json {
+        print_json(&to_json(&survey, &way_back))?;
+    } else {
+        print_table(&nodes_table(&survey))?;
+        print(&format!("\n{}\n", summary(&survey, &way_back).join("\n")))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the table with one row for each node.
+pub fn nodes_table(survey: &Survey) -> Table {
+    let mut table = table(&["NODE", "ROLES", "HOST", "STATE", "PROGRAM"]);
+    for node in survey.nodes.values() {
+        let active = if survey.active_controller == Some(node.id) { " (active)" } else { "" };
+        let unknown = if node.is_running() { "unknown" } else { "-" };
+        table.add_row([
+            node.id.to_string(),
+            format!("{}{active}", node.roles()),
+            node.host().unwrap_or("-").escape_debug().to_string(),
+            node.state().to_owned(),
+            node.program.as_ref().map_or_else(|| unknown.to_owned(), Program::to_string),
+        ]);
+    }
+    table
+}
+
+/// Returns the JSON of one node.
+pub fn node_json(survey: &Survey, node: &Node) -> Value {
+    json!({
+        "id": node.id.0,
+        "roles": node.roles().split(',').collect::<Vec<_>>(),
+        "host": node.host(),
+        "is_active_controller": survey.active_controller == Some(node.id),
+        "state": node.state(),
+        "program": node.program.as_ref().map(Program::name),
+        "version": node.program.as_ref().and_then(Program::version),
+        "error": node.error.as_ref().filter(|_| node.program.is_none()),
+    })
+}
+
+fn to_json(survey: &Survey, way_back: &WayBack) -> Value {
+    json!({
+        "mode": if survey.is_zookeeper_mode { "zookeeper" } else { "kraft" },
+        "nodes": survey.nodes.values().map(|node| node_json(survey, node)).collect::<Value>(),
+        "quorum_error": survey.quorum_error,
+        "features": survey.features,
+        "back_to_zookeeper": {
+            "is_possible": way_back.is_zookeeper_rollback_enabled,
+            "brokers_not_started": raw_ids(&not_started(survey, way_back)),
+        },
+        "back_to_kraft": {
+            "is_possible": !survey.is_zookeeper_mode && !way_back.is_zookeeper_rollback_enabled,
+            "oldest_release": oldest_release(&survey.features).map(|release| release.to_string()),
+            "warnings": way_back.warnings,
+        },
+        "next_step": next_step(survey, way_back),
+    })
+}
+
+fn summary(survey: &Survey, way_back: &WayBack) -> Vec<String> {
+    let mut lines = Vec::new();
+    for node in survey.nodes.values().filter(|node| node.is_running() && node.program.is_none()) {
+        let reason = node.error.as_deref().unwrap_or("its address is unknown");
+        lines.push(format!("the program of node {} is unknown: {reason}", node.id));
+    }
+    lines.extend(survey.quorum_error.iter().map(|error| format!("no active controller: {error}")));
+    if survey.is_zookeeper_mode {
+        lines.push("mode: ZooKeeper".to_owned());
+    } else {
+        let levels =
+            survey.features.iter().map(|(name, level)| format!("{name}={}", level_name(name, *level)));
+        lines.push(format!("feature levels: {}", levels.collect::<Vec<_>>().join(", ")));
+        let release = oldest_release(&survey.features)
+            .map_or_else(|| "a release with these feature levels".to_owned(), |it| format!("{it} or newer"));
+        let (zookeeper, kraft) = match way_back.is_zookeeper_rollback_enabled {
+            true => ("possible, with `ottla migrate rollback`", "only after `ottla migrate finalize`".into()),
+            false => ("not possible", format!("possible, to {release}")),
+        };
+        lines.push(format!("back to Kafka with ZooKeeper: {zookeeper}"));
+        lines.push(format!("back to Kafka with KRaft: {kraft}"));
+        lines.extend(way_back.warnings.iter().map(|warning| format!("  {warning}")));
+    }
+    lines.push(format!("next step: {}", next_step(survey, way_back)));
+    lines
+}
+
+/// Returns the brokers of a cluster from ZooKeeper that have replicas, but have never run Ottla.
+fn not_started(survey: &Survey, way_back: &WayBack) -> Vec<BrokerId> {
+    survey.ids(|node| way_back.is_zookeeper_rollback_enabled && node.is_broker && !node.is_registered)
+}
+
+fn next_step(survey: &Survey, way_back: &WayBack) -> String {
+    let with =
+        |is_ottla| survey.ids(|node| node.program.as_ref().is_some_and(|it| it.is_ottla() == is_ottla));
+    let (ottla, kafka) = (with(true), with(false));
+    let (not_started, down) = (not_started(survey, way_back), survey.ids(|node| !node.is_running()));
+    let unknown = survey.ids(|node| node.program.is_none());
+    match () {
+        () if survey.is_zookeeper_mode => {
+            "run `ottla migrate check --config FILE` on every broker".to_owned()
+        }
+        () if !not_started.is_empty() => {
+            format!("start Ottla on the imported brokers that have not started yet: {}", ids(&not_started))
+        }
+        () if !down.is_empty() => format!(
+            "start the nodes that are down ({}); if a roll was interrupted, run it again instead",
+            ids(&down)
+        ),
+        () if way_back.is_zookeeper_rollback_enabled => {
+            "run `ottla migrate finalize` when ZooKeeper-mode Kafka is no longer needed".to_owned()
+        }
+        () if ottla.is_empty() => {
+            "run `ottla migrate check --config FILE` on every node, then `ottla migrate roll --to ottla`"
+                .into()
+        }
+        () if !kafka.is_empty() => {
+            "continue with `ottla migrate roll --to ottla`, or go back with `--to kafka`".to_owned()
+        }
+        () if !unknown.is_empty() => {
+            format!("run this command where the nodes {} are reachable, to see their program", ids(&unknown))
+        }
+        () => "none: every node runs Ottla. Raising the feature levels (`ottla cluster upgrade`) limits the \
+               way back"
+            .to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::survey::example::{cluster, stop};
+    use super::*;
+
+    #[test]
+    fn next_step_follows_the_programs_and_the_origin() {
+        let (kraft, zookeeper) =
+            (WayBack::default(), WayBack { is_zookeeper_rollback_enabled: true, warnings: Vec::new() });
+        assert!(next_step(&cluster("kkk"), &kraft).contains("migrate check"));
+        assert!(next_step(&cluster("okk"), &kraft).starts_with("continue"));
+        assert!(next_step(&cluster("ooo"), &kraft).starts_with("none"));
+        assert!(next_step(&cluster("ooo"), &zookeeper).contains("finalize"));
+        let mut survey = cluster("ooo");
+        stop(&mut survey, 3);
+        assert!(next_step(&survey, &zookeeper).contains("down (3)"));
+        survey.nodes.get_mut(&BrokerId(3)).unwrap().is_registered = false;
+        assert!(next_step(&survey, &zookeeper).ends_with("not started yet: 3"));
+    }
+}

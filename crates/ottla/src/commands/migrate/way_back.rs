@@ -1,0 +1,152 @@
+//! The state of a cluster that limits its return to Apache Kafka.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, ensure};
+use ottla_broker::image::ZOOKEEPER_ROLLBACK_ENABLE;
+use ottla_broker::node::format::METADATA_VERSION;
+use ottla_client::ConfigSource;
+use ottla_protocol::error::ErrorCode;
+
+use super::program::{Program, Release};
+use super::survey::{BROKER_RESOURCE, Survey, Surveyor, TOPIC_RESOURCE, configs_request, resource};
+
+/// The first release of Kafka that supports each level of the features other than `metadata.version`.
+const FIRST_RELEASES: [(&str, &[Release]); 6] = [
+    ("eligible.leader.replicas.version", &[Release(4, 0)]),
+    ("group.version", &[Release(4, 0)]),
+    ("kraft.version", &[Release(3, 9)]),
+    ("share.version", &[Release(4, 1), Release(4, 4)]),
+    ("streams.version", &[Release(4, 2)]),
+    ("transaction.version", &[Release(4, 0), Release(4, 0)]),
+];
+
+const ACK_DURABILITY: &str = "ack.durability";
+const SEGMENT_BYTES: &str = "segment.bytes";
+/// The minimum of `segment.bytes` since Kafka 4.0 (KIP-1030).
+const KAFKA_4_SEGMENT_BYTES_MIN: i64 = 1 << 20;
+
+/// The dynamic configs that matter for a return to Kafka.
+#[derive(Debug, Default)]
+pub struct WayBack {
+    /// Whether the cluster was taken over from ZooKeeper, and is not finalized.
+    pub is_zookeeper_rollback_enabled: bool,
+    /// One sentence for each config that Kafka would not honor, with its remedy.
+    pub warnings: Vec<String>,
+}
+
+impl WayBack {
+    /// Reads the configs from the brokers of `survey` that run Ottla. Without one, there is nothing to read.
+    ///
+    /// Errors: a broker does not respond, or the user may not describe the cluster's configs.
+    pub async fn fetch(surveyor: &Surveyor, survey: &Survey) -> anyhow::Result<Self> {
+        let mut found = Self::default();
+        let brokers =
+            survey.nodes.values().filter(|node| node.program.as_ref().is_some_and(Program::is_ottla));
+        for (index, broker) in brokers.filter(|node| node.is_serving).enumerate() {
+            let id = broker.id;
+            let mut resources = vec![resource(BROKER_RESOURCE, &id.to_string(), &[])];
+            if index == 0 {
+                resources.push(resource(BROKER_RESOURCE, "", &[]));
+                let topic = |name| resource(TOPIC_RESOURCE, name, &[ACK_DURABILITY, SEGMENT_BYTES]);
+                resources.extend(survey.topics().into_iter().map(topic));
+            }
+            let response = surveyor.send(broker, &configs_request(resources)).await;
+            let response = response.with_context(|| format!("cannot describe the configs of broker {id}"))?;
+            for result in response.results {
+                let code = ErrorCode(result.error_code);
+                ensure!(
+                    code == ErrorCode::NONE || result.resource_type == TOPIC_RESOURCE,
+                    "cannot describe the configs of broker {id}: {}\n  The user needs the operation \
+                     describe-configs on the cluster.",
+                    code.message()
+                );
+                for config in result.configs {
+                    let value = config.value.as_deref().unwrap_or_default();
+                    found.add(config.config_source.into(), &result.resource_name, &config.name, value);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Adds one config of the topic or broker `name`, if it is set on that resource itself.
+    fn add(&mut self, source: ConfigSource, name: &str, key: &str, value: &str) {
+        let (subject, command) = match source {
+            ConfigSource::Topic => (format!("topic {name}"), format!("topic alter {name}")),
+            ConfigSource::DynamicBroker => (format!("broker {name}"), format!("broker alter {name}")),
+            ConfigSource::DynamicBrokerDefault if name.is_empty() => {
+                ("the cluster".to_owned(), "broker alter --all".to_owned())
+            }
+            _ => return,
+        };
+        if key == ZOOKEEPER_ROLLBACK_ENABLE {
+            self.is_zookeeper_rollback_enabled = value.eq_ignore_ascii_case("true");
+        } else if key == ACK_DURABILITY || key.starts_with("ottla.") {
+            self.warnings.push(format!(
+                "{subject} has {key}={value}, which Kafka does not honor: remove it with `ottla {command} \
+                 --delete {key}`"
+            ));
+        } else if key == SEGMENT_BYTES && value.parse().is_ok_and(|it: i64| it < KAFKA_4_SEGMENT_BYTES_MIN) {
+            self.warnings.push(format!(
+                "{subject} has {key}={value}, with which Kafka 4 does not start: raise it with `ottla \
+                 {command} --set {key}={KAFKA_4_SEGMENT_BYTES_MIN}`"
+            ));
+        }
+    }
+}
+
+/// Returns the oldest release of Kafka that supports all `features`, or `None` if a level is unknown.
+pub fn oldest_release(features: &BTreeMap<String, i16>) -> Option<Release> {
+    let mut oldest = Release::of_metadata_version(*features.get(METADATA_VERSION)?)?;
+    for (name, level) in features.iter().filter(|(name, level)| *name != METADATA_VERSION && **level > 0) {
+        let (_, releases) = FIRST_RELEASES.iter().find(|(feature, _)| feature == name)?;
+        oldest = oldest.max(*releases.get(usize::try_from(level - 1).ok()?)?);
+    }
+    Some(oldest)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_broker::node::format::MetadataVersion;
+
+    use super::*;
+
+    fn oldest(features: &[(&str, i16)]) -> Option<Release> {
+        oldest_release(&features.iter().map(|&(name, level)| (name.to_owned(), level)).collect())
+    }
+
+    #[test]
+    fn oldest_release_is_that_of_the_newest_feature_level() {
+        assert_eq!(oldest(&[(METADATA_VERSION, 21), ("kraft.version", 1)]), Some(Release(3, 9)));
+        assert_eq!(oldest(&[(METADATA_VERSION, 21), ("transaction.version", 2)]), Some(Release(4, 0)));
+        assert_eq!(oldest(&[(METADATA_VERSION, 30), ("share.version", 2)]), Some(Release(4, 4)));
+        assert_eq!(oldest(&[(METADATA_VERSION, 30), ("share.version", 3)]), None);
+        assert_eq!(oldest(&[]), None);
+    }
+
+    #[test]
+    fn default_levels_of_a_release_need_that_release() {
+        for version in MetadataVersion::all().filter(|version| version.is_production()) {
+            let levels: Vec<_> = version.default_levels().collect();
+            assert_eq!(oldest(&levels).unwrap().to_string(), version.release());
+        }
+    }
+
+    #[test]
+    fn only_configs_that_are_set_on_the_resource_itself_are_reported() {
+        let mut found = WayBack::default();
+        found.add(ConfigSource::DynamicBrokerDefault, "1", ACK_DURABILITY, "synced");
+        found.add(ConfigSource::Default, "orders", ACK_DURABILITY, "auto");
+        found.add(ConfigSource::Topic, "orders", SEGMENT_BYTES, "1048576");
+        found.add(ConfigSource::DynamicBrokerDefault, "", ZOOKEEPER_ROLLBACK_ENABLE, "true");
+        assert!(found.warnings.is_empty() && found.is_zookeeper_rollback_enabled);
+        found.add(ConfigSource::DynamicBrokerDefault, "", ACK_DURABILITY, "synced");
+        found.add(ConfigSource::Topic, "orders", SEGMENT_BYTES, "1048575");
+        let subjects: Vec<_> = found.warnings.iter().filter_map(|it| it.split(',').next()).collect();
+        assert_eq!(
+            subjects,
+            ["the cluster has ack.durability=synced", "topic orders has segment.bytes=1048575"]
+        );
+    }
+}
