@@ -6,10 +6,15 @@ use std::time::Duration;
 
 use ottla_metadata::features::MetadataVersion;
 use ottla_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
+use ottla_protocol::messages::alter_partition_request::{
+    AlterPartitionRequest, BrokerState, PartitionData, TopicData,
+};
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use ottla_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
+use ottla_protocol::messages::partition_record::PartitionRecord;
+use ottla_protocol::messages::topic_record::TopicRecord;
 use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, Uuid};
@@ -305,4 +310,66 @@ fn new_controller_completes_interrupted_controlled_shutdown() {
     assert_eq!(scenario.partition("a", 0), "1 / 1,2 /  /  / 0.0");
     scenario.heartbeat(1, stop());
     assert_eq!(scenario.partition("a", 0), "2 / 2 /  /  / 1.1");
+}
+
+const IMPORTED_ID: Uuid = Uuid::from_u128(500);
+
+/// Returns a cluster without brokers, whose topic `a` has one partition on 1, 2 and 3 for each ISR.
+fn imported(isrs: &[&[i32]]) -> Scenario {
+    let mut scenario = Scenario::taken_over();
+    scenario.append(&[TopicRecord { name: "a".into(), topic_id: IMPORTED_ID }.into()]);
+    for (partition_id, isr) in (0..).zip(isrs) {
+        let record = PartitionRecord {
+            partition_id,
+            topic_id: IMPORTED_ID,
+            replicas: vec![1, 2, 3],
+            isr: isr.to_vec(),
+            leader: -1,
+            leader_epoch: 7,
+            partition_epoch: 20,
+            ..Default::default()
+        };
+        scenario.append(&[record.into()]);
+    }
+    scenario
+}
+
+#[test]
+fn first_in_sync_broker_after_takeover_leads_without_waiting_for_others() {
+    let mut scenario = imported(&[&[1, 2, 3], &[3, 1], &[3], &[]]);
+    let mut start = |id: i32| {
+        scenario.register(id, -1);
+        scenario.heartbeat(id, serve());
+        [0, 1, 2, 3].map(|index| scenario.partition("a", index))
+    };
+    let (only_third, empty) = ("-1 / 3 /  /  / 7.20", "-1 /  /  /  / 7.20");
+    assert_eq!(start(2), ["2 / 1,2,3 /  /  / 8.21", "-1 / 3,1 /  /  / 7.20", only_third, empty]);
+    // A broker that starts later catches up with the leader like any follower.
+    assert_eq!(start(1), ["2 / 2,3 /  /  / 8.22", "1 / 3,1 /  /  / 8.21", only_third, empty]);
+    assert_eq!(start(3), ["2 / 2 /  /  / 8.23", "1 / 1 /  /  / 8.22", "3 / 3 /  /  / 8.21", empty]);
+}
+
+#[test]
+fn isr_members_that_never_registered_are_not_elected_and_can_be_removed() {
+    let mut scenario = imported(&[&[1, 2, 3]]);
+    scenario.register(2, -1);
+    scenario.heartbeat(2, serve());
+    // The preferred and the unclean elections are due after five minutes.
+    scenario.now.mono = scenario.now.mono + Duration::from_secs(600);
+    scenario.heartbeat(2, serve());
+    while scenario.run(|controller, context| controller.run_periodic_tasks(context.now.mono)) {}
+    assert_eq!(scenario.partition("a", 0), "2 / 1,2,3 /  /  / 8.21");
+    let partition = PartitionData {
+        leader_epoch: 8,
+        partition_epoch: 21,
+        new_isr_with_epochs: vec![BrokerState { broker_id: 2, ..Default::default() }],
+        ..Default::default()
+    };
+    let request = AlterPartitionRequest {
+        broker_id: 2,
+        broker_epoch: scenario.image().cluster.broker(BrokerId(2)).unwrap().epoch.0,
+        topics: vec![TopicData { topic_id: IMPORTED_ID, partitions: vec![partition] }],
+    };
+    scenario.run(|controller, context| controller.alter_partition(&request, context));
+    assert_eq!(scenario.partition("a", 0), "2 / 2 /  /  / 8.22");
 }

@@ -3,9 +3,9 @@
 mod scenario;
 
 use ottla_metadata::config::describe::{self, DescribeOptions};
-use ottla_metadata::config::{ConfigLayers, StaticConfig};
+use ottla_metadata::config::{ConfigLayers, StaticConfig, TopicConfig};
 use ottla_metadata::features::MetadataVersion;
-use ottla_metadata::image::{ConfigResource, ConfigResourceType};
+use ottla_metadata::image::{ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
 use ottla_protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -268,6 +268,53 @@ fn legacy_alter_configs_replaces_all_values() {
     assert_eq!(replace(&[("segment.ms", None)]).0, 42);
     assert_eq!(replace(&[("segment.ms", Some("x"))]).0, 40);
     assert_eq!(replace(&[]), (0, String::new()));
+}
+
+#[test]
+fn rollback_marker_cannot_be_set_or_changed() {
+    let mut new = Scenario::with_config(&[1], MetadataVersion::IBP_3_9_IV0, "");
+    let mut taken_over = Scenario::taken_over();
+    for name in ["", "1"] {
+        assert_eq!(alter(&mut new, BROKER, name, &[(ZOOKEEPER_ROLLBACK_ENABLE, SET, Some("true"))]).0, 40);
+        let change = (ZOOKEEPER_ROLLBACK_ENABLE, SET, Some("false"));
+        assert_eq!(alter(&mut taken_over, BROKER, name, &[change]).0, 40);
+    }
+    assert!(!new.image().is_zookeeper_rollback_enabled());
+    assert_eq!(values(&taken_over, ConfigResourceType::Broker, ""), "ottla.zookeeper.rollback.enable=true");
+}
+
+#[test]
+fn rollback_marker_survives_legacy_alter_configs_and_can_be_deleted() {
+    let mut scenario = Scenario::taken_over();
+    let config =
+        alter_configs_request::AlterableConfig { name: "max.connections".into(), value: Some("7".into()) };
+    let resource = alter_configs_request::AlterConfigsResource {
+        resource_type: BROKER,
+        resource_name: String::new(),
+        configs: vec![config],
+    };
+    let request = AlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let response = scenario.run(|controller, context| controller.alter_configs(&request, context));
+    assert_eq!(response.responses[0].error_code, 0);
+    assert!(scenario.image().is_zookeeper_rollback_enabled());
+    assert_eq!(alter(&mut scenario, BROKER, "", &[(ZOOKEEPER_ROLLBACK_ENABLE, DELETE, None)]).0, 0);
+    assert!(!scenario.image().is_zookeeper_rollback_enabled());
+    assert_eq!(values(&scenario, ConfigResourceType::Broker, ""), "max.connections=7");
+}
+
+#[test]
+fn segment_size_of_old_kafka_applies_and_does_not_block_other_changes() {
+    let (mut scenario, resource) = (scenario(), ConfigResource::topic("a"));
+    scenario.store_config(&resource, "segment.bytes", Some("1000"));
+    scenario.store_config(&resource, "message.format.version", Some("2.8"));
+    assert_eq!(alter(&mut scenario, TOPIC, "a", &[("flush.ms", SET, Some("5"))]), (0, String::new()));
+    assert_eq!(alter(&mut scenario, TOPIC, "a", &[("segment.bytes", SET, Some("2000"))]).0, 40);
+    assert_eq!(
+        values(&scenario, ConfigResourceType::Topic, "a"),
+        "flush.ms=5 message.format.version=2.8 segment.bytes=1000"
+    );
+    let overrides = scenario.image().configs.get_or_empty(&resource);
+    assert_eq!(TopicConfig::default().with_overrides(&overrides).segment_bytes, 1000);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use ottla_metadata::bootstrap::BootstrapMetadata;
 use ottla_metadata::controller::{Controller, ControllerConfig, KRaftFeature, describe_client_quotas};
 use ottla_metadata::features::MetadataVersion;
-use ottla_metadata::image::{ConfigResource, MetadataImage, Provenance};
+use ottla_metadata::image::{ConfigResource, MetadataImage, Provenance, ZOOKEEPER_ROLLBACK_ENABLE};
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::messages::alter_client_quotas_request::{
     AlterClientQuotasRequest, EntityData, EntryData, OpData,
@@ -57,6 +57,27 @@ fn features_can_be_upgraded_and_downgraded() {
     assert_eq!(scenario.image().features.level("share.version"), 1);
     assert_eq!(update(&mut scenario, &[("share.version", 0, SAFE_DOWNGRADE)]).0, 0);
     assert_eq!(scenario.image().features.level("share.version"), 0);
+}
+
+#[test]
+fn feature_levels_cannot_change_until_rollback_marker_is_deleted() {
+    let mut scenario = Scenario::taken_over();
+    scenario.register(1, -1);
+    for change in [
+        ("metadata.version", 30, UPGRADE),
+        ("metadata.version", 20, UNSAFE_DOWNGRADE),
+        ("group.version", 1, UPGRADE),
+        ("transaction.version", 2, UPGRADE),
+    ] {
+        let (code, message) = update(&mut scenario, &[change]);
+        assert!(code == 95 && message.ends_with("Run `ottla migrate finalize` first."), "{code} {message}");
+    }
+    assert_eq!(update(&mut scenario, &[("metadata.version", 21, UPGRADE)]), (0, String::new()));
+    assert_eq!(scenario.image().features.finalized(), [("metadata.version".to_owned(), 21)].into());
+    scenario.store_config(&ConfigResource::cluster_default(), ZOOKEEPER_ROLLBACK_ENABLE, None);
+    let upgrades = [("metadata.version", 30, UPGRADE), ("group.version", 1, UPGRADE)];
+    assert_eq!(update(&mut scenario, &upgrades), (0, String::new()));
+    assert_eq!(scenario.controller.metadata_version(), MetadataVersion::DEFAULT);
 }
 
 #[test]

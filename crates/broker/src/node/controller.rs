@@ -385,10 +385,9 @@ impl QuorumController {
             let version = self.controller.metadata_version();
             let sizes =
                 if atomic { vec![records.len()] } else { MetadataLog::batch_lengths(&records, version) };
-            let mut rest = records;
+            let mut rest = records.into_iter();
             for size in sizes {
-                let after = rest.split_off(size);
-                self.append_batch(std::mem::replace(&mut rest, after), now)?;
+                self.append_batch(rest.by_ref().take(size).collect(), now)?;
             }
         }
         Ok((response, self.metadata_log.next_offset()))

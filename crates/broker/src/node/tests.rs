@@ -7,6 +7,7 @@ mod cluster;
 mod configs;
 mod crash;
 mod directories;
+mod large_bootstrap;
 mod quorum;
 mod quotas;
 mod shutdown;

@@ -129,6 +129,42 @@ fn offset_is_tied_to_topic_id() {
 }
 
 #[test]
+fn offsets_have_version_3_until_rollback_marker_is_deleted() {
+    check(
+        r"
+        cluster version=21 rollback=true =>
+        commit t-0=5 id=7               => writes g t-0=5; commit t-0=5: ok
+        txn t-1=6 pid=1                 => writes pid 1 g t-1=6; txn t-1=6: ok
+        marker pid=1 commit             => writes pid 1 commit; marker commit: ok
+        log versions                    => v3; v3
+        fetch t-0 id=8                  => fetch t-0: t-0=5 # Version 3 has no topic id, also in memory.
+        restart                         =>
+        fetch t-0 t-1                   => fetch t-0: t-0=5 t-1=6
+        cluster rollback=none           =>
+        commit t-0=7 id=7               => writes g t-0=7; commit t-0=7: ok
+        txn t-1=8 pid=1                 => writes pid 1 g t-1=8; txn t-1=8: ok
+        log versions                    => v3; v3; v4; v4
+        fetch t-0 id=8                  => fetch t-0: t-0=-1
+    ",
+    );
+}
+
+#[test]
+fn offsets_have_version_3_below_metadata_version_3_5() {
+    check(
+        r"
+        cluster version=8               =>
+        commit t-0=5                    => writes g t-0=5; commit t-0=5: ok
+        txn t-1=6 pid=1                 => writes pid 1 g t-1=6; txn t-1=6: ok
+        cluster version=9               =>
+        commit t-0=7                    => writes g t-0=7; commit t-0=7: ok
+        txn t-1=8 pid=1                 => writes pid 1 g t-1=8; txn t-1=8: ok
+        log versions                    => v3; v3; v4; v4
+    ",
+    );
+}
+
+#[test]
 fn offset_delete_is_rejected_for_subscribed_topic() {
     check(
         r"

@@ -27,6 +27,8 @@
 //! share-alter t-0=5    share-delete t AlterShareGroupOffsets, DeleteShareGroupOffsets
 //! states [INVALID_REQUEST]            the share coordinator completes or rejects its pending jobs
 //! show g                              ConsumerGroupDescribe    group-config g session=50s
+//! cluster version=21 rollback=true    sets metadata.version, and the marker of a takeover from ZooKeeper
+//! log versions                        the version of every value in the log
 //! after 3s                            advances the clock, firing timers in deadline order
 //! log auto|hold|slow                  the log appends and commits at once, does neither, or only appends
 //! log takes | log commits | log fails NOT_ENOUGH_REPLICAS | log shows
@@ -284,9 +286,10 @@ impl World {
             }
             "limit" => self.config.groups.size_max = words.plain[0].parse().unwrap(),
             "unload" => self.coordinator.as_mut().expect("something to unload").unload(),
-            "topics" | "topic-gone" | "group-config" => {
+            "topics" | "topic-gone" | "group-config" | "cluster" => {
                 let changes = match verb {
                     "topics" => self.topics.set(&words.keyed),
+                    "cluster" => self.topics.configure_cluster(&words.keyed),
                     "topic-gone" => self.topics.delete(words.plain[0]),
                     _ => self.topics.configure(words.plain[0], &words.keyed),
                 };
@@ -667,6 +670,16 @@ impl World {
                 for (_, contents) in &self.log {
                     self.out.extend(show_contents(&mut self.names, &self.topics, contents));
                 }
+            }
+            "versions" => {
+                let records = self.log.iter().flat_map(|(_, contents)| match contents {
+                    BatchContents::Records(records) | BatchContents::Transactional { records, .. } => {
+                        &records[..]
+                    }
+                    BatchContents::Marker(_) => &[],
+                });
+                let values = records.filter_map(|record| record.value.as_deref());
+                self.out.extend(values.map(|value| format!("v{}", i16::from_be_bytes([value[0], value[1]]))));
             }
             word => panic!("log {word}"),
         }

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use ottla_metadata::delta::{MetadataChanges, MetadataDelta};
-use ottla_metadata::image::{MetadataImage, Provenance};
+use ottla_metadata::image::{MetadataImage, Provenance, ZOOKEEPER_ROLLBACK_ENABLE};
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::messages::partition_record::PartitionRecord;
 use ottla_protocol::messages::remove_topic_record::RemoveTopicRecord;
@@ -98,6 +99,24 @@ impl Topics {
                 name: name.to_owned(),
                 value: Some((*value).to_owned()),
             })
+        });
+        self.replay(records.collect())
+    }
+
+    /// Sets `version=LEVEL` of `metadata.version`, and `rollback=true` or deletes it with `rollback=none`.
+    pub fn configure_cluster(&mut self, settings: &[(&str, &str)]) -> MetadataChanges {
+        let records = settings.iter().map(|(key, value)| match *key {
+            "version" => {
+                FeatureLevelRecord { name: "metadata.version".into(), feature_level: value.parse().unwrap() }
+                    .into()
+            }
+            "rollback" => MetadataRecord::from(ConfigRecord {
+                resource_type: 4,
+                resource_name: String::new(),
+                name: ZOOKEEPER_ROLLBACK_ENABLE.into(),
+                value: (*value != "none").then(|| (*value).to_owned()),
+            }),
+            _ => panic!("cluster setting: {key}"),
         });
         self.replay(records.collect())
     }

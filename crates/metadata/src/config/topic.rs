@@ -93,7 +93,8 @@ impl TopicConfig {
         config
     }
 
-    /// Returns these configs with the topic's `overrides` applied. Invalid values are ignored.
+    /// Returns these configs with the topic's `overrides` applied. Invalid values are ignored, except for an
+    /// [old segment size](Self::old_segment_bytes).
     #[must_use]
     pub fn with_overrides(&self, overrides: &ConfigMap) -> Self {
         let mut config = self.clone();
@@ -102,7 +103,17 @@ impl TopicConfig {
                 config.apply_text(def, Some(text));
             }
         }
+        if let Some(size) = overrides.get("segment.bytes").and_then(|text| Self::old_segment_bytes(text)) {
+            config.segment_bytes = size;
+        }
         config
+    }
+
+    /// Returns a segment size below the minimum of 1 MiB that Kafka 3.9 accepts. A request cannot set such a
+    /// size, but a topic that has one keeps it.
+    #[must_use]
+    pub fn old_segment_bytes(text: &str) -> Option<i32> {
+        text.trim().parse().ok().filter(|size| (14..1 << 20).contains(size))
     }
 
     /// Returns `true` if an acks=all response must wait for a sync on the in-sync replicas.

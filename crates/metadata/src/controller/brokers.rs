@@ -134,8 +134,12 @@ impl Controller {
             record.in_controlled_shutdown = broker.in_controlled_shutdown;
             record.broker_epoch = broker.epoch.0;
         } else {
-            let previous = existing.map_or(-2, |broker| broker.epoch.0);
-            records = self.shutdown_records(id, previous == request.previous_broker_epoch);
+            records = if existing.is_none() && self.latest.is_zookeeper_rollback_enabled() {
+                self.takeover_records(id)
+            } else {
+                let previous = existing.map_or(-2, |broker| broker.epoch.0);
+                self.shutdown_records(id, previous == request.previous_broker_epoch)
+            };
             record.broker_epoch = next_offset.0;
         }
         let epoch = BrokerEpoch(record.broker_epoch);
@@ -214,6 +218,17 @@ impl Controller {
         }
         let transition = BrokerTransition { removed: Some(id), ..Default::default() };
         self.leader_and_isr_updates(transition, |_, partition| partition.isr.contains(&id))
+    }
+
+    /// Returns the records for the first registration of a broker whose ISRs were imported from ZooKeeper.
+    ///
+    /// The broker stays in the ISR of a partition without a leader, as it does with ZooKeeper. Otherwise the
+    /// partition would wait for the last member of its ISR, which may never start.
+    fn takeover_records(&self, id: BrokerId) -> Vec<MetadataRecord> {
+        let transition = BrokerTransition { removed: Some(id), ..Default::default() };
+        self.leader_and_isr_updates(transition, |_, partition| {
+            partition.has_leader() && partition.isr.contains(&id)
+        })
     }
 
     /// Handles a BrokerHeartbeat request. It is the only request that changes state outside the metadata log:

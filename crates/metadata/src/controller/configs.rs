@@ -216,12 +216,13 @@ impl Controller {
         is_forwarded: bool,
         layers: &ConfigLayers,
     ) -> Result<(), ApiError> {
-        // Metadata written by an older Kafka may contain configs that no longer exist. They are kept to allow
-        // a rollback, but are not validated.
-        let is_validated = |name: &str| {
-            resource.kind == ConfigResourceType::Broker || describe::def_of(resource.kind, name).is_some()
+        // Metadata written by an older Kafka may contain configs that no longer exist, and values that are no
+        // longer in range. They are kept to allow a rollback, but are not validated.
+        let is_validated = |name: &str, value: &str| {
+            resource.kind == ConfigResourceType::Broker
+                || describe::def_of(resource.kind, name).is_some_and(|def| def.parse(value).is_ok())
         };
-        let validated = existing.iter().filter(|(name, _)| is_validated(name));
+        let validated = existing.iter().filter(|(name, value)| is_validated(name, value));
         let mut all: validate::Configs =
             validated.map(|(name, value)| (name.to_string(), value.to_string())).collect();
         for (name, value) in values {

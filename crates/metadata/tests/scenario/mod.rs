@@ -7,10 +7,11 @@ use ottla_metadata::controller::{
     AllowAll, Controller, ControllerConfig, MutationQuota, Outcome, RequestContext, TopicAccess, Unlimited,
 };
 use ottla_metadata::features::{MetadataVersion, supported_features};
-use ottla_metadata::image::{MetadataImage, Provenance};
+use ottla_metadata::image::{ConfigResource, MetadataImage, Provenance, ZOOKEEPER_ROLLBACK_ENABLE};
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
+use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
@@ -51,6 +52,20 @@ impl Scenario {
             scenario.heartbeat(*id, BrokerHeartbeatRequest::default());
         }
         scenario
+    }
+
+    /// Creates a cluster without brokers, as the takeover from ZooKeeper does.
+    pub fn taken_over() -> Self {
+        let mut scenario = Self::with_config(&[], MetadataVersion::IBP_3_9_IV0, "");
+        scenario.store_config(&ConfigResource::cluster_default(), ZOOKEEPER_ROLLBACK_ENABLE, Some("true"));
+        scenario
+    }
+
+    /// Sets or deletes a config without validation.
+    pub fn store_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {
+        let (resource_type, resource_name) = (resource.kind.id(), resource.name.to_string());
+        let (name, value) = (name.to_owned(), value.map(str::to_owned));
+        self.append(&[ConfigRecord { resource_type, resource_name, name, value }.into()]);
     }
 
     pub fn image(&self) -> &MetadataImage {

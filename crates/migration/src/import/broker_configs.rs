@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_metadata::config::{
-    BrokerConfig, ConfigLayers, StaticConfig, broker_def, placeholders, support, validate,
+    BrokerConfig, ConfigLayers, StaticConfig, TopicConfig, broker_def, placeholders, support, validate,
 };
 use ottla_metadata::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
 use ottla_protocol::types::BrokerId;
@@ -92,9 +92,7 @@ impl Importer<'_> {
                 return self.warn(path, format!("{key} cannot be decrypted here: {reason}"));
             }
         };
-        if key == SEGMENT_SIZE
-            && value.trim().parse().is_ok_and(|size: i32| (14..SEGMENT_SIZE_MIN).contains(&size))
-        {
+        if key == SEGMENT_SIZE && TopicConfig::old_segment_bytes(&value).is_some() {
             self.warn(path, format!("{key} is raised from {value} to its minimum, {SEGMENT_SIZE_MIN}"));
             value = SEGMENT_SIZE_MIN.to_string();
         }

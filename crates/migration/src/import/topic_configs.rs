@@ -3,14 +3,11 @@
 use std::collections::BTreeMap;
 
 use ottla_metadata::config::validate::is_true;
-use ottla_metadata::config::{support, topic_def};
+use ottla_metadata::config::{TopicConfig, support, topic_def};
 use ottla_metadata::image::{ConfigResource, ConfigResourceType};
 
 use super::{Importer, abbreviated, old_configs};
 use crate::znodes::{ConfigZnode, paths};
-
-/// The minimum of `segment.bytes` before Kafka 4.1. Ottla applies such a stored value, but rejects a new one.
-const OLD_SEGMENT_SIZE_MIN: i32 = 14;
 
 impl Importer<'_> {
     pub(super) fn import_topic_configs(&mut self) {
@@ -51,7 +48,7 @@ fn check(key: &str, value: &str) -> Result<(), String> {
              Apache Kafka"
                 .into(),
         ),
-        "segment.bytes" if value.trim().parse().is_ok_and(|size: i32| size >= OLD_SEGMENT_SIZE_MIN) => Ok(()),
+        "segment.bytes" if TopicConfig::old_segment_bytes(value).is_some() => Ok(()),
         // Ottla would use the default instead, which may delete records that the topic is meant to keep.
         _ => match topic_def(key).map(|def| def.parse(value)) {
             Some(Err(error)) => Err(format!("{error}. Correct it with kafka-configs.sh")),
