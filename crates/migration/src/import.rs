@@ -8,6 +8,8 @@ mod broker_configs;
 mod cluster;
 mod old_configs;
 mod summary;
+#[cfg(test)]
+mod tests;
 mod topic_configs;
 mod topics;
 mod users;

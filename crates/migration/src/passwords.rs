@@ -128,16 +128,7 @@ impl PasswordEncoder {
         let algorithms = self.algorithms.clone()?;
         let (mut salt, mut iv) = ([0; SALT_SIZE], vec![0; algorithms.iv_size()]);
         getrandom::fill(&mut salt).and(getrandom::fill(&mut iv)).map_err(|_| PasswordError::Random)?;
-        let encrypted = algorithms.encrypt(secret, &salt, &iv, password.as_bytes());
-        let mut fields = algorithms.fields();
-        fields.extend([
-            ("salt", STANDARD.encode(salt)),
-            ("initializationVector", STANDARD.encode(iv)),
-            ("encryptedPassword", STANDARD.encode(encrypted)),
-            ("passwordLength", password.encode_utf16().count().to_string()),
-        ]);
-        let fields: Vec<String> = fields.iter().map(|(name, value)| format!("{name}:{value}")).collect();
-        Ok(fields.join(","))
+        Ok(encode(algorithms, secret, &salt, &iv, password))
     }
 }
 
@@ -150,5 +141,121 @@ impl Default for PasswordEncoder {
 impl fmt::Debug for PasswordEncoder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PasswordEncoder").field("algorithms", &self.algorithms).finish_non_exhaustive()
+    }
+}
+
+fn encode(algorithms: Algorithms, secret: &str, salt: &[u8], iv: &[u8], password: &str) -> String {
+    let encrypted = algorithms.encrypt(secret, salt, iv, password.as_bytes());
+    let mut fields = algorithms.fields();
+    fields.extend([
+        ("salt", STANDARD.encode(salt)),
+        ("initializationVector", STANDARD.encode(iv)),
+        ("encryptedPassword", STANDARD.encode(encrypted)),
+        ("passwordLength", password.encode_utf16().count().to_string()),
+    ]);
+    let fields: Vec<String> = fields.iter().map(|(name, value)| format!("{name}:{value}")).collect();
+    fields.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// [`PASSWORD`] as `PasswordEncoder.encrypting(…).encode` of Kafka 3.9.1 returns it for [`SECRET`], with
+    /// four choices of algorithms.
+    const KAFKA_VALUES: &str = include_str!("../tests/fixtures/passwords.txt");
+    const SECRET: &str = "sécret";
+    const PASSWORD: &str = "päss,word:🔑";
+
+    fn encoder(settings: &[(&str, &str)]) -> PasswordEncoder {
+        let settings = settings.iter().map(|(key, value)| (format!("password.encoder.{key}"), *value));
+        PasswordEncoder::from_config(&settings.collect())
+    }
+
+    #[test]
+    fn kafka_values_are_decrypted_only_with_secret_or_old_secret() {
+        for value in KAFKA_VALUES.lines() {
+            assert_eq!(encoder(&[("secret", SECRET)]).decrypt(value).unwrap(), PASSWORD);
+            assert_eq!(
+                encoder(&[("secret", "new"), ("old.secret", SECRET)]).decrypt(value).unwrap(),
+                PASSWORD
+            );
+            assert_eq!(encoder(&[]).decrypt(value), Err(PasswordError::MissingSecret));
+        }
+    }
+
+    /// About one in 256 wrong keys yields a valid CBC padding.
+    #[test]
+    fn wrong_secrets_are_detected() {
+        for cipher in ["AES/CBC/PKCS5Padding", "AES/GCM/NoPadding"] {
+            let algorithms = Algorithms::parse("PBKDF2WithHmacSHA1", cipher, "128", "1").unwrap();
+            let value = encode(algorithms, SECRET, b"salt", &vec![0; algorithms.iv_size()], PASSWORD);
+            for wrong in 0..2000 {
+                let encoder = encoder(&[("secret", &wrong.to_string())]);
+                assert_eq!(encoder.decrypt(&value), Err(PasswordError::WrongSecret));
+            }
+        }
+    }
+
+    #[test]
+    fn encryption_equals_kafka_for_same_salt_and_initialization_vector() {
+        for value in KAFKA_VALUES.lines() {
+            let field: BTreeMap<_, _> = value.split(',').filter_map(|field| field.split_once(':')).collect();
+            let encoder = encoder(&[
+                ("keyfactory.algorithm", field["keyFactoryAlgorithm"]),
+                ("cipher.algorithm", field["cipherAlgorithm"]),
+                ("key.length", field["keyLength"]),
+                ("iterations", field["iterations"]),
+            ]);
+            let [salt, iv] =
+                ["salt", "initializationVector"].map(|name| STANDARD.decode(field[name]).unwrap());
+            let algorithms = encoder.algorithms.unwrap();
+            assert_eq!((salt.len(), iv.len()), (SALT_SIZE, algorithms.iv_size()));
+            let own = encode(algorithms, SECRET, &salt, &iv, PASSWORD);
+            assert_eq!(own.split(',').collect::<BTreeSet<_>>(), value.split(',').collect());
+        }
+    }
+
+    #[test]
+    fn passwords_round_trip_with_new_salt() {
+        let encoder = encoder(&[("secret", SECRET)]);
+        for password in ["", "0123456789abcdef", PASSWORD] {
+            let value = encoder.encrypt(password).unwrap();
+            assert_eq!(encoder.decrypt(&value).unwrap(), password);
+            assert_ne!(encoder.encrypt(password).unwrap(), value);
+        }
+        assert!(!format!("{encoder:?}").contains(SECRET));
+    }
+
+    #[test]
+    fn unsupported_algorithms_are_named() {
+        for (key, value) in [
+            ("cipher.algorithm", "DES/CBC/PKCS5Padding"),
+            ("keyfactory.algorithm", "PBEWithMD5AndDES"),
+            ("key.length", "64"),
+            ("iterations", "2147483647"),
+        ] {
+            let error = encoder(&[("secret", SECRET), (key, value)]).encrypt("a").unwrap_err().to_string();
+            assert!(
+                error.starts_with(&format!("password.encoder.{key}={value} is not supported")),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn missing_and_corrupt_fields_are_errors() {
+        let encoder = encoder(&[("secret", SECRET)]);
+        for value in KAFKA_VALUES.lines() {
+            for field in value.split(',') {
+                let (name, _) = field.split_once(':').unwrap();
+                for other in [String::new(), format!("{name}:"), format!("{name}:AAAA"), format!("{name}:-1")]
+                {
+                    assert!(encoder.decrypt(&value.replace(field, &other)).is_err(), "{other}");
+                }
+            }
+        }
     }
 }
