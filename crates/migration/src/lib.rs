@@ -6,5 +6,6 @@ pub mod import;
 pub mod node_state;
 pub mod passwords;
 pub mod problem;
+pub mod settings;
 pub mod tree;
 pub mod znodes;

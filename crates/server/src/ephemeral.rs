@@ -45,13 +45,14 @@ pub(crate) const DEFAULTS: [(&str, &str); 21] = [
     ("group.streams.min.heartbeat.interval.ms", "100"),
 ];
 
-const RESERVED_KEYS: [&str; 6] = [
+const RESERVED_KEYS: [&str; 7] = [
     "log.dir",
     "log.dirs",
     "metadata.log.dir",
     "process.roles",
     "controller.quorum.voters",
     "controller.quorum.bootstrap.servers",
+    "zookeeper.connect",
 ];
 
 /// Returns the options that are in effect, and the topics to create.
@@ -80,6 +81,7 @@ fn check_conflicts(options: &Options) -> anyhow::Result<()> {
         ("--join", options.join.is_some()),
         ("--join-file", options.join_file.is_some()),
         ("--secure", options.secure),
+        ("--zookeeper", options.zookeeper.is_some()),
     ];
     let flag = flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag));
     let mut keys = options.set.iter().filter_map(|item| Some(item.split_once('=')?.0.trim()));

@@ -135,6 +135,11 @@ impl Log {
     /// Returns `true` if the output or the recent lines include such events.
     fn includes(&self, metadata: &Metadata<'_>) -> bool {
         let level = metadata.level();
+        // The ZooKeeper client logs each failed attempt, and the password of its session. Its errors are reported
+        // by its caller.
+        if metadata.target().starts_with("zookeeper_client") {
+            return false;
+        }
         metadata.is_event() && *level <= Level::INFO || self.levels().would_enable(metadata.target(), level)
     }
 

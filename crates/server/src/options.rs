@@ -11,7 +11,9 @@
 //!
 //! A configuration whose file or environment sets `process.roles` is a *Kafka configuration*: it gets Kafka's
 //! defaults, and its directories are formatted only with a cluster id. Any other is *partial*: it keeps the
-//! zero-configuration defaults.
+//! zero-configuration defaults. One that sets `zookeeper.connect` instead of `process.roles` is a *ZooKeeper
+//! configuration* (`zookeeper`, `controller_listener`). It is a Kafka configuration too, with the defaults of
+//! Kafka 3.9, unless only a flag or `--set` names the ensemble.
 //!
 //! A package, such as the container image, changes the defaults with these variables. Every layer overrides
 //! them, and they never turn a partial configuration into a Kafka configuration:
@@ -29,6 +31,7 @@ mod bitnami;
 mod check;
 mod configuration;
 mod confluent;
+mod controller_listener;
 mod discovery;
 mod environment;
 mod flags;
@@ -39,6 +42,7 @@ mod review;
 mod settings;
 mod variable_names;
 mod variables;
+mod zookeeper;
 
 use std::path::PathBuf;
 
@@ -78,6 +82,8 @@ pub struct Options {
     pub cluster_id: Option<String>,
     /// The seeds through which the node finds or forms its cluster: a comma-separated list of `HOST:PORT`.
     pub join: Option<String>,
+    /// The ZooKeeper ensemble through which the node finds or forms its cluster (`zookeeper.connect`).
+    pub zookeeper: Option<String>,
     /// Whether a new node secures itself with TLS, SCRAM and ACLs. A node that forms a cluster writes the
     /// admin's `client.properties` into its data directory. Later starts are secure regardless.
     pub secure: bool,

@@ -37,7 +37,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     }
     let supervisor = Supervisor::start(options, DefaultHttp::Enabled);
     if let Err(error) = &supervisor
-        && let Some(EnvironmentError::Missing(missing)) = error.downcast_ref()
+        && let Some(EnvironmentError::Missing(missing)) = error.chain().find_map(|cause| cause.downcast_ref())
     {
         return Err(missing.restart_process().into());
     }

@@ -12,7 +12,7 @@ use ottla_broker::config::{BrokerConfig, ConfigLayers, support};
 use ottla_broker::image::SecurityProtocol;
 use ottla_client::{ConnectionOptions, Sasl};
 
-pub(crate) use sasl::NodeSasl;
+pub(crate) use sasl::{NodeSasl, jaas_section_property};
 pub(crate) use tls::NodeTls;
 pub(crate) use tls_reload::TlsReloader;
 

@@ -282,7 +282,6 @@ fn security_setting_that_cannot_be_honored_is_rejected() {
 #[test]
 fn check_reports_what_serve_would_reject() {
     check("KAFKA_NUM_PARTITIONS=many", "error: KAFKA_NUM_PARTITIONS: Invalid value many");
-    check("KAFKA_ZOOKEEPER_CONNECT=a:2181", "error: KAFKA_ZOOKEEPER_CONNECT: ZooKeeper is not supported");
     check("--listen 192.0.2.1", "error: listener PLAINTEXT cannot be bound");
     check("OTTLA_HTTP_LISTEN=a", "error: ottla.http.listener");
     check("log.dirs=DIR/file", "error: DIR/file is not a writable directory");

@@ -54,6 +54,9 @@ pub struct ServeOptions {
     /// include this node. A secured seed is named by its inter-broker listener
     #[arg(long, short = 'j', value_name = "HOST:PORT,...")]
     pub join: Option<String>,
+    /// Find the other nodes through this ZooKeeper ensemble instead of --join; only a node's first start needs it
+    #[arg(long, value_name = "HOST:PORT,...[/CHROOT]")]
+    pub zookeeper: Option<String>,
     /// On an empty directory: require TLS, a password and ACLs, and create a CA and an admin user. The node
     /// then stays secure. Other nodes connect to the two ports after the clients' port
     #[arg(long)]
@@ -65,8 +68,8 @@ pub struct ServeOptions {
     /// changes those of an existing one [default: 4.3]
     #[arg(long, short = 'r', value_name = "VERSION")]
     pub release_version: Option<String>,
-    /// A server.properties file with Kafka's config keys. Unless it sets process.roles, the defaults of
-    /// `ottla serve` still apply
+    /// A server.properties file with Kafka's config keys. Unless it sets process.roles or zookeeper.connect,
+    /// the defaults of `ottla serve` still apply
     #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
     /// The same as --config, in the form of kafka-server-start.sh
@@ -108,6 +111,7 @@ impl ServeOptions {
             node_id: self.node_id,
             cluster_id: self.cluster_id,
             join: self.join,
+            zookeeper: self.zookeeper,
             secure: self.secure,
             join_file: self.join_file,
             release_version: self.release_version,

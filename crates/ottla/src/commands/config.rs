@@ -62,19 +62,23 @@ fn print_values(values: &[EffectiveValue]) -> std::io::Result<()> {
     Ok(())
 }
 
-fn value_json(value: &EffectiveValue) -> serde_json::Value {
-    let layer = match value.source {
+fn layer_name(source: &Source) -> &'static str {
+    match source {
         Source::Default(_) | Source::DefaultsFile(..) => "default",
         Source::File(..) => "file",
         Source::Variable(_) => "environment",
         Source::Flag(_) => "flag",
         Source::Set => "set",
-    };
+        Source::Translated(_, source) => layer_name(source),
+    }
+}
+
+fn value_json(value: &EffectiveValue) -> serde_json::Value {
     json!({
         "key": value.key,
         "value": value.value,
         "secret": value.is_secret,
-        "layer": layer,
+        "layer": layer_name(&value.source),
         "source": value.source.to_string(),
         "no_effect": value.why_ignored,
     })

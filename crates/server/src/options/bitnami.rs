@@ -13,12 +13,13 @@ use super::environment::parse_boolean;
 use super::review::Warning;
 use super::settings::{Settings, Source};
 use super::variables::NO_EFFECT;
-use super::{Environment, listeners};
+use super::{Environment, listeners, zookeeper};
 
 const DEFAULT: Source = Source::Default("default of Bitnami's image");
 const CLIENT_USERS: &str = "KAFKA_CLIENT_USERS";
 const CLIENT_PASSWORDS: &str = "KAFKA_CLIENT_PASSWORDS";
 const CERTIFICATE_PASSWORD: &str = "KAFKA_CERTIFICATE_PASSWORD";
+const ZOOKEEPER_PROTOCOL: &str = "KAFKA_ZOOKEEPER_PROTOCOL";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 
 const VARIABLES: [&str; 11] = [
@@ -35,7 +36,20 @@ const VARIABLES: [&str; 11] = [
     "KAFKA_TLS_TYPE",
 ];
 
-/// The keys that the image's `server.properties` sets to 1, so that a single broker works.
+/// The variables of the connection to ZooKeeper.
+const ZOOKEEPER_VARIABLES: [&str; 8] = [
+    "KAFKA_ZOOKEEPER_PASSWORD",
+    ZOOKEEPER_PROTOCOL,
+    "KAFKA_ZOOKEEPER_TLS_KEYSTORE_PASSWORD",
+    "KAFKA_ZOOKEEPER_TLS_TRUSTSTORE_FILE",
+    "KAFKA_ZOOKEEPER_TLS_TRUSTSTORE_PASSWORD",
+    "KAFKA_ZOOKEEPER_TLS_TYPE",
+    "KAFKA_ZOOKEEPER_TLS_VERIFY_HOSTNAME",
+    "KAFKA_ZOOKEEPER_USER",
+];
+
+/// The keys that the image's `server.properties` sets to 1, so that a single broker works. That of wurstmeister's
+/// image does the same.
 const SINGLE_BROKER_KEYS: [&str; 5] = [
     "offsets.topic.replication.factor",
     "share.coordinator.state.topic.min.isr",
@@ -54,6 +68,63 @@ pub(super) struct User {
 /// Returns `true` if the variable is one of the image's own.
 pub(super) fn is_variable(name: &str) -> bool {
     VARIABLES.contains(&name) || name.starts_with("KAFKA_TLS_") && name.ends_with("_CLIENT_AUTH")
+}
+
+/// Returns `true` if the variable is one of the image's own for the connection to ZooKeeper.
+pub(super) fn is_zookeeper_variable(name: &str) -> bool {
+    ZOOKEEPER_VARIABLES.iter().any(|known| name == *known || name.strip_suffix("_FILE") == Some(known))
+}
+
+/// Returns the user that logs in to ZooKeeper, if `KAFKA_ZOOKEEPER_PROTOCOL` selects SASL.
+///
+/// Errors: the password is missing or unreadable.
+pub(super) fn zookeeper_user(environment: &Environment) -> anyhow::Result<Option<User>> {
+    let name = environment.secret("KAFKA_ZOOKEEPER_USER")?;
+    let Some(name) = name.filter(|_| zookeeper_protocol(environment).starts_with("SASL")) else {
+        return Ok(None);
+    };
+    let password = environment.secret("KAFKA_ZOOKEEPER_PASSWORD")?;
+    Ok(Some(User {
+        name,
+        password: password.context("KAFKA_ZOOKEEPER_USER needs KAFKA_ZOOKEEPER_PASSWORD")?,
+    }))
+}
+
+/// Sets the `zookeeper.ssl.*` keys, if `KAFKA_ZOOKEEPER_PROTOCOL` selects TLS.
+///
+/// Errors: a variable is invalid, or a secret is unreadable.
+pub(super) fn set_zookeeper_tls(environment: &Environment, settings: &mut Settings) -> anyhow::Result<()> {
+    match zookeeper_protocol(environment).as_str() {
+        "SSL" | "SASL_SSL" => {}
+        "PLAINTEXT" | "SASL" | "SASL_PLAINTEXT" => return Ok(()),
+        other => bail!("{ZOOKEEPER_PROTOCOL} must be PLAINTEXT, SASL, SSL or SASL_SSL, not {other}"),
+    }
+    let mut set = |key: &str, value: String, name: &str| {
+        set_default(settings, &format!("zookeeper.ssl.{key}"), value, &variable(name));
+    };
+    set("client.enable", "true".to_owned(), ZOOKEEPER_PROTOCOL);
+    let kind = environment.get("KAFKA_ZOOKEEPER_TLS_TYPE").unwrap_or("JKS").to_lowercase();
+    for store in ["keystore", "truststore"] {
+        let prefix = format!("KAFKA_ZOOKEEPER_TLS_{}", store.to_uppercase());
+        let mounted = mounted_file(environment, &format!("certs/zookeeper.{store}.{kind}"));
+        let mounted = mounted.exists().then(|| mounted.display().to_string());
+        if let Some(path) = environment.get(&format!("{prefix}_FILE")).map(str::to_owned).or(mounted) {
+            set(&format!("{store}.location"), path, ZOOKEEPER_PROTOCOL);
+        }
+        let name = format!("{prefix}_PASSWORD");
+        if let Some(password) = environment.secret(&name)? {
+            set(&format!("{store}.password"), password, &name);
+        }
+    }
+    let name = "KAFKA_ZOOKEEPER_TLS_VERIFY_HOSTNAME";
+    if environment.get(name).and_then(parse_boolean) == Some(false) {
+        set("endpoint.identification.algorithm", String::new(), name);
+    }
+    Ok(())
+}
+
+fn zookeeper_protocol(environment: &Environment) -> String {
+    environment.get(ZOOKEEPER_PROTOCOL).unwrap_or("PLAINTEXT").to_uppercase()
 }
 
 /// Returns the JAAS file that is mounted where the image looks for it.
@@ -77,12 +148,20 @@ pub(super) fn apply(
     {
         bail!("ALLOW_PLAINTEXT_LISTENER forbids the plaintext listener {name}: secure it, or set it to yes");
     }
+    let has_file = settings.iter().any(|(_, setting)| matches!(setting.source, Source::File(..)));
+    let is_from = |key: &str, name: &str| settings.source(key) == Some(&variable(name));
+    let is_bitnami = is_from("process.roles", "KAFKA_CFG_PROCESS_ROLES")
+        || zookeeper::is_selected(settings) && is_from(zookeeper::CONNECT, "KAFKA_CFG_ZOOKEEPER_CONNECT");
+    // Confluent's image rejects this variable.
+    let is_wurstmeister = zookeeper::is_selected(settings)
+        && is_from(zookeeper::CONNECT, "KAFKA_ZOOKEEPER_CONNECT")
+        && environment.get("KAFKA_ADVERTISED_HOST_NAME").is_some();
+    if (is_bitnami || is_wurstmeister) && !has_file {
+        let source = if is_bitnami { DEFAULT } else { Source::Default("default of wurstmeister's image") };
+        SINGLE_BROKER_KEYS.into_iter().for_each(|key| settings.set(key, "1", &source));
+    }
     if !is_used(environment) {
         return Ok(Vec::new());
-    }
-    let has_file = settings.iter().any(|(_, setting)| matches!(setting.source, Source::File(..)));
-    if settings.source("process.roles") == Some(&variable("KAFKA_CFG_PROCESS_ROLES")) && !has_file {
-        SINGLE_BROKER_KEYS.into_iter().for_each(|key| settings.set(key, "1", &DEFAULT));
     }
     set_client_auth(environment, settings)?;
     if protocols.iter().any(|(_, protocol)| protocol.ends_with("SSL")) {

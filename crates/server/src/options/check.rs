@@ -6,9 +6,13 @@ use std::sync::Arc;
 use anyhow::{bail, ensure};
 use ottla_broker::config::{BrokerConfig, ConfigDef, ConfigLayers, broker_defs, check_startup};
 use ottla_broker::node::{BootError, format};
+use ottla_migration::ensemble::{EnsembleConfig, EnsembleError};
+use ottla_migration::node_state::NodeState;
+use ottla_migration::settings::{OldKey, old_key};
 use ottla_security::kerberos::EnvironmentError;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
+use ottla_storage::meta_properties::MetaProperties;
 
 use super::formatting::{directories, has_logs, is_local, is_writable};
 use super::settings::Source;
@@ -37,16 +41,22 @@ impl Configuration {
     /// Returns the known keys that any layer sets, sorted by key.
     #[must_use]
     pub fn values(&self) -> Vec<EffectiveValue> {
-        let known = self.settings.iter().filter(|(key, _)| review::is_known(key));
+        let old_key = |key: &str| old_key(key).filter(|_| self.zookeeper.is_some());
+        let known = self.settings.iter().filter(|(key, _)| review::is_known(key) || old_key(key).is_some());
         let values = known.map(|(key, setting)| {
-            let is_secret = review::definition(key).is_some_and(ConfigDef::is_sensitive);
+            let is_secret = review::definition(key).is_some_and(ConfigDef::is_sensitive)
+                || old_key(key) == Some(OldKey::Secret);
             let value = setting.unresolved.as_ref().unwrap_or(&setting.value).trim();
             EffectiveValue {
                 key: key.to_owned(),
                 value: (!is_secret).then(|| hide_passwords(value).into_owned()),
                 is_secret,
                 source: setting.source.clone(),
-                why_ignored: review::why_ignored(key, &setting.value),
+                why_ignored: match old_key(key) {
+                    Some(OldKey::Ignored(reason)) => Some(reason),
+                    Some(_) => None,
+                    None => review::why_ignored(key, &setting.value),
+                },
             }
         });
         values.collect()
@@ -87,6 +97,12 @@ impl Configuration {
             });
         }
         check_addresses(&config)?;
+        if let Some(ensemble) = &self.zookeeper {
+            let state = NodeState::read(&PosixDisk, config.node.metadata_log_dir.as_ref())?;
+            if state.is_none_or(|state| state.membership.is_none()) {
+                return check_first_start(ensemble, &config);
+            }
+        }
         self.check_identities(&config)?;
         self.check_directories(&config)?;
         doctor::check_next_start(self, &config)
@@ -121,6 +137,25 @@ impl Configuration {
             }
         }
         Ok(())
+    }
+}
+
+/// Checks what the first start of a ZooKeeper configuration needs, without connecting to the ensemble.
+fn check_first_start(ensemble: &EnsembleConfig, config: &BrokerConfig) -> anyhow::Result<()> {
+    let metadata_dir = &config.node.metadata_log_dir;
+    ensure!(is_writable(metadata_dir.as_ref()), "{metadata_dir} is not a writable directory");
+    for dir in directories(config).filter(|dir| is_writable(dir)) {
+        let Some(stored) = MetaProperties::read(&PosixDisk, &dir.join(META_PROPERTIES))? else { continue };
+        if let Some(found) = stored.node_id.filter(|id| *id != config.node.id) {
+            let (path, expected) = (dir.display(), config.node.id);
+            bail!("{path} belongs to broker {found}, and this is broker {expected}: set broker.id={found}");
+        }
+    }
+    match ensemble.check_credentials() {
+        Err(EnsembleError::KerberosEnvironment(EnvironmentError::Missing(missing))) => {
+            Err(missing.restart_process().into())
+        }
+        result => Ok(result?),
     }
 }
 

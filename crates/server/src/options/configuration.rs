@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use ottla_broker::config::{BrokerConfig, ConfigLayers, StaticConfig};
 use ottla_broker::node::format::MetadataVersion;
 use ottla_client::Address;
+use ottla_migration::ensemble::EnsembleConfig;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::scram::ScramMechanism;
 use ottla_security::jaas;
@@ -18,7 +19,9 @@ use super::formatting::InitialController;
 use super::listeners::{self, Defaults};
 use super::review::{self, Rejected, Warning};
 use super::settings::{Settings, Source};
-use super::{Environment, Options, confluent, discovery, providers, variables};
+use super::{
+    Environment, Options, confluent, controller_listener, discovery, providers, variables, zookeeper,
+};
 use crate::ephemeral::{self, TemporaryDirectory};
 use crate::secure_mode::{SecureMode, SecureOptions};
 
@@ -41,7 +44,7 @@ const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
 pub struct Configuration {
     pub(super) settings: Settings,
     pub(super) warnings: Vec<Warning>,
-    /// `true` if the file or the environment sets `process.roles`.
+    /// `true` if the file or the environment sets `process.roles` or `zookeeper.connect`.
     pub(super) is_kafka_configuration: bool,
     /// The flags with which `ottla storage format` builds the same configuration.
     pub(super) format_flags: Vec<String>,
@@ -50,6 +53,9 @@ pub struct Configuration {
     pub(super) initial_controllers: Vec<InitialController>,
     pub(super) scram_users: Vec<(ScramMechanism, User)>,
     pub(crate) seeds: Option<Vec<Address>>,
+    /// The connection settings of a ZooKeeper configuration.
+    pub(crate) zookeeper: Option<EnsembleConfig>,
+    pub(super) has_default_controller_port: bool,
     pub(crate) secure_mode: Option<SecureMode>,
     pub(crate) release_version: Option<MetadataVersion>,
     /// The topics of an ephemeral broker.
@@ -88,6 +94,16 @@ impl Configuration {
         rejected.extend(providers::resolve(&mut resolved, |name| environment.raw(name).map(str::to_owned)));
         settings.adopt_resolved(&resolved);
         rejected.iter().for_each(|it| settings.remove(&it.key));
+        let has_zookeeper = zookeeper::is_selected(&settings);
+        if has_zookeeper {
+            zookeeper::translate_settings(
+                environment,
+                &mut settings,
+                is_kafka_configuration,
+                &mut warnings,
+                rejected,
+            )?;
+        }
         if !is_kafka_configuration {
             inherit_min_isr(&mut settings);
         }
@@ -96,7 +112,7 @@ impl Configuration {
             secure: flags.secure,
             join_file: flags.join_file.clone(),
             has_seeds: flags.seeds.is_some(),
-            is_kafka_configuration,
+            is_kafka_configuration: is_kafka_configuration || has_zookeeper,
         };
         let secure_mode = SecureMode::detect(secure_options, &resolved)?;
         let defaults = match &secure_mode {
@@ -104,16 +120,23 @@ impl Configuration {
                 set_secure_defaults(mode, &mut settings);
                 Defaults::Secure
             }
+            None if is_kafka_configuration && has_zookeeper => Defaults::ZooKeeper,
             None if is_kafka_configuration => Defaults::Kafka,
             None => Defaults::Plaintext,
         };
+        let names_controller_port = listeners::has_controller_listener(&settings)
+            || flags.controller_listen.as_ref().is_some_and(|given| given.value.has_port());
         listeners::complete(&mut settings, &flags, defaults, &mut warnings)?;
 
-        let jvm_properties = jvm_properties(environment)?;
+        let mut jvm_properties = jvm_properties(environment)?;
         confluent::apply(environment, &mut settings, &mut warnings)?;
         let has_jaas_file = jvm_properties.contains_key(JAAS_FILE_PROPERTY);
         let scram_users = bitnami::apply(environment, &mut settings, has_jaas_file, &mut warnings)?;
-        review::review(&mut settings, &mut warnings, rejected);
+        if defaults == Defaults::ZooKeeper {
+            controller_listener::complete(&mut settings, &flags, &mut jvm_properties)?;
+        }
+        let zookeeper = has_zookeeper.then(|| zookeeper::ensemble(environment, &settings, &jvm_properties));
+        review::review(&mut settings, has_zookeeper, &mut warnings, rejected);
 
         let default_cluster_id = flags::variable(environment, "OTTLA_DEFAULT_CLUSTER_ID");
         default_cluster_id.iter().try_for_each(flags::check_cluster_id)?;
@@ -123,10 +146,12 @@ impl Configuration {
             is_kafka_configuration,
             format_flags: format_flags(options),
             cluster_id: flags.cluster_id,
-            default_cluster_id: default_cluster_id.filter(|_| is_kafka_configuration),
+            default_cluster_id: default_cluster_id.filter(|_| is_kafka_configuration && !has_zookeeper),
             initial_controllers: InitialController::of_environment(environment)?,
             scram_users,
             seeds: flags.seeds,
+            zookeeper: zookeeper.transpose()?,
+            has_default_controller_port: has_zookeeper && !names_controller_port,
             secure_mode,
             release_version: flags.release_version,
             topics,
@@ -200,17 +225,14 @@ fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyho
     if let Some(path) = &flags.config {
         settings.read_file(path, Source::File)?;
     }
-    variables::apply(&options.environment, &mut settings, warnings)?;
-    let is_kafka_configuration = settings.is_explicit("process.roles");
-    for (key, Given { value, source }) in &flags.keys {
-        settings.set(key, value, source);
-    }
-    for item in &options.set {
-        let (key, value) =
-            item.split_once('=').with_context(|| format!("--set takes key=value, not `{item}`"))?;
-        settings.set(key.trim(), value.trim(), &Source::Set);
-    }
-    review::reject_zookeeper(&settings)?;
+    // The kind of configuration decides which variables have a key, and is known only after all layers.
+    let mut trial = settings.clone();
+    variables::apply(&options.environment, &mut trial, false, &mut Vec::new())?;
+    apply_flags(options, flags, &mut trial)?;
+    variables::apply(&options.environment, &mut settings, zookeeper::is_selected(&trial), warnings)?;
+    let is_kafka_configuration = settings.is_explicit("process.roles") || zookeeper::is_selected(&settings);
+    apply_flags(options, flags, &mut settings)?;
+    zookeeper::check_options(&settings, flags)?;
     if !is_kafka_configuration {
         for (key, value) in ZERO_CONFIGURATION {
             settings.set(key, value, &Source::Default("zero-configuration default"));
@@ -222,6 +244,18 @@ fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyho
         settings.set("log.dirs", TemporaryDirectory::placeholder().to_string_lossy(), &EPHEMERAL);
     }
     Ok((settings, is_kafka_configuration))
+}
+
+fn apply_flags(options: &Options, flags: &Flags, settings: &mut Settings) -> anyhow::Result<()> {
+    for (key, Given { value, source }) in &flags.keys {
+        settings.set(key, value, source);
+    }
+    for item in &options.set {
+        let (key, value) =
+            item.split_once('=').with_context(|| format!("--set takes key=value, not `{item}`"))?;
+        settings.set(key.trim(), value.trim(), &Source::Set);
+    }
+    Ok(())
 }
 
 /// Makes a configured `min.insync.replicas` the default of the internal topics that have their own key, so

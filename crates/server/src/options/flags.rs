@@ -13,7 +13,7 @@ use super::settings::Source;
 use super::{Environment, Options, discovery};
 
 /// The variables that stand for flags, or that change the defaults.
-pub(super) const VARIABLES: [&str; 21] = [
+pub(super) const VARIABLES: [&str; 22] = [
     "OTTLA_ADVERTISE",
     "OTTLA_CLUSTER_ID",
     "OTTLA_CONFIG",
@@ -35,6 +35,7 @@ pub(super) const VARIABLES: [&str; 21] = [
     "OTTLA_READY_MESSAGE",
     "OTTLA_RELEASE_VERSION",
     "OTTLA_SECURE",
+    "OTTLA_ZOOKEEPER",
 ];
 
 /// The variables in which the images of Kafka take the cluster id.
@@ -96,6 +97,7 @@ impl Flags {
             ("log.dirs", given("--data-dir", options.data_dir.as_ref().map(|dir| dir.display().to_string()))),
             ("node.id", given("--node-id", options.node_id.map(|id| id.to_string()))),
             ("ottla.http.listener", http_listen),
+            ("zookeeper.connect", given("--zookeeper", options.zookeeper.clone())),
         ];
         let secure = environment.get("OTTLA_SECURE").map_or(Some(false), parse_boolean);
         let secure = secure.context("OTTLA_SECURE must be true or false")? || options.secure;

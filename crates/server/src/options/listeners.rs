@@ -11,10 +11,12 @@ use super::review::Warning;
 use super::settings::{Settings, Source};
 use crate::secure_mode::{CLIENT_LISTENER, INTERNAL_LISTENER};
 
-const LISTENERS: &str = "listeners";
-const ADVERTISED: &str = "advertised.listeners";
-const PROTOCOL_MAP: &str = "listener.security.protocol.map";
-const CONTROLLER_NAMES: &str = "controller.listener.names";
+pub(super) const LISTENERS: &str = "listeners";
+pub(super) const ADVERTISED: &str = "advertised.listeners";
+pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+pub(super) const CONTROLLER_NAMES: &str = "controller.listener.names";
+pub(super) const DEFAULT_PROTOCOL_MAP: &str =
+    "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
 const DEFAULT_PORT: u16 = 9092;
 
 /// The origin of the listeners of a configuration that has none.
@@ -22,6 +24,8 @@ const DEFAULT_PORT: u16 = 9092;
 pub(super) enum Defaults {
     /// Kafka's `PLAINTEXT://:9092`.
     Kafka,
+    /// Like `Kafka`, but the module `controller_listener` applies `--controller-listen`.
+    ZooKeeper,
     /// A client listener on localhost, and a controller listener on the next port.
     Plaintext,
     /// Like `Plaintext`, with the names of the secure mode and a third listener for other brokers.
@@ -38,6 +42,10 @@ pub(super) struct HostPort {
 impl HostPort {
     pub(super) fn is_complete(&self) -> bool {
         self.host.is_some() && self.port.is_some()
+    }
+
+    pub(super) fn has_port(&self) -> bool {
+        self.port.is_some()
     }
 
     /// Takes the missing part from `lower`.
@@ -68,23 +76,23 @@ impl FromStr for HostPort {
 
 /// One item of a listener list. Unlike Kafka's `Listener`, it needs no security protocol.
 #[derive(Clone)]
-struct Entry {
-    name: String,
+pub(super) struct Entry {
+    pub name: String,
     /// The host, with the brackets of an IPv6 address.
-    host: String,
-    port: u16,
+    pub host: String,
+    pub port: u16,
 }
 
 impl Entry {
-    fn new(name: &str, host: &str, port: u16) -> Self {
+    pub(super) fn new(name: &str, host: &str, port: u16) -> Self {
         Self { name: name.to_owned(), host: host.to_owned(), port }
     }
 
-    fn is_named(&self, name: &str) -> bool {
+    pub(super) fn is_named(&self, name: &str) -> bool {
         self.name.eq_ignore_ascii_case(name)
     }
 
-    fn move_to(&mut self, address: &HostPort) {
+    pub(super) fn move_to(&mut self, address: &HostPort) {
         self.host = address.host.clone().unwrap_or_else(|| self.host.clone());
         self.port = address.port.unwrap_or(self.port);
     }
@@ -106,10 +114,11 @@ pub(super) fn complete(
     warnings: &mut Vec<Warning>,
 ) -> anyhow::Result<()> {
     let mut advertise = flags.advertise.clone();
+    let is_partial = matches!(defaults, Defaults::Plaintext | Defaults::Secure);
     if defaults != Defaults::Secure {
         derive_from_advertised(settings)?;
     }
-    if !settings.is_explicit(LISTENERS) && defaults != Defaults::Kafka {
+    if !settings.is_explicit(LISTENERS) && is_partial {
         let name = if defaults == Defaults::Secure { CLIENT_LISTENER } else { "PLAINTEXT" };
         let mut client = Entry::new(name, "localhost", DEFAULT_PORT);
         flags.default_listen.iter().for_each(|given| client.move_to(&given.value));
@@ -138,10 +147,10 @@ pub(super) fn complete(
         listeners[index].move_to(&given.value);
         settings.set(LISTENERS, joined(&listeners), &given.source);
     }
-    if defaults != Defaults::Kafka {
+    if is_partial {
         add_controller_listener(settings)?;
     }
-    if let Some(given) = controller_listen {
+    if let Some(given) = controller_listen.filter(|_| defaults != Defaults::ZooKeeper) {
         move_controller_listener(settings, given)?;
     }
     if defaults == Defaults::Secure {
@@ -151,6 +160,12 @@ pub(super) fn complete(
         set_advertised(settings, given)?;
     }
     warn_if_misdirected(settings, &before, advertise, warnings)
+}
+
+/// Returns `true` if `listeners` has the first controller listener.
+pub(super) fn has_controller_listener(settings: &Settings) -> bool {
+    let name = settings.list(CONTROLLER_NAMES).next().unwrap_or_default();
+    bound(settings).is_ok_and(|listeners| listeners.iter().any(|listener| listener.is_named(name)))
 }
 
 /// Returns the names, in lower case, of all listeners that the settings mention.
@@ -169,7 +184,7 @@ pub(super) fn protocols(settings: &Settings) -> Vec<(String, String)> {
     names.into_iter().map(|name| (name.clone(), protocol(settings, &name))).collect()
 }
 
-fn protocol(settings: &Settings, name: &str) -> String {
+pub(super) fn protocol(settings: &Settings, name: &str) -> String {
     let mut map = settings.list(PROTOCOL_MAP).filter_map(|item| item.rsplit_once(':'));
     let mapped = map.find(|(listener, _)| listener.trim().eq_ignore_ascii_case(name));
     mapped.map_or(name, |(_, protocol)| protocol.trim()).to_uppercase()
@@ -201,8 +216,7 @@ fn add_controller_listener(settings: &mut Settings) -> anyhow::Result<()> {
         let is_secured = listeners.iter().any(|listener| protocol(settings, &listener.name) != "PLAINTEXT");
         host = if is_secured { "localhost" } else { host };
         if is_secured {
-            let map = "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
-            settings.set(PROTOCOL_MAP, map, &Source::Default("zero-configuration default"));
+            settings.set(PROTOCOL_MAP, DEFAULT_PROTOCOL_MAP, &Source::Default("zero-configuration default"));
         }
         if let Some(map) = settings.get(PROTOCOL_MAP) {
             settings.amend(PROTOCOL_MAP, format!("{map},{name}:PLAINTEXT"));
@@ -312,7 +326,7 @@ fn is_controller(settings: &Settings, listener: &Entry) -> bool {
     settings.list(CONTROLLER_NAMES).any(|name| listener.is_named(name))
 }
 
-fn ip(host: &str) -> Option<IpAddr> {
+pub(super) fn ip(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
 
@@ -327,14 +341,14 @@ fn next_port(port: u16, listeners: &[Entry]) -> anyhow::Result<u16> {
 }
 
 /// Returns the entries of `listeners`, or Kafka's default.
-fn bound(settings: &Settings) -> anyhow::Result<Vec<Entry>> {
+pub(super) fn bound(settings: &Settings) -> anyhow::Result<Vec<Entry>> {
     match settings.get(LISTENERS) {
         Some(_) => entries(settings, LISTENERS),
         None => Ok(vec![Entry::new("PLAINTEXT", "", DEFAULT_PORT)]),
     }
 }
 
-fn entries(settings: &Settings, key: &str) -> anyhow::Result<Vec<Entry>> {
+pub(super) fn entries(settings: &Settings, key: &str) -> anyhow::Result<Vec<Entry>> {
     let Some(source) = settings.source(key) else { return Ok(Vec::new()) };
     let parse = |item: &str| {
         let (name, address) = item.split_once("://")?;
@@ -345,6 +359,6 @@ fn entries(settings: &Settings, key: &str) -> anyhow::Result<Vec<Entry>> {
     settings.list(key).map(|item| parse(item).with_context(|| error(item))).collect()
 }
 
-fn joined(entries: &[Entry]) -> String {
+pub(super) fn joined(entries: &[Entry]) -> String {
     entries.iter().map(Entry::to_string).collect::<Vec<_>>().join(",")
 }

@@ -3,12 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use ottla_broker::config::{
     ConfigDef, ConfigLayers, ConfigType, StaticConfig, Status, broker_def, broker_defs, support, topic_def,
     validate,
 };
 use ottla_broker::image::ConfigResourceType;
+use ottla_migration::settings::old_key;
 
 use super::listeners;
 use super::settings::{Setting, Settings, Source};
@@ -72,7 +73,12 @@ pub(super) struct Rejected {
 
 /// Moves each invalid or unsupported setting to `rejected`, and adds a warning for each key without effect,
 /// except for tuning keys.
-pub(super) fn review(settings: &mut Settings, warnings: &mut Vec<Warning>, rejected: &mut Vec<Rejected>) {
+pub(super) fn review(
+    settings: &mut Settings,
+    has_zookeeper: bool,
+    warnings: &mut Vec<Warning>,
+    rejected: &mut Vec<Rejected>,
+) {
     for (key, Setting { value, source, .. }) in settings.iter() {
         let alone = Arc::new(StaticConfig::from_iter([(key, value.as_str())]));
         let parsed = alone.check().map(drop);
@@ -83,10 +89,14 @@ pub(super) fn review(settings: &mut Settings, warnings: &mut Vec<Warning>, rejec
     rejected.iter().for_each(|it| settings.remove(&it.key));
     let names = listeners::known_names(settings);
     for (key, Setting { value, source, .. }) in settings.iter() {
+        // The translation has reported the old keys.
+        if has_zookeeper && old_key(key).is_some() {
+            continue;
+        }
         if !is_known(key) {
             let suggestion = suggestion(key, &names);
             warnings.push(if suggestion.is_some() || resembles_key(key) {
-                Warning::new(NO_EFFECT, key, source, why_unknown(key, suggestion))
+                Warning::new(NO_EFFECT, key, source, why_unknown(key, suggestion, has_zookeeper))
             } else {
                 let reason = "a value continues on the next line only after a backslash";
                 Warning::new(NO_EFFECT, "a line without a valid key", source, reason)
@@ -105,20 +115,6 @@ pub(super) fn review(settings: &mut Settings, warnings: &mut Vec<Warning>, rejec
         source: None,
         reason,
     }));
-}
-
-/// Rejects a configuration for a ZooKeeper-based cluster. As in Kafka, a KRaft node ignores `zookeeper.*`.
-pub(super) fn reject_zookeeper(settings: &Settings) -> anyhow::Result<()> {
-    let is_migrating = settings.get("zookeeper.metadata.migration.enable").is_some_and(|it| it == "true");
-    match settings.source("zookeeper.connect") {
-        Some(source) if is_migrating || !settings.is_explicit("process.roles") => bail!(
-            "{source}: ZooKeeper is not supported. For a new cluster, remove zookeeper.connect \
-             (KAFKA_ZOOKEEPER_CONNECT): a single node needs no replacement, and several nodes need --join \
-             (OTTLA_JOIN) or a KRaft configuration. Migrate an existing cluster to KRaft with Apache Kafka \
-             3.9 first"
-        ),
-        _ => Ok(()),
-    }
 }
 
 /// Returns `true` if `key` can be part of the static configuration.
@@ -168,10 +164,12 @@ pub(super) fn suggestion(key: &str, listeners: &[String]) -> Option<String> {
 }
 
 /// Returns the reason of the warning about an unknown key. `suggestion` is spelled for the key's source.
-pub(super) fn why_unknown(key: &str, suggestion: Option<String>) -> String {
+pub(super) fn why_unknown(key: &str, suggestion: Option<String>, has_zookeeper: bool) -> String {
     match suggestion {
         _ if key.starts_with("confluent.") => "only Confluent Server has this key".to_owned(),
-        _ if key.starts_with("zookeeper.") => "a KRaft node does not use ZooKeeper".to_owned(),
+        _ if key.starts_with("zookeeper.") && !has_zookeeper => {
+            "a KRaft node does not use ZooKeeper".to_owned()
+        }
         _ if broker_def(key).is_some() => "the key can only be a dynamic broker config".to_owned(),
         Some(suggestion) => format!("the key is unknown; did you mean {suggestion}?"),
         None => "the key is unknown".to_owned(),

@@ -34,13 +34,15 @@ pub enum Source {
     Flag(&'static str),
     /// `--set`.
     Set,
+    /// The translation of this key of a ZooKeeper configuration, with the key's own source.
+    Translated(String, Box<Source>),
 }
 
 impl Source {
     /// Returns `true` unless the operator has set the value.
     #[must_use]
     pub fn is_default(&self) -> bool {
-        matches!(self, Self::Default(_) | Self::DefaultsFile(..))
+        self.layer() <= 1
     }
 
     /// Returns `true` if the layer of `self` is above that of `other`.
@@ -56,6 +58,7 @@ impl Source {
             Self::Variable(_) => 3,
             Self::Flag(_) => 4,
             Self::Set => 5,
+            Self::Translated(_, source) => source.layer(),
         }
     }
 }
@@ -67,11 +70,13 @@ impl fmt::Display for Source {
             Self::DefaultsFile(path, line) | Self::File(path, line) => write!(f, "{}:{line}", path.display()),
             Self::Variable(name) => f.write_str(name),
             Self::Set => f.write_str("--set"),
+            Self::Translated(key, source) => write!(f, "translated from {key} ({source})"),
         }
     }
 }
 
 /// One config value.
+#[derive(Clone)]
 pub(super) struct Setting {
     pub value: String,
     pub source: Source,
@@ -80,7 +85,7 @@ pub(super) struct Setting {
 }
 
 /// The value of each key that is set in any layer.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Settings(BTreeMap<String, Setting>);
 
 impl Settings {
@@ -94,6 +99,13 @@ impl Settings {
         self.0.retain(|other, setting| !(is_same(other) && source.overrides(&setting.source)));
         let setting = Setting { value: value.into(), source: source.clone(), unresolved: None };
         self.0.insert(key.to_owned(), setting);
+    }
+
+    /// Sets a value that is derived from the key `origin` in `original`, in any layer.
+    pub(super) fn set_translated(&mut self, key: &str, value: &str, origin: &str, original: &Self) {
+        let Some(Setting { source, unresolved, .. }) = original.0.get(origin).cloned() else { return };
+        let source = Source::Translated(origin.to_owned(), Box::new(source));
+        self.0.insert(key.to_owned(), Setting { value: value.to_owned(), source, unresolved });
     }
 
     pub(super) fn remove(&mut self, key: &str) {

@@ -2,6 +2,7 @@
 
 use anyhow::anyhow;
 use ottla_broker::config::{broker_def, parse_properties};
+use ottla_migration::settings::old_key;
 
 use super::review::{self, Warning};
 use super::settings::{Settings, Source, is_continued};
@@ -12,15 +13,23 @@ const PREFIX: &str = "KAFKA_";
 const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 pub(super) const NO_EFFECT: &str = "environment variable has no effect";
 
-/// Sets the key of every variable that has one, and warns about the other variables.
+/// Sets the key of every variable that has one, and warns about the other variables. With `has_zookeeper`, the
+/// keys of Kafka 2.4 to 3.9 count too.
 ///
 /// Errors: a value is malformed, or a secret's file is unreadable.
 pub(super) fn apply(
     environment: &Environment,
     settings: &mut Settings,
+    has_zookeeper: bool,
     warnings: &mut Vec<Warning>,
 ) -> anyhow::Result<()> {
     let mut variables: Vec<_> = environment.iter().filter(|(name, value)| is_config(name, value)).collect();
+    variables.retain(|(name, _)| !(has_zookeeper && bitnami::is_zookeeper_variable(name)));
+    // Without ZooKeeper, its keys are reported together with those of the file.
+    let is_accepted = |key: &str| {
+        review::is_known(key)
+            || if has_zookeeper { old_key(key).is_some() } else { key.starts_with("zookeeper.") }
+    };
     // The keys of a listener come last, because they need the listeners' names.
     variables.sort_by_key(|(name, _)| (split(name).1.starts_with("LISTENER_NAME_"), split(name).0.len()));
     for (name, value) in variables {
@@ -34,7 +43,7 @@ pub(super) fn apply(
             }
             _ if value.trim().is_empty() => continue,
             (key, _) => {
-                warnings.push(unmatched(name, prefix, &key, &names));
+                warnings.push(unmatched(name, prefix, &key, &names, has_zookeeper));
                 continue;
             }
         };
@@ -72,11 +81,6 @@ fn split(name: &str) -> (&'static str, &str) {
     (prefix, &name[prefix.len()..])
 }
 
-/// Returns `true` for known keys, and for ZooKeeper's, which are rejected together with those of the file.
-fn is_accepted(key: &str) -> bool {
-    review::is_known(key) || key.starts_with("zookeeper.")
-}
-
 /// Returns `true` if an empty variable sets `key` to the empty value, instead of counting as unset.
 fn has_empty_value(key: &str) -> bool {
     let keys = ["ssl.endpoint.identification.algorithm", "ottla.http.listener", "controller.quorum.voters"];
@@ -93,9 +97,14 @@ fn unescape(name: &str, value: &str) -> anyhow::Result<String> {
     Ok(properties.first().map(|(_, value)| value.trim().to_owned()).unwrap_or_default())
 }
 
-fn unmatched(name: &str, prefix: &str, key: &str, listeners: &[String]) -> Warning {
+fn unmatched(name: &str, prefix: &str, key: &str, listeners: &[String], has_zookeeper: bool) -> Warning {
     let suggestion = review::suggestion(key, listeners).map(|key| variable_of(prefix, &key));
-    Warning::new(NO_EFFECT, key, &Source::Variable(name.to_owned()), review::why_unknown(key, suggestion))
+    Warning::new(
+        NO_EFFECT,
+        key,
+        &Source::Variable(name.to_owned()),
+        review::why_unknown(key, suggestion, has_zookeeper),
+    )
 }
 
 /// Returns a warning if a variable resembles that of a flag or of one of Ottla's own keys. Other `OTTLA_*`

@@ -62,6 +62,12 @@ pub(super) fn entry(configs: &SaslConfigs<'_>, mechanism: &str) -> anyhow::Resul
     Ok(JaasEntry { source, module })
 }
 
+/// Returns the name of the JVM property that names another listener, whose section in the JAAS file `listener`
+/// uses if it has none of its own. The controller listener of a ZooKeeper configuration has this property.
+pub(crate) fn jaas_section_property(listener: &str) -> String {
+    format!("ottla.jaas.section.{}", listener.to_lowercase())
+}
+
 /// Returns the description and the entries of the listener's section in the JAAS file.
 fn file_section(
     inline_key: &str,
@@ -78,7 +84,9 @@ fn file_section(
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {file}"))?;
     let mut sections = jaas::parse_file(&text, properties).with_context(|| format!("cannot parse {file}"))?;
     let own = format!("{}.{SECTION}", listener.to_lowercase());
-    match sections.remove_entry(&own).or_else(|| sections.remove_entry(SECTION)) {
+    let shared = properties.get(&jaas_section_property(listener)).map(|other| format!("{other}.{SECTION}"));
+    let names = [Some(own.as_str()), shared.as_deref(), Some(SECTION)];
+    match names.into_iter().flatten().find_map(|name| sections.remove_entry(name)) {
         Some((name, modules)) => Ok((format!("section {name} of {file}"), modules)),
         None => bail!("{file} has no section {own} or {SECTION}: add one, or set {inline_key}"),
     }
