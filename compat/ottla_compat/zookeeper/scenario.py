@@ -13,7 +13,7 @@ UNSUPPORTED_VERSION = 35
 # Kafka logs these at any start of a cluster: a follower fetches before its leader has the assignment, or the
 # controller is elected before the brokers of an ISR have registered.
 HARMLESS_KAFKA_ERROR = re.compile(
-    r"\[ReplicaFetcher .*Error for partition|failed to change state .* from OfflinePartition to OnlinePartition"
+    r"\[ReplicaFetcher .*Error for partition|failed to change state .* from OfflinePartition"
 )
 
 
