@@ -49,10 +49,7 @@ pub enum ClaimState {
     /// Nodes may join.
     Running,
     /// `ottla migrate rollback` has run on at least one node. No node may join.
-    RollingBack {
-        /// End of the metadata log that Kafka's znodes reflect; `None` until an export is complete.
-        exported: Option<LogEnd>,
-    },
+    RollingBack,
 }
 
 /// The content of [`CLAIM_PATH`].
@@ -86,9 +83,6 @@ pub struct NodeRegistration {
     pub controller: String,
     /// The node's inter-broker listener, as `host:port`.
     pub inter_broker: String,
-    /// `true` once `ottla migrate rollback` has returned the node's directories to Kafka.
-    #[serde(default)]
-    pub is_rolled_back: bool,
 }
 
 impl Claim {

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 pub use broker_configs::is_imported_broker_config;
+pub(crate) use old_configs::is_old_format;
 pub use old_configs::remove_derived_configs;
 use ottla_metadata::bootstrap::BootstrapMetadata;
 use ottla_metadata::config::StaticConfig;
@@ -186,7 +187,7 @@ fn hashed_id(parts: &[&[u8]]) -> Uuid {
 }
 
 /// Lists the first few of `names`, so that a problem of many topics stays one short line.
-fn abbreviated(names: &[impl AsRef<str>]) -> String {
+pub(crate) fn abbreviated(names: &[impl AsRef<str>]) -> String {
     const LISTED_MAX: usize = 5;
     let listed: Vec<&str> = names.iter().take(LISTED_MAX).map(AsRef::as_ref).collect();
     match names.len() - listed.len() {

@@ -2,10 +2,12 @@
 
 pub mod claim;
 pub mod ensemble;
+pub mod export;
 pub mod import;
 pub mod node_state;
 pub mod passwords;
 pub mod problem;
+pub mod rollback;
 pub mod settings;
 pub mod tree;
 pub mod znodes;

@@ -59,6 +59,6 @@ pub(super) fn is_harmless(key: &str, value: &str) -> bool {
 }
 
 /// Returns `true` if a `message.format.version` selects a record format from before Kafka 0.11.
-pub(super) fn is_old_format(version: &str) -> bool {
+pub(crate) fn is_old_format(version: &str) -> bool {
     ["0.8", "0.9", "0.10"].iter().any(|old| version.trim().starts_with(old))
 }

@@ -1,7 +1,9 @@
 //! The command-line definition of `ottla migrate`. The options of each subcommand are in their own module.
 
 pub mod check;
+pub mod finalize;
 pub mod roll;
+pub mod rollback;
 pub mod status;
 
 use clap::{Args, Subcommand};
@@ -36,4 +38,8 @@ pub enum MigrateCommand {
     Roll(Box<roll::RollOptions>),
     /// Show the program that each node runs, and whether going back to Apache Kafka is still possible.
     Status(Box<status::StatusOptions>),
+    /// Return a stopped node of a cluster that was taken over to Apache Kafka with ZooKeeper.
+    Rollback(Box<rollback::RollbackOptions>),
+    /// Give up the way back to Apache Kafka, and raise the feature levels.
+    Finalize(Box<finalize::FinalizeOptions>),
 }

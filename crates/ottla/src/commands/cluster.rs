@@ -15,7 +15,7 @@ mod reassignments;
 mod rebalance;
 mod remove;
 mod status;
-mod voters;
+pub mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -87,7 +87,7 @@ impl ClusterAdmin {
     }
 
     /// Prints a human-readable line: to standard error if standard output carries JSON.
-    fn print_message(&self, line: &str) -> std::io::Result<()> {
+    pub fn print_message(&self, line: &str) -> std::io::Result<()> {
         if self.is_json {
             writeln!(std::io::stderr(), "{line}")
         } else {

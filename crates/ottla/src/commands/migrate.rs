@@ -1,8 +1,10 @@
 //! `ottla migrate`: the move of a cluster from Apache Kafka to Ottla, and back (docs/decisions/0050).
 
 mod check;
+mod finalize;
 mod program;
 mod roll;
+mod rollback;
 mod status;
 mod survey;
 mod way_back;
@@ -17,5 +19,7 @@ pub fn run(args: MigrateArgs) -> anyhow::Result<ExitCode> {
         MigrateCommand::Check(options) => check::run(*options),
         MigrateCommand::Roll(options) => super::block_on(roll::run(*options)),
         MigrateCommand::Status(options) => super::block_on(status::run(*options)),
+        MigrateCommand::Rollback(options) => super::block_on(rollback::run(*options)),
+        MigrateCommand::Finalize(options) => super::block_on(finalize::run(*options)),
     }
 }

@@ -78,7 +78,7 @@ impl ClusterAdmin {
 /// `kraft.version`, because raising that turns a static quorum into a dynamic one.
 ///
 /// Errors: a feature or a level is unknown, or in the other direction.
-fn changes<'a>(
+pub fn changes<'a>(
     features: &[FeatureDescription],
     options: &'a FeatureOptions,
     direction: UpgradeType,
@@ -124,7 +124,8 @@ fn parse_level(features: &[FeatureDescription], name: &str, text: &str) -> anyho
     Ok(level)
 }
 
-fn add_remedy(error: Error, direction: UpgradeType) -> anyhow::Error {
+/// Adds the remedy to the controller's rejection of a change in `direction`.
+pub fn add_remedy(error: Error, direction: UpgradeType) -> anyhow::Error {
     let remedy = match direction {
         _ if error.code() != Some(ErrorCode::INVALID_UPDATE_VERSION) => return error.into(),
         UpgradeType::Upgrade => {
@@ -139,7 +140,8 @@ fn add_remedy(error: Error, direction: UpgradeType) -> anyhow::Error {
     anyhow!("{error}\n  {remedy}")
 }
 
-fn level_of(features: &[FeatureDescription], name: &str) -> i16 {
+/// Returns the finalized level of a feature, which is 0 if it is unknown.
+pub fn level_of(features: &[FeatureDescription], name: &str) -> i16 {
     features.iter().find(|feature| feature.name == name).map_or(0, |feature| feature.level)
 }
 

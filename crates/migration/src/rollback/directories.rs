@@ -1,0 +1,107 @@
+//! The writes that return a node's directories to Kafka. They can be repeated from any point.
+//!
+//! `meta.properties` goes back to version 0 first, because that keeps Ottla from starting on what is left.
+//! Kafka is held off by the fence in ZooKeeper, which stays until every node has finished.
+
+use std::path::Path;
+
+use ottla_storage::StorageError;
+use ottla_storage::clean_shutdown;
+use ottla_storage::io::EntryKind;
+use ottla_storage::layout::{
+    BOOTSTRAP_CHECKPOINT, CLEAN_SHUTDOWN, CLUSTER_METADATA_DIR, INCARNATION, META_PROPERTIES,
+    REMOTE_LOG_INDEX_CACHE, ReplicaDirName,
+};
+use ottla_storage::log_dir::MetaProperties;
+
+use super::checkpoints;
+use super::node::LocalNode;
+use super::replicas::Placement;
+use crate::export::Topics;
+use crate::node_state::{META_PROPERTIES_COPY, NODE_STATE_FILE};
+use crate::problem::Problem;
+
+/// Returns the warnings about the directories of `node`.
+pub(super) fn review(node: &LocalNode) -> Result<Vec<Problem>, StorageError> {
+    let reason =
+        "the directory is missing or not formatted, and is left alone. If its disk returns, empty it";
+    let mut problems: Vec<_> =
+        node.absent_dirs.iter().map(|dir| Problem::warning(dir.display(), reason)).collect();
+    for dir in &node.log_dirs {
+        for entry in node.disk.list(dir)?.iter().filter(|entry| entry.kind == EntryKind::Directory) {
+            if ReplicaDirName::parse(&entry.name).is_none() && entry.name != REMOTE_LOG_INDEX_CACHE {
+                let reason =
+                    "Kafka does not start beside a directory that is not a partition's: move it away";
+                problems.push(Problem::warning(dir.join(&entry.name).display(), reason));
+            }
+        }
+    }
+    Ok(problems)
+}
+
+/// Returns `true` if Kafka can run on the directories of `node` as they are now.
+pub(super) fn is_restored(node: &LocalNode) -> anyhow::Result<bool> {
+    for dir in &node.log_dirs {
+        let properties = MetaProperties::read(&*node.disk, &dir.join(META_PROPERTIES))?;
+        if properties.is_some_and(|properties| properties.version != 0) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Durably makes the directories of `node` those of a ZooKeeper-mode broker whose cluster has `topics`.
+pub(super) fn restore(
+    node: &LocalNode,
+    cluster_id: &str,
+    placement: &Placement,
+    topics: &Topics,
+) -> Result<(), StorageError> {
+    let disk = &*node.disk;
+    // A killed node or an interrupted run may have left writes in the page cache that the next steps rely on.
+    node.dirs().iter().try_for_each(|dir| disk.sync_all(dir))?;
+    for dir in &node.log_dirs {
+        restore_meta_properties(node, cluster_id, dir)?;
+    }
+    for dir in &node.log_dirs {
+        checkpoints::mark_log_starts(disk, dir, placement)?;
+        placement.rename(node, dir)?;
+        placement.write_topic_ids(node, dir, topics)?;
+        checkpoints::rewrite(disk, dir, placement)?;
+        // The logs stay cleanly closed, but the broker epoch is that of a controller that no longer exists.
+        if disk.exists(&dir.join(CLEAN_SHUTDOWN))? {
+            clean_shutdown::write(disk, dir, -1)?;
+        }
+    }
+    for dir in node.dirs() {
+        let is_log_dir = node.log_dirs.contains(&dir);
+        let entries = disk.list(&dir)?;
+        let names = entries.iter().map(|entry| entry.name.as_str());
+        let of_kraft =
+            |name: &&str| *name == CLUSTER_METADATA_DIR || (*name == META_PROPERTIES && !is_log_dir);
+        node.set_aside.add(disk, &dir, &names.filter(of_kraft).collect::<Vec<_>>())?;
+        for name in [META_PROPERTIES_COPY, BOOTSTRAP_CHECKPOINT, INCARNATION, NODE_STATE_FILE] {
+            disk.remove_file(&dir.join(name))?;
+        }
+        disk.sync_all(&dir)?;
+    }
+    Ok(())
+}
+
+/// Restores Kafka's file, or writes one for a directory that Kafka never had.
+fn restore_meta_properties(node: &LocalNode, cluster_id: &str, dir: &Path) -> Result<(), StorageError> {
+    let (disk, path, copy) = (&*node.disk, dir.join(META_PROPERTIES), dir.join(META_PROPERTIES_COPY));
+    let is_of_kafka = |path: &Path| {
+        let properties = MetaProperties::read(disk, path).ok().flatten();
+        properties.is_some_and(|properties| properties.version == 0 && properties.node_id == Some(node.id))
+    };
+    if is_of_kafka(&path) {
+        Ok(())
+    } else if is_of_kafka(&copy) {
+        disk.rename(&copy, &path)?;
+        disk.sync_dir(dir)
+    } else {
+        let (cluster_id, node_id) = (Some(cluster_id.to_owned()), Some(node.id));
+        MetaProperties { version: 0, cluster_id, node_id, directory_id: None }.write(disk, &path)
+    }
+}

@@ -1,0 +1,155 @@
+//! `ottla migrate finalize`: gives up the way back to Kafka, and raises the feature levels.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use ottla_broker::image::ZOOKEEPER_ROLLBACK_ENABLE;
+use ottla_broker::node::format::{METADATA_VERSION, MetadataVersion};
+use ottla_client::{Admin, ConfigChange, ConfigResource, QuorumReplica, UpgradeType};
+use ottla_protocol::types::BrokerId;
+use serde_json::json;
+
+use crate::cli::FeatureOptions;
+use crate::cli::migrate::finalize::FinalizeOptions;
+use crate::commands::cluster::features::{add_remedy, changes, level_name, level_of};
+use crate::commands::cluster::{self, ClusterAdmin, ids, voters};
+use crate::commands::output::print_json;
+use crate::commands::{BRIEF_WAIT, connect};
+
+/// Maximum time for all nodes to fetch the committed metadata.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs `ottla migrate finalize`.
+pub async fn run(options: FinalizeOptions) -> anyhow::Result<ExitCode> {
+    let client = connect(&options.cluster, BRIEF_WAIT).await?;
+    let cluster = ClusterAdmin { admin: client.admin(), is_json: options.output.json };
+    finalize(&cluster, &options).await.map_err(cluster::add_remedy)
+}
+
+async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::Result<ExitCode> {
+    let (admin, mode) = (&cluster.admin, options.confirmation.mode);
+    let features = admin.describe_features().await?;
+    let current = MetadataVersion::from_level(level_of(&features, METADATA_VERSION))
+        .context("the cluster does not run Ottla\n  `ottla migrate check` prints the plan for the move.")?;
+    let release = options.release_version.unwrap_or(current.max(MetadataVersion::DEFAULT));
+    ensure!(
+        release >= current,
+        "metadata.version is at {current}, which is newer than {release}\n  Omit --release-version."
+    );
+    let upgrade = FeatureOptions { release_version: Some(release), feature: Vec::new(), mode };
+    let changes = changes(&features, &upgrade, UpgradeType::Upgrade)?;
+    let defaults = admin.describe_configs(&ConfigResource::BrokerDefault).await?;
+    let can_roll_back = defaults.iter().any(|entry| entry.name == ZOOKEEPER_ROLLBACK_ENABLE);
+    let oldest = release.release();
+
+    if can_roll_back || !changes.is_empty() {
+        for &(name, level) in &changes {
+            let is_supported = features.iter().any(|it| it.name == name && it.supported.contains(&level));
+            ensure!(
+                is_supported,
+                "the cluster does not support {name} {}\n  Move every node to Ottla first, or select an \
+                 older --release-version.",
+                level_name(name, level)
+            );
+        }
+        let behind = nodes_behind(admin).await?;
+        if !behind.is_empty() {
+            bail!(
+                "not every node is running and caught up; missing: {}. Nothing was changed\n  Start these \
+                 nodes with Ottla. If one is gone for good, run `ottla cluster remove NODE`.",
+                ids(&behind)
+            );
+        }
+        let lost = if can_roll_back { "ZooKeeper".to_owned() } else { format!("Kafka before {oldest}") };
+        options
+            .confirmation
+            .confirm(&format!("Finalize the migration? There is then no way back to {lost}."))?;
+    }
+
+    if can_roll_back {
+        if !mode.is_dry_run {
+            give_up_rollback(admin).await?;
+        }
+        let done = mode.select("gave up", "would give up");
+        cluster.print_message(&format!("{done} the rollback to ZooKeeper"))?;
+    }
+    if !changes.is_empty() {
+        let result = match (mode.is_dry_run, can_roll_back) {
+            (false, _) => admin.update_features(&changes, UpgradeType::Upgrade).await,
+            (true, false) => admin.validate_features(&changes, UpgradeType::Upgrade).await,
+            // The controller rejects every change while a rollback is possible.
+            (true, true) => Ok(()),
+        };
+        result.map_err(|error| add_remedy(error, UpgradeType::Upgrade))?;
+    }
+    let mut rows = Vec::new();
+    for &(name, level) in &changes {
+        let before = level_of(&features, name);
+        let (done, from) = (mode.select("upgraded", "would upgrade"), level_name(name, before));
+        cluster.print_message(&format!("{done} {name} from {from} to {}", level_name(name, level)))?;
+        rows.push(json!({ "name": name, "from": before, "to": level }));
+    }
+
+    let state = match can_roll_back || !changes.is_empty() {
+        true => mode.select("the migration is final", "the migration would be final"),
+        false => "nothing to do: the migration is final",
+    };
+    let zookeeper = match can_roll_back {
+        true => "ZooKeeper can be shut down",
+        false => "if the cluster came from ZooKeeper, ZooKeeper can be shut down",
+    };
+    cluster
+        .print_message(&format!("{state}: Kafka before {oldest} can no longer return, and {zookeeper}"))?;
+    if cluster.is_json {
+        print_json(&json!({
+            "gave_up_rollback": can_roll_back,
+            "features": rows,
+            "oldest_kafka_release": oldest,
+        }))?;
+    }
+    mode.finish();
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Deletes the marker, and waits until the metadata log of every node has the deletion.
+async fn give_up_rollback(admin: &Admin) -> anyhow::Result<()> {
+    let delete = ConfigChange::Delete { name: ZOOKEEPER_ROLLBACK_ENABLE.to_owned() };
+    admin.alter_configs(&ConfigResource::BrokerDefault, &[delete]).await?;
+    let behind = nodes_behind(admin).await?;
+    ensure!(
+        behind.is_empty(),
+        "the rollback to ZooKeeper was given up, but these nodes have stopped meanwhile: {}\n  Start them, \
+         and run `ottla migrate finalize` again.",
+        ids(&behind)
+    );
+    Ok(())
+}
+
+/// Returns the nodes that do not have the metadata that is committed now, after up to [`CATCH_UP_TIMEOUT`].
+/// A broker that has not started since the takeover is known only from its replicas.
+async fn nodes_behind(admin: &Admin) -> anyhow::Result<Vec<BrokerId>> {
+    let mut quorum = admin.describe_quorum().await?;
+    let committed = quorum.high_watermark;
+    let mut nodes: BTreeSet<BrokerId> = quorum.voters.iter().map(|voter| voter.id).collect();
+    nodes.extend(admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id));
+    for topic in admin.list_topics().await? {
+        nodes.extend(topic.partitions.iter().flat_map(|partition| partition.replicas.iter().copied()));
+    }
+    let started = Instant::now();
+    loop {
+        let has_committed = |replica: &&QuorumReplica| {
+            replica.log_end_offset >= Some(committed) && voters::is_caught_up(replica)
+        };
+        for replica in quorum.voters.iter().chain(&quorum.observers).filter(has_committed) {
+            nodes.remove(&replica.id);
+        }
+        if nodes.is_empty() || started.elapsed() > CATCH_UP_TIMEOUT {
+            return Ok(nodes.into_iter().collect());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        quorum = admin.describe_quorum().await?;
+    }
+}
