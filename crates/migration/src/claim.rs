@@ -22,6 +22,8 @@ pub const ROOT_PATH: &str = "/ottla";
 pub const CLAIM_PATH: &str = "/ottla/cluster";
 /// Parent of the [`NodeRegistration`]s.
 pub const NODES_PATH: &str = "/ottla/nodes";
+/// The `brokerid` in the persistent `/controller`. A Kafka broker with this id would consider itself elected.
+pub const FENCE_BROKER_ID: i32 = i32::MAX;
 
 /// The way in which a cluster came to run Ottla.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
