@@ -1,0 +1,341 @@
+//! A node's first start with `zookeeper.connect`: it takes over Kafka's cluster, or forms or joins a new one
+//! (docs/decisions/0050). [`ottla_migration::takeover`] decides and writes; this module waits, and sends the
+//! requests to other nodes. Later starts do not run it.
+
+mod leaders;
+mod passwords;
+mod waiter;
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, anyhow, ensure};
+use ottla_broker::config::{BrokerConfig, StaticConfig};
+use ottla_broker::node::format::{self, MetadataVersion, VoterEndpoint};
+use ottla_client::Address;
+use ottla_migration::claim::{Claim, NodeRegistration, Origin};
+use ottla_migration::directories::{Directories, DirectoryPaths, Locks};
+use ottla_migration::ensemble::{Ensemble, EnsembleConfig, EnsembleError};
+use ottla_migration::import::{self, Import};
+use ottla_migration::node_state::{Membership, NODE_STATE_FILE, NodeState};
+use ottla_migration::passwords::PasswordEncoder;
+use ottla_migration::problem::Problem;
+use ottla_migration::takeover::{self, Actor, Admission, Candidate, NewCluster, Observer, Step, VOTER_COUNT};
+use ottla_migration::tree::Tree;
+use ottla_protocol::random::Random;
+use ottla_protocol::types::BrokerId;
+use ottla_storage::io::Disk;
+use tokio::runtime::Runtime;
+
+use self::waiter::Waiter;
+use super::join::{self, LocalNode};
+use crate::options::Configuration;
+use crate::seed::random_seed;
+
+/// The first start of a node with a ZooKeeper configuration.
+pub(crate) struct FirstStart {
+    ensemble: EnsembleConfig,
+    paths: DirectoryPaths,
+    waiter: Waiter,
+}
+
+impl FirstStart {
+    /// Returns `None` if the node starts without ZooKeeper. Otherwise waits until this node's own Kafka has
+    /// released the directories, and with them its ports. Nothing is written.
+    ///
+    /// Errors: the directories are inconsistent, or stay locked.
+    pub(crate) fn prepare(
+        configuration: &Configuration,
+        config: &BrokerConfig,
+        disk: &dyn Disk,
+    ) -> anyhow::Result<Option<Self>> {
+        let Some(ensemble) = configuration.zookeeper.clone() else { return Ok(None) };
+        let paths = DirectoryPaths::new(&config.node.metadata_log_dir, &config.node.log_dirs);
+        if paths.completed_state(disk).map_err(refusal)?.is_some() {
+            return Ok(None);
+        }
+        let mut waiter = Waiter::new(config);
+        while let Some(dir) = paths.find_locked(disk).map_err(refusal)? {
+            waiter.wait_for_kafka(&format!("another broker has locked {}", dir.display()))?;
+        }
+        Ok(Some(Self { ensemble, paths, waiter }))
+    }
+
+    /// Runs the steps until the node can boot, and returns its state.
+    ///
+    /// Errors: the takeover is refused, or ZooKeeper is unreachable at the beginning. A refusal before the
+    /// node's claim or registration has changed no file and no znode.
+    pub(crate) fn run(
+        self,
+        configuration: &Configuration,
+        config: &BrokerConfig,
+        local: &LocalNode<'_>,
+    ) -> anyhow::Result<NodeState> {
+        let Self { ensemble, paths, mut waiter } = self;
+        waiter.report_to(local.wait_reason.clone());
+        let dirs = Directories::read(&**local.disk, &paths).map_err(refusal)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let ensemble = match dirs.all.iter().all(|dir| dir.properties.is_none()) {
+            true => runtime.block_on(Ensemble::connect_and_create_chroot(&ensemble))?,
+            false => runtime.block_on(Ensemble::connect(&ensemble))?,
+        };
+        let static_config = configuration.static_config();
+        let encoder = PasswordEncoder::from_config(&static_config);
+        let id = dirs.node_id().or(local.node_id);
+        let mut observer = Observer::new(import::LocalNode { id, config: &static_config, encoder: &encoder });
+        let mut driver = Driver {
+            runtime: &runtime,
+            ensemble,
+            paths,
+            waiter,
+            local,
+            config,
+            static_config: &static_config,
+            node: candidate(config, local)?,
+            new_cluster: NewCluster {
+                metadata_version: configuration.release_version.unwrap_or(MetadataVersion::DEFAULT),
+                scram_credentials: configuration.scram_credentials()?,
+            },
+            random: Random::new(random_seed()?),
+            locks: None,
+            vacancy: None,
+        };
+        let state = driver.run(&mut observer);
+        if let Some(locks) = driver.locks.take().filter(|_| state.is_err()) {
+            locks.revert(&**local.disk);
+        }
+        local.wait_reason.send_replace(None);
+        state
+    }
+}
+
+/// The place in the quorum that an empty node found when it joined.
+#[derive(Clone, Copy)]
+enum Vacancy {
+    /// The quorum has enough other voters.
+    None,
+    /// The cluster is still forming, so the order of the registrations selects its voters.
+    Contested,
+    /// A voter was removed, or this node replaces one.
+    Open,
+}
+
+struct Driver<'a> {
+    runtime: &'a Runtime,
+    ensemble: Ensemble,
+    paths: DirectoryPaths,
+    waiter: Waiter,
+    local: &'a LocalNode<'a>,
+    config: &'a BrokerConfig,
+    static_config: &'a StaticConfig,
+    node: Candidate,
+    new_cluster: NewCluster,
+    random: Random,
+    /// Taken before the first write, because locking creates files.
+    locks: Option<Locks>,
+    vacancy: Option<Vacancy>,
+}
+
+impl Driver<'_> {
+    fn run(&mut self, observer: &mut Observer<'_>) -> anyhow::Result<NodeState> {
+        loop {
+            let read = self.runtime.block_on(observer.read(&self.ensemble)).map_err(anyhow::Error::from);
+            match read.and_then(|(tree, import)| self.step(tree, import)) {
+                Ok(Some(state)) => return Ok(state),
+                Ok(None) => {}
+                Err(error) if is_outage(&error) => self.waiter.wait(&format!("{error:#}"))?,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Decides and performs one step. Returns the node's state after the last one.
+    fn step(&mut self, tree: &Tree, import: &Import) -> anyhow::Result<Option<NodeState>> {
+        let disk = &**self.local.disk;
+        let dirs = Directories::read(disk, &self.paths).map_err(refusal)?;
+        let step = takeover::next_step(&self.node, &dirs, tree, import).map_err(refusals)?;
+        match &step {
+            Step::WaitForKafka(reason) => return self.waiter.wait_for_kafka(reason).map(|()| None),
+            Step::Wait(reason) => return self.waiter.wait(reason).map(|()| None),
+            Step::Format(admission) | Step::Register(admission) => {
+                if let Some(reason) = self.obstacle(admission) {
+                    return self.waiter.wait(&reason).map(|()| None);
+                }
+            }
+            Step::Claim(_) | Step::CreateMetadataLog(_) | Step::Complete(..) => {}
+        }
+        if let Step::Format(admission) = &step {
+            return self.format(admission, tree, import).map(|()| None);
+        }
+        if self.locks.is_none() {
+            // The directories may have changed before they were locked, so the step is decided again.
+            self.locks = Some(self.paths.lock(disk).map_err(refusal)?);
+            return Ok(None);
+        }
+        let (node, mut random) = (self.node.clone(), Random::new(self.random.next_u64()));
+        let mut actor =
+            Actor { disk, node: &node, dirs: &dirs, tree, import, random: &mut random, now: join::now() };
+        let (writes, event) = match step {
+            Step::Claim(origin) => (actor.claim(origin)?, "claimed the cluster in ZooKeeper"),
+            Step::CreateMetadataLog(claim) => {
+                (actor.create_metadata_log(claim, &self.new_cluster)?, "recorded the metadata log in the claim")
+            }
+            Step::Register(admission) => {
+                if admission.is_replacement {
+                    tracing::warn!(
+                        "another disk has run this node before: fetching the metadata from the other nodes, \
+                         because ZooKeeper is imported only once"
+                    );
+                }
+                (actor.register(admission)?, "registered the node in ZooKeeper")
+            }
+            Step::Complete(claim, membership) => return self.complete(actor, &claim, membership).map(Some),
+            Step::WaitForKafka(_) | Step::Wait(_) | Step::Format(_) => unreachable!("handled above"),
+        };
+        match self.runtime.block_on(takeover::commit(&self.ensemble, &writes)) {
+            Ok(true) => tracing::info!("{event}"),
+            Ok(false) => self.waiter.wait("another node has changed the znodes at the same time")?,
+            Err(error @ EnsembleError::NotAuthorized { .. }) if dirs.state.is_none() => {
+                disk.remove_file(&self.paths.metadata_dir().join(NODE_STATE_FILE))?;
+                return Err(error.into());
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(None)
+    }
+
+    /// Returns the reason for which a node with missing or outdated logs must not start yet.
+    fn obstacle(&self, admission: &Admission) -> Option<String> {
+        let node_id = admission.node_id.filter(|_| admission.needs_other_leaders())?;
+        let options = self.local.security.connection_options(&self.config.node.inter_broker_listener);
+        self.runtime.block_on(leaders::obstacle(admission, node_id, &options))
+    }
+
+    /// Joins the running cluster as `--join` does, with the registered nodes as the seeds.
+    fn format(&mut self, admission: &Admission, tree: &Tree, import: &Import) -> anyhow::Result<()> {
+        // Formatting takes the locks itself.
+        self.locks = None;
+        let seeds = admission.others.iter().map(|other| other.inter_broker.parse::<Address>());
+        let seeds = seeds.collect::<Result<Vec<_>, _>>().context("a znode under /ottla/nodes is malformed")?;
+        let registered = NodeRegistration::read_all(tree).map_err(refusal)?;
+        // A broker that has not started since the takeover is not registered with the controller.
+        let imported = import.summary.brokers.keys().map(|id| BrokerId(*id));
+        let reserved_ids: BTreeSet<_> = imported.chain(registered.iter().map(|(id, _)| *id)).collect();
+        let local = LocalNode { cluster_id: Some(&admission.cluster_id), reserved_ids, ..self.local.clone() };
+        let mut joined = self.static_config.clone();
+        join::join(&seeds, &mut joined, &local)?;
+        ensure!(
+            format::stored_identity(&**local.disk, self.paths.metadata_dir())?.is_some(),
+            "the only node under /ottla/nodes has this node's address, but its directories are empty: restore \
+             its disk, or use another chroot in zookeeper.connect"
+        );
+        self.vacancy = Some(match joined.get(join::AUTO_JOIN) {
+            Some("true") if registered.len() < VOTER_COUNT => Vacancy::Contested,
+            Some("true") => Vacancy::Open,
+            _ => Vacancy::None,
+        });
+        Ok(())
+    }
+
+    fn complete(
+        &mut self,
+        mut actor: Actor<'_>,
+        claim: &Claim,
+        mut membership: Membership,
+    ) -> anyhow::Result<NodeState> {
+        let (import, recorded) = (actor.import, actor.dirs.state.clone().context("the state file is gone")?);
+        let directories = actor.convert(claim)?;
+        if claim.brokers_without_passwords.contains(&recorded.node_id) && !import.own_passwords.is_empty() {
+            let request = passwords::Request { state: &recorded, directories, passwords: &import.own_passwords };
+            let controllers = &membership.bootstrap_servers;
+            while let Some(reason) = self.runtime.block_on(request.send(controllers, self.config, self.local))? {
+                self.waiter.wait(&reason)?;
+            }
+            tracing::info!(key_count = import.own_passwords.len(), "imported this broker's passwords");
+        }
+        match self.vacancy {
+            Some(Vacancy::None) => membership.auto_join = false,
+            Some(Vacancy::Open) => membership.auto_join = true,
+            Some(Vacancy::Contested) | None => {}
+        }
+        let is_voter = membership.auto_join;
+        let state = actor.complete(membership)?;
+        if claim.origin == Origin::Takeover && state.directory_id == claim.directory_id {
+            log_import(import, claim);
+        }
+        tracing::info!(
+            node_id = state.node_id,
+            cluster_id = state.cluster_id,
+            is_voter,
+            "completed the first start through ZooKeeper; later starts do not need it"
+        );
+        Ok(state)
+    }
+}
+
+fn candidate(config: &BrokerConfig, local: &LocalNode<'_>) -> anyhow::Result<Candidate> {
+    let controller = local.controller_listeners.first().context("this node has no controller listener")?;
+    let inter_broker = local.listeners.iter().find(|it| it.name == config.node.inter_broker_listener);
+    let inter_broker = inter_broker.context("the inter-broker listener is not advertised")?;
+    let bound = config.node.listeners.iter().find(|it| it.name == controller.name);
+    let (listener, host, port) = (controller.name.clone(), controller.host.clone(), controller.port);
+    Ok(Candidate {
+        id: local.node_id,
+        cluster_id: local.cluster_id.map(str::to_owned),
+        controller: VoterEndpoint { listener, host, port },
+        controller_port: bound.map(|it| it.port).filter(|port| *port != 0).unwrap_or(port),
+        inter_broker: Address::new(inter_broker.host.clone(), inter_broker.port).to_string(),
+    })
+}
+
+fn log_import(import: &Import, claim: &Claim) {
+    /// Maximum number of partitions that are named for each broker.
+    const NAMED_MAX: usize = 10;
+    for Problem { subject, reason, .. } in &import.problems {
+        tracing::warn!(subject, reason, "the import differs from ZooKeeper");
+    }
+    let summary = &import.summary;
+    tracing::info!(
+        topic_count = summary.topic_count,
+        partition_count = summary.partition_count,
+        scram_user_count = summary.scram_user_count,
+        acl_count = summary.acl_count,
+        quota_count = summary.quota_count,
+        delegation_token_count = summary.delegation_token_count,
+        "imported the metadata from ZooKeeper"
+    );
+    for id in summary.brokers.keys().filter(|id| **id != claim.node_id) {
+        let waiting = import.image.topics.iter().flat_map(|topic| {
+            let only = topic.partitions.iter().filter(move |(_, it)| it.isr == [BrokerId(*id)]);
+            only.map(move |(index, _)| format!("{}-{index}", topic.name))
+        });
+        let waiting: Vec<String> = waiting.collect();
+        if !waiting.is_empty() {
+            tracing::info!(
+                broker_id = id,
+                partition_count = waiting.len(),
+                partitions = waiting[..waiting.len().min(NAMED_MAX)].join(","),
+                "partitions have no leader until their only in-sync replica starts"
+            );
+        }
+    }
+}
+
+/// Returns `true` if ZooKeeper has become unreachable.
+fn is_outage(error: &anyhow::Error) -> bool {
+    let error = error.downcast_ref::<EnsembleError>();
+    error.is_some_and(|error| error.is_connection_loss() || matches!(error, EnsembleError::Unreachable(_)))
+}
+
+fn refusal(problem: Problem) -> anyhow::Error {
+    anyhow!(problem)
+}
+
+fn refusals(problems: Vec<Problem>) -> anyhow::Error {
+    match &problems[..] {
+        [problem] => anyhow!("{problem}"),
+        _ => {
+            let lines: String = problems.iter().map(|problem| format!("\n  {problem}")).collect();
+            anyhow!("the cluster cannot be taken over:{lines}")
+        }
+    }
+}
