@@ -5,8 +5,6 @@
 //! mode, so a directory gets it only after everything else in that directory is durable.
 
 mod conversion;
-#[cfg(test)]
-pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

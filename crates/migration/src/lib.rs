@@ -1,6 +1,7 @@
 //! The takeover of a ZooKeeper-based Kafka cluster in place, and its rollback (docs/decisions/0050).
 
 pub mod claim;
+pub mod directories;
 pub mod ensemble;
 pub mod export;
 pub mod import;
@@ -9,5 +10,6 @@ pub mod passwords;
 pub mod problem;
 pub mod rollback;
 pub mod settings;
+pub mod takeover;
 pub mod tree;
 pub mod znodes;
