@@ -35,6 +35,8 @@ pub const VOTER_COUNT: usize = 3;
 pub struct Candidate {
     /// `broker.id`, if the operator has set it.
     pub id: Option<BrokerId>,
+    /// The id with which the node forms a new cluster if `id` is `None`.
+    pub default_id: BrokerId,
     /// The id that the cluster must have, if the operator has set one.
     pub cluster_id: Option<String>,
     /// The advertised controller listener.

@@ -24,9 +24,6 @@ use crate::node_state::{Membership, NodeState};
 use crate::tree::Tree;
 use crate::znodes::{self, ClusterIdZnode, Content, ControllerEpochZnode, ControllerZnode, paths};
 
-/// Id of the node that forms a new cluster, unless `broker.id` is set.
-const FIRST_NODE_ID: BrokerId = BrokerId(1);
-
 /// The initial metadata of a cluster that empty nodes form.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
@@ -68,7 +65,7 @@ impl Actor<'_> {
             Origin::Takeover => self.import.cluster_id.clone(),
             Origin::New => self.node.cluster_id.clone().unwrap_or_else(|| self.random.uuid().to_string()),
         };
-        let node_id = self.dirs.node_id().or(self.node.id).unwrap_or(FIRST_NODE_ID);
+        let node_id = self.dirs.node_id().or(self.node.id).unwrap_or(self.node.default_id);
         let state = self.write_state(node_id, cluster_id, origin, directory_id)?;
         let claim = Claim {
             node_id: node_id.0,

@@ -83,6 +83,7 @@ impl Node {
             disk: SimulatedDisk::new(host),
             candidate: Candidate {
                 id: id.map(BrokerId),
+                default_id: BrokerId(1),
                 cluster_id: None,
                 controller,
                 controller_port: 10092,

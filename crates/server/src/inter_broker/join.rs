@@ -14,6 +14,7 @@ mod seeds;
 mod takeover;
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -53,12 +54,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Target number of voters. New nodes join as voters until it is reached, so that a majority survives one
 /// failure.
 const TARGET_VOTER_COUNT: usize = 3;
-const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
+pub(super) const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
-/// The node that is started with `--join`.
+/// The node that is started with `--join`, or with `zookeeper.connect`.
+#[derive(Clone)]
 pub(crate) struct LocalNode<'a> {
     /// `node.id`, if the operator has set it.
     pub(crate) node_id: Option<BrokerId>,
+    /// The ids that a node without `node_id` must not take, although no registered broker has them.
+    pub(crate) reserved_ids: BTreeSet<BrokerId>,
     /// The id that the cluster must have, if the operator has set one.
     pub(crate) cluster_id: Option<&'a str>,
     /// The bound client listeners.
@@ -293,7 +297,7 @@ impl Joiner<'_> {
         let predecessor = predecessors.map(|broker| BrokerId(broker.broker_id)).max();
         let node_id = match (self.local.node_id, predecessor) {
             (Some(id), _) => id,
-            (None, None) => next_id(running),
+            (None, None) => self.next_id(running),
             (None, Some(id)) => match takeover::check(running, &self.to_brokers, id).await {
                 Ok(Takeover::Safe) => id,
                 Ok(Takeover::Wait(reason)) => {
@@ -309,7 +313,7 @@ impl Joiner<'_> {
                         "the previous node at this address has the only current replica of some partitions: joining with \
                          a new node id, so that they stay offline and do not restart empty"
                     );
-                    next_id(running)
+                    self.next_id(running)
                 }
                 Err(error) => return Ok(Err(format!("{error:#}"))),
             },
@@ -340,6 +344,13 @@ impl Joiner<'_> {
             }
             Err(error) => Ok(Err(format!("{error:#}"))),
         }
+    }
+
+    /// Returns the first unused id, counting from the default of `node.id`.
+    fn next_id(&self, running: &RunningCluster) -> BrokerId {
+        let is_free = |id: &BrokerId| !running.used_ids.contains(id) && !self.local.reserved_ids.contains(id);
+        let mut ids = (self.config.node.id.0..=i32::MAX).chain(0..).map(BrokerId);
+        ids.find(is_free).expect("an unused node id exists")
     }
 
     fn configure(&self, config: &mut StaticConfig, running: &RunningCluster, node_id: BrokerId) {
@@ -401,11 +412,6 @@ impl Joiner<'_> {
             None => {}
         }
     }
-}
-
-fn next_id(running: &RunningCluster) -> BrokerId {
-    let free = (1..).map(BrokerId).find(|id| !running.used_ids.contains(id));
-    free.expect("an unused node id exists")
 }
 
 /// Returns `true` if the metadata directory has a snapshot or a segment with data.
@@ -477,7 +483,7 @@ fn unformat(disk: &dyn Disk, formatted: &Formatted) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn now() -> Timestamp {
+pub(super) fn now() -> Timestamp {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }

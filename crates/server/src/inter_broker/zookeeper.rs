@@ -48,7 +48,7 @@ impl FirstStart {
         config: &BrokerConfig,
         disk: &dyn Disk,
     ) -> anyhow::Result<Option<Self>> {
-        let Some(ensemble) = configuration.zookeeper.clone() else { return Ok(None) };
+        let Some(ensemble) = configuration.zookeeper().cloned() else { return Ok(None) };
         let paths = DirectoryPaths::new(&config.node.metadata_log_dir, &config.node.log_dirs);
         if paths.completed_state(disk).map_err(refusal)?.is_some() {
             return Ok(None);
@@ -280,6 +280,7 @@ fn candidate(config: &BrokerConfig, local: &LocalNode<'_>) -> anyhow::Result<Can
     let (listener, host, port) = (controller.name.clone(), controller.host.clone(), controller.port);
     Ok(Candidate {
         id: local.node_id,
+        default_id: config.node.id,
         cluster_id: local.cluster_id.map(str::to_owned),
         controller: VoterEndpoint { listener, host, port },
         controller_port: bound.map(|it| it.port).filter(|port| *port != 0).unwrap_or(port),
