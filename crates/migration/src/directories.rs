@@ -172,6 +172,10 @@ impl Locks {
     fn add(&mut self, disk: &dyn Disk, dir: &Path) -> Result<(), Problem> {
         let (path, failed) = (dir.join(LOCK), |error| unreadable(dir, &error));
         ottla_broker::node::format::create_durably(disk, dir).map_err(failed)?;
+        if !disk.exists(&dir.join(META_PROPERTIES)).map_err(failed)? {
+            // A process that was killed may have created the directory without syncing its parents.
+            disk.sync_all(dir).map_err(failed)?;
+        }
         let is_new = !disk.exists(&path).map_err(failed)?;
         let lock = disk.lock(&path).map_err(failed)?;
         let in_use = || Problem::blocker(dir.display(), "another broker is using the directory: stop it first");

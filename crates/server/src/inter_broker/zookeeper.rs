@@ -16,7 +16,7 @@ use ottla_migration::claim::{Claim, NodeRegistration, Origin};
 use ottla_migration::directories::{Directories, DirectoryPaths, Locks};
 use ottla_migration::ensemble::{Ensemble, EnsembleConfig, EnsembleError};
 use ottla_migration::import::{self, Import};
-use ottla_migration::node_state::{Membership, NODE_STATE_FILE, NodeState};
+use ottla_migration::node_state::{Membership, NODE_STATE_FILE};
 use ottla_migration::passwords::PasswordEncoder;
 use ottla_migration::problem::Problem;
 use ottla_migration::takeover::{self, Actor, Admission, Candidate, NewCluster, Observer, Step, VOTER_COUNT};
@@ -28,7 +28,7 @@ use tokio::runtime::Runtime;
 
 use self::waiter::Waiter;
 use super::join::{self, LocalNode};
-use crate::options::Configuration;
+use crate::options::{Configuration, directory_paths};
 use crate::seed::random_seed;
 
 /// The first start of a node with a ZooKeeper configuration.
@@ -49,7 +49,7 @@ impl FirstStart {
         disk: &dyn Disk,
     ) -> anyhow::Result<Option<Self>> {
         let Some(ensemble) = configuration.zookeeper().cloned() else { return Ok(None) };
-        let paths = DirectoryPaths::new(&config.node.metadata_log_dir, &config.node.log_dirs);
+        let paths = directory_paths(config);
         if paths.completed_state(disk).map_err(refusal)?.is_some() {
             return Ok(None);
         }
@@ -60,7 +60,7 @@ impl FirstStart {
         Ok(Some(Self { ensemble, paths, waiter }))
     }
 
-    /// Runs the steps until the node can boot, and returns its state.
+    /// Runs the steps until the node can boot.
     ///
     /// Errors: the takeover is refused, or ZooKeeper is unreachable at the beginning. A refusal before the
     /// node's claim or registration has changed no file and no znode.
@@ -69,7 +69,7 @@ impl FirstStart {
         configuration: &Configuration,
         config: &BrokerConfig,
         local: &LocalNode<'_>,
-    ) -> anyhow::Result<NodeState> {
+    ) -> anyhow::Result<()> {
         let Self { ensemble, paths, mut waiter } = self;
         waiter.report_to(local.wait_reason.clone());
         let dirs = Directories::read(&**local.disk, &paths).map_err(refusal)?;
@@ -99,12 +99,11 @@ impl FirstStart {
             locks: None,
             vacancy: None,
         };
-        let state = driver.run(&mut observer);
-        if let Some(locks) = driver.locks.take().filter(|_| state.is_err()) {
+        let result = driver.run(&mut observer);
+        if let Some(locks) = driver.locks.take().filter(|_| result.is_err()) {
             locks.revert(&**local.disk);
         }
-        local.wait_reason.send_replace(None);
-        state
+        result
     }
 }
 
@@ -136,40 +135,40 @@ struct Driver<'a> {
 }
 
 impl Driver<'_> {
-    fn run(&mut self, observer: &mut Observer<'_>) -> anyhow::Result<NodeState> {
+    fn run(&mut self, observer: &mut Observer<'_>) -> anyhow::Result<()> {
         loop {
             let read = self.runtime.block_on(observer.read(&self.ensemble)).map_err(anyhow::Error::from);
             match read.and_then(|(tree, import)| self.step(tree, import)) {
-                Ok(Some(state)) => return Ok(state),
-                Ok(None) => {}
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
                 Err(error) if is_outage(&error) => self.waiter.wait(&format!("{error:#}"))?,
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Decides and performs one step. Returns the node's state after the last one.
-    fn step(&mut self, tree: &Tree, import: &Import) -> anyhow::Result<Option<NodeState>> {
+    /// Decides and performs one step. Returns `true` after the last one.
+    fn step(&mut self, tree: &Tree, import: &Import) -> anyhow::Result<bool> {
         let disk = &**self.local.disk;
         let dirs = Directories::read(disk, &self.paths).map_err(refusal)?;
         let step = takeover::next_step(&self.node, &dirs, tree, import).map_err(refusals)?;
         match &step {
-            Step::WaitForKafka(reason) => return self.waiter.wait_for_kafka(reason).map(|()| None),
-            Step::Wait(reason) => return self.waiter.wait(reason).map(|()| None),
+            Step::WaitForKafka(reason) => return self.waiter.wait_for_kafka(reason).map(|()| false),
+            Step::Wait(reason) => return self.waiter.wait(reason).map(|()| false),
             Step::Format(admission) | Step::Register(admission) => {
                 if let Some(reason) = self.obstacle(admission) {
-                    return self.waiter.wait(&reason).map(|()| None);
+                    return self.waiter.wait(&reason).map(|()| false);
                 }
             }
             Step::Claim(_) | Step::CreateMetadataLog(_) | Step::Complete(..) => {}
         }
         if let Step::Format(admission) = &step {
-            return self.format(admission, tree, import).map(|()| None);
+            return self.format(admission, tree, import).map(|()| false);
         }
         if self.locks.is_none() {
             // The directories may have changed before they were locked, so the step is decided again.
             self.locks = Some(self.paths.lock(disk).map_err(refusal)?);
-            return Ok(None);
+            return Ok(false);
         }
         let (node, mut random) = (self.node.clone(), Random::new(self.random.next_u64()));
         let mut actor =
@@ -188,7 +187,7 @@ impl Driver<'_> {
                 }
                 (actor.register(admission)?, "registered the node in ZooKeeper")
             }
-            Step::Complete(claim, membership) => return self.complete(actor, &claim, membership).map(Some),
+            Step::Complete(claim, membership) => return self.complete(actor, &claim, membership).map(|()| true),
             Step::WaitForKafka(_) | Step::Wait(_) | Step::Format(_) => unreachable!("handled above"),
         };
         match self.runtime.block_on(takeover::commit(&self.ensemble, &writes)) {
@@ -200,7 +199,7 @@ impl Driver<'_> {
             }
             Err(error) => return Err(error.into()),
         }
-        Ok(None)
+        Ok(false)
     }
 
     /// Returns the reason for which a node with missing or outdated logs must not start yet.
@@ -241,7 +240,7 @@ impl Driver<'_> {
         mut actor: Actor<'_>,
         claim: &Claim,
         mut membership: Membership,
-    ) -> anyhow::Result<NodeState> {
+    ) -> anyhow::Result<()> {
         let (import, recorded) = (actor.import, actor.dirs.state.clone().context("the state file is gone")?);
         let directories = actor.convert(claim)?;
         if claim.brokers_without_passwords.contains(&recorded.node_id) && !import.own_passwords.is_empty() {
@@ -268,7 +267,7 @@ impl Driver<'_> {
             is_voter,
             "completed the first start through ZooKeeper; later starts do not need it"
         );
-        Ok(state)
+        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 //! The supervisor runs on the thread that started the node. It accepts connections, sends the control plane's
 //! requests to other nodes, runs the watchdog, and drives the shutdown.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use crate::ephemeral::{TemporaryDirectory, UnsyncedDisk};
 use crate::http::{HttpEndpoint, HttpListener};
 use crate::inter_broker::join;
 use crate::inter_broker::peers::{Peers, ResponseHandler};
+use crate::inter_broker::zookeeper::FirstStart;
 use crate::logging;
 use crate::network::acceptor::Acceptors;
 use crate::network::broker_listeners::BrokerListeners;
@@ -69,8 +71,8 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    /// Validates the configuration, binds the listeners, joins the cluster if there are seeds, boots the node
-    /// and starts its threads.
+    /// Validates the configuration, binds the listeners, finds the cluster through seeds or ZooKeeper, boots
+    /// the node and starts its threads.
     pub(crate) fn start(options: &Options, default_http: DefaultHttp) -> anyhow::Result<Self> {
         let clock = Clock::start();
         let disk: Arc<dyn Disk> =
@@ -78,14 +80,14 @@ impl Supervisor {
         let mut configuration = Configuration::load(options)?;
         let directory = options.ephemeral.then(|| configuration.create_temporary_directory()).transpose()?;
         configuration.log_warnings();
-        let Configuration { seeds, secure_mode, release_version, .. } = &configuration;
         let mut static_config = configuration.static_config();
         let layers = ConfigLayers::of_static(Arc::new(static_config.clone()));
         check_startup(&layers)?;
         let mut config = BrokerConfig::resolve(&layers)?;
         configuration.check_directories(&config)?;
         crate::doctor::check_metadata_log(&configuration, &config)?;
-        if let Some(mode) = secure_mode {
+        let first_start = FirstStart::prepare(&configuration, &config, &*disk)?;
+        if let Some(mode) = &configuration.secure_mode {
             mode.prepare_files(&config)?;
         }
         let security = NodeSecurity::new(&config, &layers, &configuration.jvm_properties)?;
@@ -98,21 +100,27 @@ impl Supervisor {
         let http = http_listener.as_ref().map(|listener| listener.endpoint.clone());
         let wait_reason = http_listener.as_ref().map(|it| it.wait_reason.clone()).unwrap_or_default();
         let monitor_thread = MonitorThread::start(http_listener)?;
-        if let Some(seeds) = seeds {
-            let local = join::LocalNode {
-                node_id: configuration.is_node_id_set().then_some(config.node.id),
-                cluster_id: configuration.cluster_id(),
-                bound: &listeners.clients,
-                security: &security,
-                listeners: listeners.advertised(&config),
-                controller_listeners: &listeners.advertised_controllers,
-                disk: &disk,
-                wait_reason,
-            };
+        let local = join::LocalNode {
+            node_id: configuration.is_node_id_set().then_some(config.node.id),
+            reserved_ids: BTreeSet::new(),
+            cluster_id: configuration.cluster_id(),
+            bound: &listeners.clients,
+            security: &security,
+            listeners: listeners.advertised(&config),
+            controller_listeners: &listeners.advertised_controllers,
+            disk: &disk,
+            wait_reason: wait_reason.clone(),
+        };
+        if let Some(seeds) = &configuration.seeds {
             join::join(seeds, &mut static_config, &local)?;
-            local.wait_reason.send_replace(None);
-            config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
+        } else if let Some(first_start) = first_start {
+            first_start.run(&configuration, &config, &local)?;
+            configuration.adopt_node_state();
+            static_config = configuration.static_config();
         }
+        wait_reason.send_replace(None);
+        config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
+        let Configuration { secure_mode, release_version, .. } = &configuration;
         let static_config = Arc::new(static_config);
         let limits = ProcessLimits::read();
         let shard_count = if config.node.roles.broker { threads::shard_count(&config, limits) } else { 0 };
