@@ -86,7 +86,7 @@ fn infer_identity(
     let mut formatted = with_metadata.into_iter().chain(&diagnosis.directories);
     if let Some((dir, id)) = formatted.find_map(|dir| Some((&dir.path, dir.node_id?)))
         && id != config.node.id
-        && !configuration.is_node_id_set()
+        && !configuration.is_node_id_known()
     {
         static_config.set("node.id", id.to_string());
         diagnosis.findings.push(
@@ -123,6 +123,13 @@ fn check_startup(
         return Ok(());
     }
     configuration.check_directories(&config)?;
+    if configuration.check_first_start(&config)? {
+        // The metadata with which the node would start is in ZooKeeper or on other nodes.
+        let note = Finding::note(metadata_dir, "the node has not started through ZooKeeper yet");
+        let at_start = "the broker takes over or joins the cluster; `ottla migrate check` tests a takeover";
+        diagnosis.findings.push(note.with_start(at_start));
+        return Ok(());
+    }
     if let Some(mode) = &configuration.secure_mode {
         let load = || NodeSecurity::new(&config, &layers, &configuration.jvm_properties).map(drop);
         if let Err(error) = mode.keeps_certificate().and_then(|keeps| if keeps { load() } else { Ok(()) }) {

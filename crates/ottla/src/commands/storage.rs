@@ -11,6 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
 use ottla_broker::config::BrokerConfig;
+use ottla_broker::node::BootError;
 use ottla_broker::node::format::{self, InitialQuorum, MetadataVersion, StorageInfo};
 use ottla_broker::security::scram::{ScramArgumentError, credential_of_argument};
 use ottla_client::Timestamp;
@@ -48,6 +49,10 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
         ..Options::default()
     })?;
     let config = configuration.resolve()?;
+    reject_directory_of_kafka(&config)?;
+    if configuration.zookeeper().is_some() {
+        bail!("a node with zookeeper.connect formats its empty directories when it starts: run `ottla serve`");
+    }
     let cluster_id = configuration.cluster_id().context(
         "the cluster id is missing: add --cluster-id ID, or set CLUSTER_ID. `ottla storage random-uuid` \
          prints one for a new cluster",
@@ -87,6 +92,14 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
     let formatted = format::format(&disk, &options, now, u64::from_ne_bytes(random_bytes()?))?;
     write!(std::io::stdout(), "{formatted}")?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Errors: a directory is in ZooKeeper mode, which only the takeover may change.
+fn reject_directory_of_kafka(config: &BrokerConfig) -> anyhow::Result<()> {
+    match Configuration::directory_of_kafka(config) {
+        Some(path) => Err(BootError::BeforeKraft(path).into()),
+        None => Ok(()),
+    }
 }
 
 /// The options that select the initial voters of a dynamic quorum.
@@ -139,10 +152,15 @@ impl QuorumOptions {
 }
 
 fn info(options: StorageInfoOptions) -> anyhow::Result<ExitCode> {
-    let config = load(Options { config: options.config, data_dir: options.data_dir, ..Options::default() })?
-        .resolve()?;
+    let configuration =
+        load(Options { config: options.config, data_dir: options.data_dir, ..Options::default() })?;
+    let config = configuration.resolve()?;
     let dirs = config.node.log_dirs.iter().chain([&config.node.metadata_log_dir]).map(PathBuf::from);
-    let info = format::info(&PosixDisk, &dirs.collect::<Vec<_>>());
+    let mut info = format::info(&PosixDisk, &dirs.collect::<Vec<_>>());
+    if configuration.zookeeper().is_some() {
+        // Version 0 is what such a configuration expects before the takeover.
+        info.problems.retain(|problem| !problem.ends_with("formatted for legacy mode."));
+    }
     if options.output.json {
         print_json(&info_json(&info))?;
     } else {

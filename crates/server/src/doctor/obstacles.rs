@@ -42,7 +42,7 @@ pub(crate) fn check_next_start(configuration: &Configuration, config: &BrokerCon
     // The events of a dry run would read like changes to the directories.
     with_default(NoSubscriber::default(), || check_startup(configuration, static_config, &mut diagnosis))?;
     // The dry run has no seeds, from which a node can fetch a lost metadata log.
-    let is_fetched = |path: &Path| configuration.seeds.is_some() && path.ends_with(CLUSTER_METADATA_DIR);
+    let is_fetched = |path: &Path| configuration.discovers_cluster() && path.ends_with(CLUSTER_METADATA_DIR);
     match diagnosis.findings.iter().find(|found| found.prevents_start() && !is_fetched(&found.path)) {
         Some(found) => {
             let remedy = found.remedy.as_deref().unwrap_or("run `ottla doctor`");

@@ -7,12 +7,10 @@ use anyhow::{bail, ensure};
 use ottla_broker::config::{BrokerConfig, ConfigDef, ConfigLayers, broker_defs, check_startup};
 use ottla_broker::node::{BootError, format};
 use ottla_migration::ensemble::{EnsembleConfig, EnsembleError};
-use ottla_migration::node_state::NodeState;
 use ottla_migration::settings::{OldKey, old_key};
 use ottla_security::kerberos::EnvironmentError;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
-use ottla_storage::meta_properties::MetaProperties;
 
 use super::formatting::{directories, has_logs, is_local, is_writable};
 use super::settings::Source;
@@ -97,11 +95,13 @@ impl Configuration {
             });
         }
         check_addresses(&config)?;
-        if let Some(ensemble) = &self.zookeeper {
-            let state = NodeState::read(&PosixDisk, config.node.metadata_log_dir.as_ref())?;
-            if state.is_none_or(|state| state.membership.is_none()) {
-                return check_first_start(ensemble, &config);
-            }
+        if let Some(ensemble) = &self.zookeeper
+            && self.check_first_start(&config)?
+        {
+            let metadata_dir = &config.node.metadata_log_dir;
+            ensure!(is_writable(metadata_dir.as_ref()), "{metadata_dir} is not a writable directory");
+            self.check_directories(&config)?;
+            return check_credentials(ensemble);
         }
         self.check_identities(&config)?;
         self.check_directories(&config)?;
@@ -140,17 +140,8 @@ impl Configuration {
     }
 }
 
-/// Checks what the first start of a ZooKeeper configuration needs, without connecting to the ensemble.
-fn check_first_start(ensemble: &EnsembleConfig, config: &BrokerConfig) -> anyhow::Result<()> {
-    let metadata_dir = &config.node.metadata_log_dir;
-    ensure!(is_writable(metadata_dir.as_ref()), "{metadata_dir} is not a writable directory");
-    for dir in directories(config).filter(|dir| is_writable(dir)) {
-        let Some(stored) = MetaProperties::read(&PosixDisk, &dir.join(META_PROPERTIES))? else { continue };
-        if let Some(found) = stored.node_id.filter(|id| *id != config.node.id) {
-            let (path, expected) = (dir.display(), config.node.id);
-            bail!("{path} belongs to broker {found}, and this is broker {expected}: set broker.id={found}");
-        }
-    }
+/// Checks the login to ZooKeeper, without connecting to the ensemble.
+fn check_credentials(ensemble: &EnsembleConfig) -> anyhow::Result<()> {
     match ensemble.check_credentials() {
         Err(EnsembleError::KerberosEnvironment(EnvironmentError::Missing(missing))) => {
             Err(missing.restart_process().into())

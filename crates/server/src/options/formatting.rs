@@ -123,7 +123,7 @@ impl Configuration {
             stored_id = Some(stored.cluster_id);
         }
         let unformatted = directories(config).find(|dir| is_unformatted(dir));
-        let Some(dir) = unformatted.filter(|_| self.seeds.is_none()) else { return Ok(()) };
+        let Some(dir) = unformatted.filter(|_| !self.discovers_cluster()) else { return Ok(()) };
         let quorum = if is_new(config) { self.initial_quorum(config) } else { Ok(InitialQuorum::Unknown) };
         let is_alone = match &quorum {
             Ok(InitialQuorum::Standalone(_)) => true,
@@ -153,6 +153,10 @@ impl Configuration {
         now: Timestamp,
     ) -> anyhow::Result<AutoFormat> {
         let cluster_id = self.format_id().map(str::to_owned);
+        if self.zookeeper().is_some() {
+            // The first start has formatted the directories. As in ZooKeeper mode, one can be added later.
+            return Ok(AutoFormat::Always { cluster_id, scram_credentials: Vec::new() });
+        }
         if self.is_kafka_configuration && cluster_id.is_none() {
             return Ok(AutoFormat::Never);
         }
@@ -185,7 +189,7 @@ impl Configuration {
 
     /// Returns `true` if the configuration names no other node from which the metadata log can be fetched.
     pub(crate) fn is_sole_controller(&self, config: &BrokerConfig) -> bool {
-        self.seeds.is_none()
+        !self.discovers_cluster()
             && config.node.roles.controller
             && match self.initial_quorum(config) {
                 Ok(InitialQuorum::Standalone(_)) => true,
@@ -195,6 +199,11 @@ impl Configuration {
                 }
                 _ => false,
             }
+    }
+
+    /// Returns `true` if the node finds the other controllers through seeds or ZooKeeper.
+    pub(crate) fn discovers_cluster(&self) -> bool {
+        self.seeds.is_some() || self.zookeeper().is_some()
     }
 
     fn format_id(&self) -> Option<&str> {

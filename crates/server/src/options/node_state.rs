@@ -1,8 +1,12 @@
 //! The settings that a ZooKeeper configuration gets from the node state file (docs/decisions/0050).
 
+use std::path::PathBuf;
+
+use anyhow::{Error, bail};
 use ottla_broker::config::BrokerConfig;
+use ottla_broker::node::BootError;
 use ottla_migration::claim::Origin;
-use ottla_migration::directories::{DirectoryPaths, MetadataLogContent};
+use ottla_migration::directories::{Directories, DirectoryPaths, MetadataLogContent};
 use ottla_migration::node_state::NodeState;
 use ottla_protocol::types::BrokerId;
 use ottla_storage::io::posix::PosixDisk;
@@ -52,11 +56,27 @@ impl Configuration {
         }
     }
 
-    /// Returns `true` if this is a ZooKeeper configuration, and the next start takes Kafka's directories over
-    /// or continues to do so.
+    /// Returns the first of a node's directories that Kafka uses in ZooKeeper mode, if there is one.
     #[must_use]
-    pub fn is_before_takeover(&self, config: &BrokerConfig) -> bool {
-        self.zookeeper().is_some() && directory_paths(config).first_of_kafka(&PosixDisk).is_some()
+    pub fn directory_of_kafka(config: &BrokerConfig) -> Option<PathBuf> {
+        directory_paths(config).first_of_kafka(&PosixDisk).map(|(path, _)| path.to_owned())
+    }
+
+    /// Returns `true` if the next start needs ZooKeeper, after the checks of the directories that it runs
+    /// before it connects.
+    ///
+    /// Errors: that start would be refused.
+    pub(crate) fn check_first_start(&self, config: &BrokerConfig) -> anyhow::Result<bool> {
+        let paths = directory_paths(config);
+        if self.zookeeper().is_none() || paths.completed_state(&PosixDisk).map_err(Error::msg)?.is_some() {
+            return Ok(false);
+        }
+        let stored = Directories::read(&PosixDisk, &paths).map_err(Error::msg)?.node_id();
+        if let Some(found) = stored.filter(|found| *found != config.node.id) {
+            let (path, expected) = (paths.metadata_dir().to_owned(), config.node.id);
+            bail!(BootError::OtherNode { path, expected, found });
+        }
+        Ok(true)
     }
 }
 

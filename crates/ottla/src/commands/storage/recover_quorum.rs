@@ -25,6 +25,7 @@ pub(super) fn run(options: RecoverQuorumOptions) -> anyhow::Result<ExitCode> {
     let RecoverQuorumOptions { config, data_dir, confirmation } = options;
     let configuration = super::load(Options { config, data_dir, ..Options::default() })?;
     let (static_config, config) = (Arc::new(configuration.static_config()), configuration.resolve()?);
+    super::reject_directory_of_kafka(&config)?;
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let now = Now { wall: Timestamp(i64::try_from(wall).unwrap_or(i64::MAX)), ..Now::default() };
     let disk: Arc<dyn Disk> = Arc::new(PosixDisk);
