@@ -1,0 +1,121 @@
+"""Secured brokers form a quorum with the credentials and the rights that they had with Kafka."""
+
+import glob
+import subprocess
+
+import pytest
+
+from ottla_compat.lib import pki, zookeeper
+from ottla_compat.zookeeper import replicated, sample
+from ottla_compat.zookeeper.replicated import NODE_IDS, until, voters
+
+pytestmark = pytest.mark.ottla_only
+
+PLAIN, SCRAM = (
+    f"org.apache.kafka.common.security.{name}LoginModule required" for name in ("plain.Plain", "scram.Scram")
+)
+LOGIN = f'username="{sample.USER}" password="{sample.PASSWORD}"'
+CLUSTER_ACTION = {
+    "principal": f"User:{sample.USER}",
+    "permissionType": "Allow",
+    "operation": "ClusterAction",
+    "host": "*",
+}
+
+
+def sasl(mechanism, jaas):
+    return {
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INTERNAL:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms": mechanism,
+        "sasl.mechanism.inter.broker.protocol": mechanism,
+        f"listener.name.internal.{mechanism.lower()}.sasl.jaas.config": jaas,
+    }
+
+
+def mutual_tls():
+    return {
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INTERNAL:SSL",
+        "listener.name.internal.ssl.client.auth": "required",
+        "ssl.principal.mapping.rules": f"RULE:^.*CN=.*$/{sample.USER}/",
+        "ssl.keystore.location": pki.path("node.p12"),
+        "ssl.keystore.password": pki.STORE_PASSWORD,
+        "ssl.keystore.type": "PKCS12",
+        "ssl.truststore.location": pki.path("trusted.jks"),
+        "ssl.truststore.password": pki.STORE_PASSWORD,
+    }
+
+
+# The brokers authenticate as `sample.USER`, whose SCRAM credential is imported.
+LOGINS = {
+    "plain": lambda: sasl("PLAIN", f'{PLAIN} {LOGIN} user_{sample.USER}="{sample.PASSWORD}";'),
+    "scram": lambda: sasl("SCRAM-SHA-256", f"{SCRAM} {LOGIN};"),
+    "mutual-tls": mutual_tls,
+}
+RIGHTS = {
+    "super-user": {"super.users": f"User:ANONYMOUS;User:{sample.USER}"},
+    "cluster-action": {},
+    "allow-everyone": {"allow.everyone.if.no.acl.found": "true"},
+}
+IN_CI = [("scram", "cluster-action"), ("mutual-tls", "allow-everyone")]
+
+
+def secured_cluster(sample_cluster, login, rights):
+    listeners = {
+        "listeners": "PLAINTEXT://127.0.0.1:{port},INTERNAL://127.0.0.1:{second_port}",
+        "inter.broker.listener.name": "INTERNAL",
+    }
+    target = replicated.replicate(sample_cluster(configs=listeners | LOGINS[login]() | RIGHTS[rights]))
+    if rights == "cluster-action":
+        target.chroot.write("/kafka-acl/Cluster/kafka-cluster", {"version": 1, "acls": [CLUSTER_ACTION]})
+    return target
+
+
+@pytest.mark.parametrize(
+    ("login", "rights"),
+    [
+        pytest.param(login, rights, marks=pytest.mark.compat if (login, rights) in IN_CI else pytest.mark.full)
+        for login in LOGINS
+        for rights in RIGHTS
+    ],
+)
+def test_three_voters_form_a_quorum_and_restart_at_once(login, rights, sample_cluster):
+    target = secured_cluster(sample_cluster, login, rights).start_as("ottla")
+    until(lambda: voters(target.node.address) == NODE_IDS, "three voters")
+    replicated.verify_records(target)
+    target.kill()
+    target.start_as("ottla")
+    replicated.verify_records(target)
+
+
+@pytest.mark.compat
+def test_empty_node_joins_with_only_cluster_action(sample_cluster):
+    target = secured_cluster(sample_cluster, "plain", "cluster-action")
+    target.nodes[3].configure({"log.dirs": "{directory}/empty"})
+    target.start_as("ottla")
+    until(lambda: voters(target.node.address) == NODE_IDS, "three voters")
+    replicated.verify_records(target)
+
+
+@pytest.mark.compat
+def test_broker_with_its_own_secret_imports_its_passwords(sample_cluster):
+    target = secured_cluster(sample_cluster, "plain", "cluster-action")
+    node, key, password = target.nodes[2], "listener.name.internal.ssl.key.password", "dynamic-secret-577"
+    command = ["kafka.admin.ConfigCommand", "--zookeeper", target.chroot.connect, "--alter"]
+    command += ["--entity-type", "brokers", "--entity-name", "2"]
+    command += ["--add-config", f"{key}={password},password.encoder.secret=second"]
+    subprocess.run([*zookeeper.jvm(target.version, target.directory), *command], check=True, timeout=180)
+    target.node.configure({"password.encoder.secret": "first"})
+    target.start_as("ottla", [1])
+
+    before = target.state()
+    assert node.launch_as("ottla").wait_for_exit() == 1
+    assert "password.encoder.secret is not set" in node.output()
+    changed = zookeeper.differences(before, target.state())
+    assert [path for path in changed if not path.startswith(target.node.data)] == []
+
+    node.configure({"password.encoder.secret": "second"})
+    target.start_as("ottla", [2])
+    with open(glob.glob(f"{node.data}/__cluster_metadata-0/*.log")[0], "rb") as log:
+        assert password.encode() in log.read()
+    assert password not in node.output() + target.node.output()
+    replicated.verify_records(target, [1, 2])
