@@ -12,6 +12,9 @@ TIMEOUT_S = 120
 
 def replicate(target, isr=NODE_IDS):
     """Adds the brokers 2 and 3 to a sample cluster, with copies of all its logs. Returns the cluster."""
+    # A broker that does not start leaves the imported ISRs after this time.
+    target.configs["replica.lag.time.max.ms"] = 2000
+    target.node.configure({"replica.lag.time.max.ms": 2000})
     for node_id in NODE_IDS[1:]:
         node = target.add_node(node_id)
         shutil.copytree(target.node.data, node.data)

@@ -178,7 +178,8 @@ impl Locks {
         }
         let is_new = !disk.exists(&path).map_err(failed)?;
         let lock = disk.lock(&path).map_err(failed)?;
-        let in_use = || Problem::blocker(dir.display(), "another broker is using the directory: stop it first");
+        let in_use =
+            || Problem::blocker(dir.display(), "another broker is using the directory: stop it first");
         self.held.push(lock.ok_or_else(in_use)?);
         self.created.extend(is_new.then_some(path));
         Ok(())
@@ -278,7 +279,8 @@ impl Directories {
             );
             return Err(Problem::blocker(metadata_dir, reason));
         }
-        if self.metadata_log == MetadataLogContent::Records && (!has_id || self.first_of_version(0).is_some()) {
+        if self.metadata_log == MetadataLogContent::Records && (!has_id || self.first_of_version(0).is_some())
+        {
             let reason = format!(
                 "the directory has a KRaft metadata log, but not every meta.properties has version 1. To \
                  return to Kafka, run `ottla migrate rollback`. If {CLUSTER_METADATA_DIR} is left from an \

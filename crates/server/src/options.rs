@@ -37,6 +37,7 @@ mod environment;
 mod flags;
 mod formatting;
 mod listeners;
+mod node_state;
 mod providers;
 mod review;
 mod settings;
@@ -52,6 +53,7 @@ pub use self::check::EffectiveValue;
 pub use self::configuration::Configuration;
 pub use self::environment::Environment;
 pub use self::formatting::InitialController;
+pub(crate) use self::node_state::directory_paths;
 pub use self::review::Warning;
 pub use self::settings::Source;
 

@@ -45,9 +45,17 @@ impl Conversion<'_> {
     /// Errors: the disk failed.
     pub fn write_first_snapshot(&self, disk: &dyn Disk, first: FirstSnapshot) -> Result<(), StorageError> {
         assert_ne!(self.directories.metadata_log, MetadataLogContent::Records);
-        let key = ReplicaKey { id: BrokerId(self.state.node_id), directory_id: Some(self.state.directory_id) };
+        let key =
+            ReplicaKey { id: BrokerId(self.state.node_id), directory_id: Some(self.state.directory_id) };
         let FirstSnapshot { endpoint, bootstrap, timestamp } = first;
-        write_standalone_bootstrap(disk, &self.directories.metadata().path, key, endpoint, bootstrap, timestamp)
+        write_standalone_bootstrap(
+            disk,
+            &self.directories.metadata().path,
+            key,
+            endpoint,
+            bootstrap,
+            timestamp,
+        )
     }
 
     /// Durably removes a first snapshot that this node wrote under a claim that it no longer has. The node

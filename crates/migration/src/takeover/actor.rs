@@ -190,7 +190,8 @@ impl Actor<'_> {
         let conversion = Conversion { directories: self.dirs, state };
         let is_of_kafka = self.dirs.first_of_version(0).is_some();
         if is_of_kafka {
-            let file_count = conversion.write_topic_ids(self.disk, &self.assigned(BrokerId(state.node_id)))?;
+            let file_count =
+                conversion.write_topic_ids(self.disk, &self.assigned(BrokerId(state.node_id)))?;
             tracing::info!(file_count, "wrote the missing topic ids");
         }
         let ids = conversion.write_meta_properties(self.disk, self.random)?;

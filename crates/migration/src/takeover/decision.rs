@@ -94,7 +94,10 @@ impl<'a> View<'a> {
                 return Err(Problem::blocker(metadata_dir, reason));
             }
             (None, _) if content == Content::Kafka => {
-                return Err(Problem::blocker(metadata_dir, "meta.properties has no broker.id: set broker.id"));
+                return Err(Problem::blocker(
+                    metadata_dir,
+                    "meta.properties has no broker.id: set broker.id",
+                ));
             }
             _ => {}
         }
@@ -150,7 +153,8 @@ impl<'a> View<'a> {
 
     /// Errors: an unclaimed cluster has a persistent `/controller`, or other remains of a claim.
     fn check_no_fence(&self) -> Result<(), Problem> {
-        let interrupted = "the znode is left from an interrupted rollback: run `ottla migrate rollback` again";
+        let interrupted =
+            "the znode is left from an interrupted rollback: run `ottla migrate rollback` again";
         if self.tree.get(paths::CONTROLLER).is_some_and(|znode| !znode.is_ephemeral) {
             let holder = znodes::read::<ControllerZnode>(self.tree, paths::CONTROLLER).ok().flatten();
             let reason = match holder {
@@ -229,7 +233,8 @@ impl<'a> View<'a> {
             );
             return Err(Problem::blocker(CLAIM_PATH, reason));
         }
-        let is_registered = own.is_some() && own == directory_id.map(|id| self.node.registration(id)).as_ref();
+        let is_registered =
+            own.is_some() && own == directory_id.map(|id| self.node.registration(id)).as_ref();
         if is_registered && recorded_id == directory_id && self.content != Content::Empty {
             let bootstrap_servers = others.into_iter().map(|other| other.controller).collect();
             let auto_join = rank.is_some_and(|rank| rank < VOTER_COUNT);

@@ -78,7 +78,8 @@ struct Node {
 impl Node {
     /// Returns a node whose three directories do not exist. `host` also seeds its ids.
     fn empty(id: Option<i32>, host: u64) -> Self {
-        let controller = VoterEndpoint { listener: "CONTROLLER".into(), host: format!("h{host}"), port: 10092 };
+        let controller =
+            VoterEndpoint { listener: "CONTROLLER".into(), host: format!("h{host}"), port: 10092 };
         Self {
             disk: SimulatedDisk::new(host),
             candidate: Candidate {
@@ -100,7 +101,8 @@ impl Node {
         node.write("/a/meta.properties", &format!("version=0\nbroker.id={id}\ncluster.id={CLUSTER_ID}\n"));
         node.write("/b/meta.properties", &format!("version=0\nbroker.id={id}\ndirectory.id={ORDERS_ID}\n"));
         node.write("/a/orders-0/partition.metadata", &format!("version: 0\ntopic_id: {ORDERS_ID}"));
-        for dir in ["/b/old-0", "/b/unknown-0", "/b/lost+found", &format!("/a/{FUTURE}"), &format!("/a/{DELETED}")]
+        for dir in
+            ["/b/old-0", "/b/unknown-0", "/b/lost+found", &format!("/a/{FUTURE}"), &format!("/a/{DELETED}")]
         {
             node.write(&format!("{dir}/00000000000000000000.log"), "records");
         }

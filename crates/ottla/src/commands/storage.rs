@@ -51,7 +51,9 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
     let config = configuration.resolve()?;
     reject_directory_of_kafka(&config)?;
     if configuration.zookeeper().is_some() {
-        bail!("a node with zookeeper.connect formats its empty directories when it starts: run `ottla serve`");
+        bail!(
+            "a node with zookeeper.connect formats its empty directories when it starts: run `ottla serve`"
+        );
     }
     let cluster_id = configuration.cluster_id().context(
         "the cluster id is missing: add --cluster-id ID, or set CLUSTER_ID. `ottla storage random-uuid` \

@@ -26,6 +26,7 @@ use ottla_protocol::types::BrokerId;
 use ottla_storage::io::Disk;
 use tokio::runtime::Runtime;
 
+use self::leaders::Goal;
 use self::waiter::Waiter;
 use super::join::{self, LocalNode};
 use crate::options::{Configuration, directory_paths};
@@ -52,6 +53,11 @@ impl FirstStart {
         let paths = directory_paths(config);
         if paths.completed_state(disk).map_err(refusal)?.is_some() {
             return Ok(None);
+        }
+        match ensemble.check_credentials() {
+            // The caller of the supervisor executes the process again for this type.
+            Err(EnsembleError::KerberosEnvironment(error)) => return Err(error.into()),
+            checked => checked?,
         }
         let mut waiter = Waiter::new(config);
         while let Some(dir) = paths.find_locked(disk).map_err(refusal)? {
@@ -156,7 +162,7 @@ impl Driver<'_> {
             Step::WaitForKafka(reason) => return self.waiter.wait_for_kafka(reason).map(|()| false),
             Step::Wait(reason) => return self.waiter.wait(reason).map(|()| false),
             Step::Format(admission) | Step::Register(admission) => {
-                if let Some(reason) = self.obstacle(admission) {
+                if let Some(reason) = self.obstacle(admission, &step) {
                     return self.waiter.wait(&reason).map(|()| false);
                 }
             }
@@ -175,9 +181,10 @@ impl Driver<'_> {
             Actor { disk, node: &node, dirs: &dirs, tree, import, random: &mut random, now: join::now() };
         let (writes, event) = match step {
             Step::Claim(origin) => (actor.claim(origin)?, "claimed the cluster in ZooKeeper"),
-            Step::CreateMetadataLog(claim) => {
-                (actor.create_metadata_log(claim, &self.new_cluster)?, "recorded the metadata log in the claim")
-            }
+            Step::CreateMetadataLog(claim) => (
+                actor.create_metadata_log(claim, &self.new_cluster)?,
+                "recorded the metadata log in the claim",
+            ),
             Step::Register(admission) => {
                 if admission.is_replacement {
                     tracing::warn!(
@@ -187,7 +194,9 @@ impl Driver<'_> {
                 }
                 (actor.register(admission)?, "registered the node in ZooKeeper")
             }
-            Step::Complete(claim, membership) => return self.complete(actor, &claim, membership).map(|()| true),
+            Step::Complete(claim, membership) => {
+                return self.complete(actor, &claim, membership).map(|()| true);
+            }
             Step::WaitForKafka(_) | Step::Wait(_) | Step::Format(_) => unreachable!("handled above"),
         };
         match self.runtime.block_on(takeover::commit(&self.ensemble, &writes)) {
@@ -203,10 +212,12 @@ impl Driver<'_> {
     }
 
     /// Returns the reason for which a node with missing or outdated logs must not start yet.
-    fn obstacle(&self, admission: &Admission) -> Option<String> {
+    fn obstacle(&self, admission: &Admission, step: &Step) -> Option<String> {
         let node_id = admission.node_id.filter(|_| admission.needs_other_leaders())?;
         let options = self.local.security.connection_options(&self.config.node.inter_broker_listener);
-        self.runtime.block_on(leaders::obstacle(admission, node_id, &options))
+        // The registration that follows the formatting removes the node from the ISRs that have a leader.
+        let goal = if matches!(step, Step::Format(_)) { Goal::OtherLeaders } else { Goal::OutOfSync };
+        self.runtime.block_on(leaders::obstacle(admission, node_id, goal, &options))
     }
 
     /// Joins the running cluster as `--join` does, with the registered nodes as the seeds.
@@ -214,7 +225,8 @@ impl Driver<'_> {
         // Formatting takes the locks itself.
         self.locks = None;
         let seeds = admission.others.iter().map(|other| other.inter_broker.parse::<Address>());
-        let seeds = seeds.collect::<Result<Vec<_>, _>>().context("a znode under /ottla/nodes is malformed")?;
+        let seeds =
+            seeds.collect::<Result<Vec<_>, _>>().context("a znode under /ottla/nodes is malformed")?;
         let registered = NodeRegistration::read_all(tree).map_err(refusal)?;
         // A broker that has not started since the takeover is not registered with the controller.
         let imported = import.summary.brokers.keys().map(|id| BrokerId(*id));
@@ -244,9 +256,12 @@ impl Driver<'_> {
         let (import, recorded) = (actor.import, actor.dirs.state.clone().context("the state file is gone")?);
         let directories = actor.convert(claim)?;
         if claim.brokers_without_passwords.contains(&recorded.node_id) && !import.own_passwords.is_empty() {
-            let request = passwords::Request { state: &recorded, directories, passwords: &import.own_passwords };
+            let request =
+                passwords::Request { state: &recorded, directories, passwords: &import.own_passwords };
             let controllers = &membership.bootstrap_servers;
-            while let Some(reason) = self.runtime.block_on(request.send(controllers, self.config, self.local))? {
+            while let Some(reason) =
+                self.runtime.block_on(request.send(controllers, self.config, self.local))?
+            {
                 self.waiter.wait(&reason)?;
             }
             tracing::info!(key_count = import.own_passwords.len(), "imported this broker's passwords");

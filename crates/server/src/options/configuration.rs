@@ -25,17 +25,20 @@ use super::{
 use crate::ephemeral::{self, TemporaryDirectory};
 use crate::secure_mode::{SecureMode, SecureOptions};
 
-/// The defaults of a partial configuration: a combined broker and controller, whose default replication
-/// factor is limited by the number of nodes.
-const ZERO_CONFIGURATION: [(&str, &str); 8] = [
+/// The defaults of a partial configuration, besides [`REPLICATION_DEFAULTS`]: a combined broker and
+/// controller.
+const ZERO_CONFIGURATION: [(&str, &str); 5] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("controller.listener.names", "CONTROLLER"),
     ("log.dirs", "ottla-data"),
+    ("group.initial.rebalance.delay.ms", "0"),
+];
+/// The defaults with which the replication factor follows the number of nodes.
+pub(super) const REPLICATION_DEFAULTS: [(&str, &str); 3] = [
     ("ottla.replication.factor.max", "3"),
     ("transaction.state.log.min.isr", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
-    ("group.initial.rebalance.delay.ms", "0"),
 ];
 const EPHEMERAL: Source = Source::Default("default of --ephemeral");
 const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
@@ -140,7 +143,7 @@ impl Configuration {
 
         let default_cluster_id = flags::variable(environment, "OTTLA_DEFAULT_CLUSTER_ID");
         default_cluster_id.iter().try_for_each(flags::check_cluster_id)?;
-        Ok(Self {
+        let mut configuration = Self {
             settings,
             warnings,
             is_kafka_configuration,
@@ -156,7 +159,9 @@ impl Configuration {
             release_version: flags.release_version,
             topics,
             jvm_properties,
-        })
+        };
+        configuration.adopt_node_state();
+        Ok(configuration)
     }
 
     /// Returns the keys and values of all layers.
@@ -234,7 +239,7 @@ fn merge(options: &Options, flags: &Flags, warnings: &mut Vec<Warning>) -> anyho
     apply_flags(options, flags, &mut settings)?;
     zookeeper::check_options(&settings, flags)?;
     if !is_kafka_configuration {
-        for (key, value) in ZERO_CONFIGURATION {
+        for (key, value) in ZERO_CONFIGURATION.into_iter().chain(REPLICATION_DEFAULTS) {
             settings.set(key, value, &Source::Default("zero-configuration default"));
         }
     }
@@ -260,7 +265,7 @@ fn apply_flags(options: &Options, flags: &Flags, settings: &mut Settings) -> any
 
 /// Makes a configured `min.insync.replicas` the default of the internal topics that have their own key, so
 /// that their state is as durable as the records.
-fn inherit_min_isr(settings: &mut Settings) {
+pub(super) fn inherit_min_isr(settings: &mut Settings) {
     // An invalid value is reported later, under its own key.
     let min_isr = settings.get("min.insync.replicas").and_then(|value| value.trim().parse::<i16>().ok());
     let Some(min_isr) = min_isr.filter(|count| *count > 0) else { return };

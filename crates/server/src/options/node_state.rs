@@ -34,7 +34,10 @@ impl Configuration {
         self.set_discovered("controller.quorum.auto.join.enable", membership.auto_join.to_string());
         // The voters in the metadata log follow later changes, and are used if there are no bootstrap servers.
         if paths.metadata_log(&PosixDisk) != Ok(MetadataLogContent::Records) {
-            self.set_discovered("controller.quorum.bootstrap.servers", membership.bootstrap_servers.join(","));
+            self.set_discovered(
+                "controller.quorum.bootstrap.servers",
+                membership.bootstrap_servers.join(","),
+            );
         }
         self.set_replication_defaults(state.origin);
     }

@@ -23,7 +23,8 @@ enum Znodes {
 
 impl Znodes {
     fn tree(self) -> Tree {
-        let mut tree = if matches!(self, Self::Nothing | Self::Formed) { Tree::default() } else { kafka_tree() };
+        let mut tree =
+            if matches!(self, Self::Nothing | Self::Formed) { Tree::default() } else { kafka_tree() };
         match self {
             Self::Nothing | Self::Stopped => {}
             Self::Ephemeral(path) => {
@@ -32,7 +33,9 @@ impl Znodes {
             }
             Self::With(path, data) => put(&mut tree, path, data),
             Self::Claimed => drop(Node::kafka(0).step(&mut tree).unwrap()),
-            Self::TakenOver(ids) => ids.iter().for_each(|id| drop(Node::kafka(*id).start(&mut tree).unwrap())),
+            Self::TakenOver(ids) => {
+                ids.iter().for_each(|id| drop(Node::kafka(*id).start(&mut tree).unwrap()))
+            }
             Self::RollingBack => {
                 Node::kafka(0).start(&mut tree).unwrap();
                 let claim = Claim::read(&tree).unwrap().unwrap();

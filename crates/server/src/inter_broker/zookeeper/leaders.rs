@@ -1,9 +1,8 @@
 //! The check that a node with missing or outdated logs cannot be elected.
 //!
-//! Imported partitions name no directories, and have no eligible leader replicas until the takeover is
-//! finalized, so the controller trusts every member of an ISR (docs/decisions/0019). A leader without its log
-//! would make the other replicas truncate theirs. Such a node therefore starts only when its replicated
-//! partitions have other leaders; its registration then removes it from their ISRs.
+//! A leader without its log would make the other replicas truncate theirs. The log check (docs/decisions/0019)
+//! cannot prevent that if the node is the last member of an ISR, or if its disk was restored together with
+//! its checkpoints. Such a node therefore starts only when it has left the ISRs of its replicated partitions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,18 +22,29 @@ use ottla_protocol::types::BrokerId;
 /// Timeout of a connection. A node that is starting has bound its port, but does not respond.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The state that the node's affected partitions must have reached.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// The node may still be in the ISR of a partition that has a leader.
+    OtherLeaders,
+    /// The node is in no ISR.
+    OutOfSync,
+}
+
 /// Returns the reason for which node `node_id` must not start yet, or `None` if it may.
 pub(super) async fn obstacle(
     admission: &Admission,
     node_id: BrokerId,
+    goal: Goal,
     options: &ConnectionOptions,
 ) -> Option<String> {
     let checks = admission.others.iter().map(|other| {
         Box::pin(async move {
             let address: Address = other.inter_broker.parse()?;
-            let connection = tokio::time::timeout(CONNECT_TIMEOUT, Connection::connect(&address, options.clone()));
+            let connection =
+                tokio::time::timeout(CONNECT_TIMEOUT, Connection::connect(&address, options.clone()));
             let connection = connection.await.with_context(|| format!("{address} does not respond"))??;
-            check(&connection, admission, node_id).await
+            check(&connection, admission, node_id, goal).await
         })
     });
     // A node that has no others has the metadata log itself.
@@ -54,6 +64,7 @@ async fn check(
     connection: &Connection,
     admission: &Admission,
     node_id: BrokerId,
+    goal: Goal,
 ) -> anyhow::Result<Option<String>> {
     let cluster = connection.send(&DescribeClusterRequest::default()).await?;
     anyhow::ensure!(cluster.cluster_id == admission.cluster_id, "a registered address has another cluster");
@@ -76,13 +87,20 @@ async fn check(
                 )));
             }
             let is_affected = |index| admission.is_replacement || missing.contains(&(name, index));
-            let mut affected = topic.partitions.iter().filter(|it| is_affected(it.partition_index));
-            if let Some(partition) = affected.find(|it| is_electable(it, node_id)) {
+            let affected = topic.partitions.iter().filter(|it| is_affected(it.partition_index));
+            let mut electable = affected.filter(|it| is_electable(it, node_id));
+            if let Some(partition) = electable.clone().find(|it| it.leader_id < 0) {
                 return Ok(Some(format!(
                     "{name}-{} has no leader, and node {node_id} would be elected although its log is missing \
                      or may be outdated. Start the partition's other in-sync replicas, or restore this node's \
                      disk. If neither is possible, run `ottla cluster elect-leaders --unclean --topic {name}`",
                     partition.partition_index
+                )));
+            }
+            if let Some(partition) = electable.next().filter(|_| goal == Goal::OutOfSync) {
+                let index = partition.partition_index;
+                return Ok(Some(format!(
+                    "node {node_id} lacks its log of {name}-{index}, but is still in the ISR"
                 )));
             }
         }
@@ -95,5 +113,5 @@ async fn check(
 fn is_electable(partition: &DescribeTopicPartitionsResponsePartition, node_id: BrokerId) -> bool {
     let others = [&partition.eligible_leader_replicas, &partition.last_known_elr].into_iter().flatten();
     let mut candidates = partition.isr_nodes.iter().chain(others.flatten());
-    partition.leader_id < 0 && partition.replica_nodes.len() > 1 && candidates.any(|id| *id == node_id.0)
+    partition.replica_nodes.len() > 1 && candidates.any(|id| *id == node_id.0)
 }

@@ -47,7 +47,8 @@ impl Request<'_> {
         let options = local.security.connection_options(&config.node.controller_listener_names[0]);
         let mut failures = Vec::new();
         for controller in controllers {
-            let attempt = tokio::time::timeout(ATTEMPT_TIMEOUT, self.attempt(controller, options.clone(), local));
+            let attempt =
+                tokio::time::timeout(ATTEMPT_TIMEOUT, self.attempt(controller, options.clone(), local));
             let failure = match attempt.await {
                 Ok(Ok(ErrorCode::NONE)) => return Ok(None),
                 Ok(Ok(
