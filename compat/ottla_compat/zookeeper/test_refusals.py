@@ -1,4 +1,4 @@
-"""Starts that are refused or delayed. A refusal changes no file and no znode, and no disk causes data loss."""
+"""Starts that are refused or delayed: a refusal changes nothing, and a wrong disk causes no data loss."""
 
 import os
 import shutil

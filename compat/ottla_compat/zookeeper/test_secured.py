@@ -73,7 +73,9 @@ def secured_cluster(sample_cluster, login, rights):
 @pytest.mark.parametrize(
     ("login", "rights"),
     [
-        pytest.param(login, rights, marks=pytest.mark.compat if (login, rights) in IN_CI else pytest.mark.full)
+        pytest.param(
+            login, rights, marks=pytest.mark.compat if (login, rights) in IN_CI else pytest.mark.full
+        )
         for login in LOGINS
         for rights in RIGHTS
     ],

@@ -201,6 +201,7 @@ impl Node {
         } = parts;
         let NodeParts { shard_count, metadata_dir, .. } = parts;
         let bytes_after_snapshot = control.bytes_after_snapshot();
+        let authorizer = Authorizer::unloaded(&config).with_local_acls(|| control.local_acls());
         let phase = if controller_channel.is_some() { Phase::Joining } else { Phase::Starting };
         Self {
             checkpoints: CheckpointWriter::new(Vec::new(), &config.log_manager, 0, now.mono),
@@ -214,7 +215,7 @@ impl Node {
             metadata_dir,
             log_dirs: Vec::new(),
             published,
-            authorizer: Authorizer::unloaded(&config),
+            authorizer,
             tls_validations: TlsValidations::default(),
             delayed: VecDeque::new(),
             phase,

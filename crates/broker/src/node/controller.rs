@@ -26,7 +26,7 @@ use ottla_metadata::controller::{
 };
 use ottla_metadata::delta::{DeltaError, MetadataChanges, MetadataDelta};
 use ottla_metadata::features::supported_features;
-use ottla_metadata::image::{MetadataImage, Provenance, ScramImage};
+use ottla_metadata::image::{AclsImage, MetadataImage, Provenance, ScramImage};
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Message;
@@ -351,21 +351,36 @@ impl QuorumController {
     /// Returns the SCRAM credentials at the end of the local log, committed or not. While the log does not
     /// have the bootstrap records, they are those of `--add-scram`.
     pub(super) fn local_scram_credentials(&self) -> ScramImage {
-        let committed = self.committed.latest();
-        let logged = || self.uncommitted.iter().flat_map(|uncommitted| &uncommitted.records);
-        let is_bootstrapped = committed.features.metadata_version.is_some()
-            || logged().any(|record| matches!(record, MetadataRecord::FeatureLevel(_)));
-        let records = self.bootstrap.records.iter().filter(|_| !is_bootstrapped).chain(logged());
-        let mut delta = MetadataDelta::new(committed);
-        for record in records {
-            if let MetadataRecord::UserScramCredential(_) | MetadataRecord::RemoveUserScramCredential(_) =
-                record
-            {
-                // A record that does not apply is reported when it is committed.
-                let _ = delta.replay(self.provenance, record);
-            }
+        use MetadataRecord::{RemoveUserScramCredential, UserScramCredential};
+        self.local_image(|record| matches!(record, UserScramCredential(_) | RemoveUserScramCredential(_)))
+            .scram
+    }
+
+    /// Returns the ACLs at the end of the local log, committed or not, or `None` if this node has not fetched
+    /// the bootstrap records yet.
+    pub(super) fn local_acls(&self) -> Option<AclsImage> {
+        use MetadataRecord::{AccessControlEntry, RemoveAccessControlEntry};
+        let is_acl =
+            |record: &MetadataRecord| matches!(record, AccessControlEntry(_) | RemoveAccessControlEntry(_));
+        self.is_bootstrapped().then(|| self.local_image(is_acl).acls)
+    }
+
+    /// Returns the committed image with the selected records of the rest of the log.
+    fn local_image(&self, is_selected: impl Fn(&MetadataRecord) -> bool) -> MetadataImage {
+        let bootstrap = if self.is_bootstrapped() { &[][..] } else { &self.bootstrap.records };
+        let logged = self.uncommitted.iter().flat_map(|uncommitted| &uncommitted.records);
+        let mut delta = MetadataDelta::new(self.committed.latest());
+        for record in bootstrap.iter().chain(logged).filter(|record| is_selected(record)) {
+            // A record that does not apply is reported when it is committed.
+            let _ = delta.replay(self.provenance, record);
         }
-        delta.apply().scram
+        delta.apply()
+    }
+
+    fn is_bootstrapped(&self) -> bool {
+        let mut logged = self.uncommitted.iter().flat_map(|uncommitted| &uncommitted.records);
+        self.committed.latest().features.metadata_version.is_some()
+            || logged.any(|record| matches!(record, MetadataRecord::FeatureLevel(_)))
     }
 
     /// Returns the size in bytes of the log after the newest snapshot, at startup. It counts toward the next

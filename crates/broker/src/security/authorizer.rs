@@ -11,6 +11,7 @@ use ottla_metadata::authorizer::{self, Requester, Rule};
 pub(crate) use ottla_metadata::authorizer::{CLUSTER_NAME, ResourceType};
 use ottla_metadata::config::{AuthorizerConfig, BrokerConfig};
 use ottla_metadata::image::{AclsImage, MetadataImage};
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
 
@@ -38,6 +39,8 @@ struct Policy {
     config: Arc<AuthorizerConfig>,
     /// `None` until the ACLs are loaded.
     acls: Option<AclsImage>,
+    /// The ACLs at the end of the local metadata log, which decide the quorum's requests until then.
+    local_acls: Option<AclsImage>,
     audit_log: Arc<AuditLog>,
 }
 
@@ -53,14 +56,31 @@ impl Authorizer {
     pub fn unloaded(config: &BrokerConfig) -> Self {
         Self(config.authorizer.is_enabled.then(|| {
             let config = Arc::new(config.authorizer.clone());
-            Arc::new(Policy { config, acls: None, audit_log: Arc::default() })
+            Arc::new(Policy { config, acls: None, local_acls: None, audit_log: Arc::default() })
         }))
+    }
+
+    /// Lets `acls` decide the requests of elections and of metadata replication until the first
+    /// [`Self::update`], if `ottla.authorizer.node.acls.enable` is set. Nothing is known to be committed
+    /// before the quorum has a leader, so voters that are not super users could otherwise never elect one.
+    pub fn with_local_acls(mut self, acls: impl FnOnce() -> Option<AclsImage>) -> Self {
+        if let Some(policy) = self.0.as_mut().filter(|policy| policy.config.has_node_acls) {
+            Arc::make_mut(policy).local_acls = acls();
+        }
+        self
+    }
+
+    /// Returns `true` if only the control plane, which has the local ACLs, can decide the request yet.
+    pub fn needs_local_acls(&self, context: &RequestContext) -> bool {
+        let is_waiting = |policy: &Policy| policy.acls.is_none() && policy.config.has_node_acls;
+        self.policy(context).is_some_and(is_waiting) && is_of_quorum(context.api_key)
     }
 
     /// Replaces all ACLs at once with those of `image`.
     pub fn update(&mut self, image: &MetadataImage) {
         if let Some(policy) = &mut self.0 {
-            Arc::make_mut(policy).acls = Some(image.acls.clone());
+            let policy = Arc::make_mut(policy);
+            (policy.acls, policy.local_acls) = (Some(image.acls.clone()), None);
         }
     }
 
@@ -87,7 +107,10 @@ impl Authorizer {
     /// loaded and the principal is not a super user.
     pub fn check_ready(&self, context: &RequestContext) -> Result<(), ErrorCode> {
         match self.policy(context) {
-            Some(Policy { acls: None, config, .. }) if !config.is_super_user(context.principal.name()) => {
+            Some(policy)
+                if policy.acls(context).is_none()
+                    && !policy.config.is_super_user(context.principal.name()) =>
+            {
                 Err(ErrorCode::UNKNOWN_SERVER_ERROR)
             }
             _ => Ok(()),
@@ -156,9 +179,10 @@ impl Authorizer {
 
     fn check(&self, event: &Event<'_>, log: fn(&AuditLog, &Event<'_>, Rule<'_>)) -> bool {
         let Event { context, operation, resource_type, name } = *event;
-        let Some(Policy { config, acls, audit_log }) = self.policy(context) else { return true };
+        let Some(policy @ Policy { config, audit_log, .. }) = self.policy(context) else { return true };
+        let acls = policy.acls(context);
         let requester = Requester { user: context.principal.name(), address: context.client_address };
-        let rule = match (acls, name) {
+        let mut rule = match (acls, name) {
             (Some(acls), Some(name)) => {
                 authorizer::decide(config, acls, requester, operation, resource_type, name)
             }
@@ -166,7 +190,44 @@ impl Authorizer {
             (None, _) if config.is_super_user(requester.user) => Rule::SuperUser,
             (None, _) => Rule::DefaultDeny,
         };
+        if let (Rule::DefaultDeny, Some(acls)) = (rule, acls)
+            && config.has_node_acls
+            && is_needed_by_node(event)
+        {
+            let (operation, cluster) = (AclOperation::ClusterAction, ResourceType::Cluster);
+            let as_node = authorizer::decide(config, acls, requester, operation, cluster, CLUSTER_NAME);
+            // `allow.everyone.if.no.acl.found` would make every client a node.
+            if let Rule::Allow(_) = as_node {
+                rule = as_node;
+            }
+        }
         log(audit_log, event, rule);
         rule.is_allowed()
+    }
+}
+
+impl Policy {
+    /// Returns the ACLs that decide the request, or `None` if only super users are served yet.
+    fn acls(&self, context: &RequestContext) -> Option<&AclsImage> {
+        self.acls.as_ref().or(self.local_acls.as_ref().filter(|_| is_of_quorum(context.api_key)))
+    }
+}
+
+/// Returns `true` for the APIs with which voters elect a leader and commit records.
+fn is_of_quorum(api: ApiKey) -> bool {
+    use ApiKey::{BeginQuorumEpoch, EndQuorumEpoch, Fetch, FetchSnapshot, UpdateRaftVoter, Vote};
+    matches!(api, Vote | BeginQuorumEpoch | EndQuorumEpoch | Fetch | FetchSnapshot | UpdateRaftVoter)
+}
+
+/// Returns `true` for an access that a node needs to join its cluster. Granting it with ClusterAction adds no
+/// power, because that permission already allows to read the metadata log and to send an Envelope.
+fn is_needed_by_node(event: &Event<'_>) -> bool {
+    match event.context.api_key {
+        ApiKey::AddRaftVoter
+        | ApiKey::RemoveRaftVoter
+        | ApiKey::DescribeQuorum
+        | ApiKey::IncrementalAlterConfigs => event.resource_type == ResourceType::Cluster,
+        ApiKey::DescribeTopicPartitions => event.operation == AclOperation::Describe,
+        _ => false,
     }
 }

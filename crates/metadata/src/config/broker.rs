@@ -205,6 +205,8 @@ pub struct AuthorizerConfig {
     pub super_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub allows_if_no_acl_found: bool,
+    /// `ottla.authorizer.node.acls.enable`.
+    pub has_node_acls: bool,
 }
 
 /// Delegation tokens (KIP-48). Times are in milliseconds.

@@ -542,8 +542,9 @@ pub(super) static DYNAMIC_ONLY_BROKER_CONFIGS: [ConfigDef; 3] = [
 
 /// Ottla-specific broker keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 16] = [
+pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 17] = [
     key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "durability of a record acknowledged with acks=all: synced = fdatasync on every in-sync replica, replicated = in the page cache of every in-sync replica, auto = synced if min.insync.replicas is 1 or ELR is disabled, otherwise replicated", Implemented),
+    key("ottla.authorizer.node.acls.enable", Boolean, Text("false"), Any, ReadOnly, "a principal with ClusterAction on the cluster can run a node without being a super user: it may change the voters and the broker configs, and elections are authorized with the ACLs of the local metadata log; the default with zookeeper.connect", Implemented),
     key("ottla.coordinator.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ClusterWide, "estimated memory of a broker's groups, offsets, transactions and share state at which new groups, members and transactional ids are rejected; existing ones may exceed it by 25%; 0 = a quarter of the memory", Implemented),
     key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "free space on a log directory's file system that is reserved for the broker's own writes and not available to producers; at most 5% of the file system", Implemented),
     key("ottla.http.allowed.hosts", List, Text(""), ListOf(AllowEmpty, &[]), ReadOnly, "host names under which browsers may reach the console, besides IP addresses, localhost and the names of this node; * = any", Implemented),

@@ -25,6 +25,8 @@ impl Configuration {
         // A broker in ZooKeeper mode waits for a controller without a limit, so nodes may start days apart.
         let source = Source::Default("default with zookeeper.connect");
         self.settings.set("initial.broker.registration.timeout.ms", i32::MAX.to_string(), &source);
+        // Such a broker also needs only ClusterAction, where a KRaft node must be a super user.
+        self.settings.set("ottla.authorizer.node.acls.enable", "true", &source);
         let Ok(config) = self.resolve() else { return };
         let paths = directory_paths(&config);
         let Ok(Some(state)) = NodeState::read(&PosixDisk, paths.metadata_dir()) else { return };

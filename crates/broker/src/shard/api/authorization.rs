@@ -61,6 +61,10 @@ pub(super) fn authorize(
             _ => Authorization::Denied(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
         });
     }
+    if listener == Listener::Controller && apis.cx.authorizer.needs_local_acls(context) {
+        // The node checks every request that it handles.
+        return Ok(Authorization::Allowed);
+    }
     let (access, permissions) = (apis.cx.access(context), route.permissions(listener));
     if let Err(error) = apis.cx.authorizer.check_ready(context)
         && !permissions.is_empty()

@@ -342,6 +342,7 @@ impl Keys<'_> {
         let mut config = AuthorizerConfig {
             is_enabled,
             allows_if_no_acl_found: self.boolean("allow.everyone.if.no.acl.found"),
+            has_node_acls: self.boolean("ottla.authorizer.node.acls.enable"),
             ..Default::default()
         };
         for principal in listed.split(';').map(str::trim).filter(|principal| !principal.is_empty()) {
