@@ -106,7 +106,6 @@ impl Candidate {
             directory_id,
             controller: self.controller_address(),
             inter_broker: self.inter_broker.clone(),
-            is_rolled_back: false,
         }
     }
 }

@@ -39,7 +39,7 @@ impl Znodes {
             Self::RollingBack => {
                 Node::kafka(0).start(&mut tree).unwrap();
                 let claim = Claim::read(&tree).unwrap().unwrap();
-                let claim = Claim { state: ClaimState::RollingBack { exported: None }, ..claim };
+                let claim = Claim { state: ClaimState::RollingBack, ..claim };
                 put(&mut tree, CLAIM_PATH, claim.encode());
             }
             Self::Formed => drop(Node::empty(None, 1).start(&mut tree).unwrap()),
