@@ -35,6 +35,12 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/zookeeper -m compat"],
     ),
     Suite::new(
+        "roll",
+        15,
+        "a KRaft cluster of Apache Kafka, rolled to Ottla and back",
+        &["pytest compat/ottla_compat/roll -m compat"],
+    ),
+    Suite::new(
         "security",
         15,
         "TLS, SASL, ACLs, delegation tokens and quotas; attacks on them",

@@ -99,6 +99,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/mixed -m full"],
     ),
     long(
+        "roll",
+        "KRaft clusters of Kafka 3.9 to 4.4, rolled to Ottla and back",
+        &["pytest compat/ottla_compat/roll -m full"],
+    ),
+    long(
         "cluster",
         "three nodes: admin tools, failover, expansion",
         &["pytest compat/ottla_compat/cluster -m full"],

@@ -60,6 +60,21 @@ compared. `cargo xtask compat` runs all suites, and `cargo xtask compat SUITE` r
 | clusters and quorums with both Ottla and Kafka nodes | `mixed`, `quorum` |
 | ACLs | `acls` |
 
+## Rolling a KRaft cluster
+
+The suite `roll` moves these clusters to Ottla and back with
+[`ottla migrate roll`](docs/guide/migration-kraft.md), one node at a time, on the same directories and
+configuration files. A client copies records between two topics in transactions meanwhile. No record is lost
+or duplicated, no aborted one is visible, and the replicas end up identical.
+
+| Apache Kafka | `metadata.version` | nodes | quorum | also |
+|---|---|---|---|---|
+| 3.9.1 | 3.9-IV0 | 3 combined | static | the roll is killed and resumed; runs in CI |
+| 3.9.1 | 3.9-IV0 | 3 combined | dynamic | |
+| 4.0.2 | 4.0-IV3 | 3 combined | dynamic | a start command fails, and that node goes back |
+| 4.3.1 | 4.3-IV0 | 3 combined | static | TLS, SASL and ACLs |
+| 4.4.0 | 4.4-IV2 | 3 brokers, 3 controllers | static | |
+
 ## APIs
 
 The table lists every API of Kafka 4.4, and two of Ottla's own for its console. The last column is `yes` if
