@@ -26,13 +26,14 @@ import org.apache.kafka.common.serialization.StringSerializer;
  * "output" in transactions that also commit its group's offsets. Every fourth transaction writes the value
  * "aborted" instead, and is aborted.
  *
- * <p>Usage: Relay CLIENT_PROPERTIES PARTITIONS. When standard input is closed, it copies the remaining numbers,
- * and prints the committed contents of "output". Each line of its output is one event.
+ * <p>Usage: Relay CLIENT_PROPERTIES PARTITIONS. When standard input is closed, it copies the remaining
+ * numbers, and prints the committed contents of "output". Each line of its output is one event.
  */
 public final class Relay {
     private static final String INPUT = "input", OUTPUT = "output", GROUP = "relay";
     private static final long SEND_INTERVAL_MS = 50, TRANSACTION_MS = 300;
     private static final Duration POLL = Duration.ofMillis(100);
+    private static final Map<String, String> READ_UNCOMMITTED = Map.of("isolation.level", "read_uncommitted");
 
     private final Properties common = new Properties();
     private final AtomicLong sent = new AtomicLong();
@@ -75,7 +76,8 @@ public final class Relay {
         try (KafkaProducer<String, String> producer = producer(Map.of())) {
             for (; input.isAlive(); input.join(SEND_INTERVAL_MS)) {
                 long number = sent.getAndIncrement();
-                producer.send(new ProducerRecord<>(INPUT, (int) (number % partitions), null, "" + number), (done, error) -> {
+                int partition = (int) (number % partitions);
+                producer.send(new ProducerRecord<>(INPUT, partition, null, "" + number), (done, error) -> {
                     if (error != null) {
                         System.out.println("failed " + number + " " + error);
                     }
@@ -114,8 +116,9 @@ public final class Relay {
         Map<TopicPartition, OffsetAndMetadata> next = new HashMap<>();
         producer.beginTransaction();
         for (ConsumerRecord<String, String> record : records) {
-            producer.send(new ProducerRecord<>(OUTPUT, record.partition(), null, commits ? record.value() : "aborted"));
-            next.put(new TopicPartition(INPUT, record.partition()), new OffsetAndMetadata(record.offset() + 1));
+            int partition = record.partition();
+            producer.send(new ProducerRecord<>(OUTPUT, partition, null, commits ? record.value() : "aborted"));
+            next.put(new TopicPartition(INPUT, partition), new OffsetAndMetadata(record.offset() + 1));
         }
         producer.sendOffsetsToTransaction(next, consumer.groupMetadata());
         producer.flush();
@@ -132,23 +135,27 @@ public final class Relay {
     private boolean isAtEnd(KafkaConsumer<String, String> consumer) {
         Map<TopicPartition, OffsetAndMetadata> committed = consumer.committed(all(INPUT));
         return consumer.endOffsets(all(INPUT)).entrySet().stream()
-            .allMatch(end -> committed.get(end.getKey()) != null && committed.get(end.getKey()).offset() == end.getValue());
+            .allMatch(end -> committed.get(end.getKey()) != null
+                && committed.get(end.getKey()).offset() == end.getValue());
     }
 
     /** Reads up to the high watermarks, which read_committed only reaches if no transaction is open. */
     private void read() {
-        try (KafkaConsumer<String, String> uncommitted = consumer(Map.of("isolation.level", "read_uncommitted"));
+        try (KafkaConsumer<String, String> uncommitted = consumer(READ_UNCOMMITTED);
                 KafkaConsumer<String, String> consumer = consumer(Map.of())) {
             Map<TopicPartition, Long> ends = uncommitted.endOffsets(all(OUTPUT));
             consumer.assign(ends.keySet());
             while (ends.keySet().stream().anyMatch(it -> consumer.position(it) < ends.get(it))) {
-                consumer.poll(POLL).forEach(it -> System.out.println("read " + it.partition() + " " + it.value()));
+                for (ConsumerRecord<String, String> record : consumer.poll(POLL)) {
+                    System.out.println("read " + record.partition() + " " + record.value());
+                }
             }
         }
     }
 
     private Set<TopicPartition> all(String topic) {
-        return IntStream.range(0, partitions).mapToObj(it -> new TopicPartition(topic, it)).collect(Collectors.toSet());
+        return IntStream.range(0, partitions).mapToObj(it -> new TopicPartition(topic, it))
+            .collect(Collectors.toSet());
     }
 
     private KafkaProducer<String, String> producer(Map<String, String> configs) {
@@ -159,7 +166,8 @@ public final class Relay {
 
     private KafkaConsumer<String, String> consumer(Map<String, String> configs) {
         Properties settings = (Properties) common.clone();
-        settings.putAll(Map.of("isolation.level", "read_committed", "enable.auto.commit", "false", "auto.offset.reset", "earliest"));
+        settings.putAll(Map.of("isolation.level", "read_committed", "enable.auto.commit", "false"));
+        settings.put("auto.offset.reset", "earliest");
         settings.putAll(configs);
         return new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
     }

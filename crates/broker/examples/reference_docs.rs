@@ -70,10 +70,10 @@ or duplicated, no aborted one is visible, and the replicas end up identical.
 | Apache Kafka | `metadata.version` | nodes | quorum | also |
 |---|---|---|---|---|
 | 3.9.1 | 3.9-IV0 | 3 combined | static | the roll is killed and resumed; runs in CI |
-| 3.9.1 | 3.9-IV0 | 3 combined | dynamic | |
+| 3.9.1 | 3.9-IV0 | 3 combined | dynamic | one node is rolled by following the prompts |
 | 4.0.2 | 4.0-IV3 | 3 combined | dynamic | a start command fails, and that node goes back |
 | 4.3.1 | 4.3-IV0 | 3 combined | static | TLS, SASL and ACLs |
-| 4.4.0 | 4.4-IV2 | 3 brokers, 3 controllers | static | |
+| 4.4.0 | 4.4-IV2 | 3 brokers, 3 controllers | static | TLS, SASL and ACLs |
 
 ## APIs
 

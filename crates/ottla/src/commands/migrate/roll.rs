@@ -36,8 +36,8 @@ use crate::commands::{BRIEF_WAIT, connect};
 /// Time between two surveys. A survey that takes longer is followed by a pause of its own duration.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Time for which a reason not to start is checked again. A node that has just stopped, a leader election or a
-/// new topic causes one for a moment.
+/// Time for which a reason not to start is checked again. A node that has just stopped, a leader election or
+/// a new topic causes one for a moment.
 const START_WAIT: Duration = Duration::from_secs(5);
 
 /// Runs `ottla migrate roll`.

@@ -39,7 +39,7 @@ pub struct Survey {
     pub quorum_error: Option<String>,
     /// The finalized feature levels, by name: the highest that a broker reported when its connection opened.
     pub features: BTreeMap<String, i16>,
-    /// Whether the brokers are Apache Kafka with ZooKeeper, and so have no quorum.
+    /// Whether a broker is Apache Kafka with ZooKeeper. In a KIP-866 migration, only some are.
     pub is_zookeeper_mode: bool,
 }
 

@@ -23,7 +23,7 @@ const FIRST_RELEASES: [(&str, &[Release]); 6] = [
 
 const ACK_DURABILITY: &str = "ack.durability";
 const SEGMENT_BYTES: &str = "segment.bytes";
-/// The minimum of `segment.bytes` since Kafka 4.0 (KIP-1030).
+/// The minimum of `segment.bytes` in Kafka 4 (KIP-1030).
 const KAFKA_4_SEGMENT_BYTES_MIN: i64 = 1 << 20;
 
 /// The dynamic configs that matter for a return to Kafka.
@@ -89,7 +89,7 @@ impl WayBack {
             ));
         } else if key == SEGMENT_BYTES && value.parse().is_ok_and(|it: i64| it < KAFKA_4_SEGMENT_BYTES_MIN) {
             self.warnings.push(format!(
-                "{subject} has {key}={value}, with which Kafka 4 does not start: raise it with `ottla \
+                "{subject} has {key}={value}, which can keep Kafka 4 from starting: raise it with `ottla \
                  {command} --set {key}={KAFKA_4_SEGMENT_BYTES_MIN}`"
             ));
         }

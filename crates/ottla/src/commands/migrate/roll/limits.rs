@@ -1,4 +1,4 @@
-//! The facts about topics that Metadata lacks, and that the decision to stop a broker needs.
+//! The limits of topics, which Metadata lacks and the decision to stop a broker needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -25,8 +25,8 @@ pub fn expand(template: &str, node: &Node) -> anyhow::Result<String> {
     let host = || {
         let host = node.host().with_context(|| {
             format!(
-                "the host of node {id} is unknown\n  Kafka 3 does not list a broker that is down. Start it by \
-                 hand, or use commands that need only {{id}}."
+                "the host of node {id} is unknown\n  Kafka 3 does not list a broker that is down. Start it \
+                 by hand, or use commands that need only {{id}}."
             )
         })?;
         ensure!(
@@ -53,8 +53,8 @@ pub fn expand(template: &str, node: &Node) -> anyhow::Result<String> {
 
 /// Runs the command `template` for `node`. Its output goes to standard error.
 ///
-/// It has its own process group, so that Ctrl-C ends neither a shutdown halfway nor a node that it has started
-/// in the background. The first of `signals` is only recorded.
+/// It has its own process group, so that Ctrl-C ends neither a shutdown halfway nor a node that it has
+/// started in the background. The first of `signals` is only recorded.
 ///
 /// Errors: the command fails, or is killed after `timeout` or a second signal.
 pub async fn run(

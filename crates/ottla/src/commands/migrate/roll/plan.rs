@@ -80,8 +80,8 @@ impl Plan {
     pub fn check_cluster(&self, survey: &Survey, way_back: &WayBack) -> anyhow::Result<()> {
         ensure!(
             !survey.is_zookeeper_mode,
-            "this cluster uses ZooKeeper, so it cannot be rolled node by node\n  `ottla migrate check --config \
-             FILE` prints the plan for it."
+            "this cluster uses ZooKeeper, so it cannot be rolled node by node\n  `ottla migrate check \
+             --config FILE` prints the plan for it."
         );
         if self.target == Target::Ottla {
             let level = survey.features.get(METADATA_VERSION).copied().unwrap_or(0);
@@ -124,8 +124,8 @@ impl Plan {
         // The interruption of a roll leaves at most one node down, which may be the only controller.
         if let Some(error) = survey.quorum_error.as_ref().filter(|_| down.len() != 1) {
             bail!(
-                "the active controller is unknown: {error}\n  Start a majority of the controllers. With ACLs, \
-                 the user needs the operation describe on the cluster."
+                "the active controller is unknown: {error}\n  Start a majority of the controllers. With \
+                 ACLs, the user needs the operation describe on the cluster."
             );
         }
         if let Some(id) = self.selected.iter().find(|id| !survey.nodes.contains_key(id)) {
@@ -141,14 +141,14 @@ impl Plan {
             let (id, reason) = (node.id, node.error.as_deref().unwrap_or("its address is unknown"));
             ensure!(
                 !node.is_unfenced,
-                "broker {id} is running, but does not respond: {reason}\n  Run this command where all brokers \
-                 are reachable."
+                "broker {id} is running, but does not respond: {reason}\n  Run this command where all \
+                 brokers are reachable."
             );
             ensure!(
                 node.is_broker || !self.selected.is_empty(),
-                "the program of controller {id} is unknown: {reason}\n  Run this command where the controller \
-                 listeners are reachable. Or name the nodes with --node; such a controller is then restarted \
-                 whatever it runs."
+                "the program of controller {id} is unknown: {reason}\n  Run this command where the \
+                 controller listeners are reachable. Or name the nodes with --node; such a controller is then \
+                 restarted whatever it runs."
             );
         }
         ensure!(

@@ -42,7 +42,8 @@ impl Baseline {
         Self { excused, watched: survey.ids(Node::is_up).into_iter().collect(), offline }
     }
 
-    /// Records that the node `id` is stopped on purpose, which takes the partitions offline that it alone has.
+    /// Records that the node `id` is stopped on purpose, which takes the partitions offline that it alone
+    /// has.
     pub fn release(&mut self, id: BrokerId, survey: &Survey) {
         self.watched.remove(&id);
         let own = survey.partitions.iter().filter(|(_, state)| state.replicas == [id]);
@@ -121,7 +122,7 @@ impl Baseline {
 ///
 /// A node fetches the metadata log until it has closed its logs. A broker that was killed stays in the ISRs
 /// until it is fenced, so its successor would seem to be in sync at once.
-pub fn sign_of_life(survey: &Survey, node: &Node) -> Option<String> {
+pub fn sign_of_running(survey: &Survey, node: &Node) -> Option<String> {
     match &node.program {
         Some(program) => Some(format!("{program} still responds")),
         None if node.is_fetching => Some("it has just fetched from the active controller".to_owned()),

@@ -139,7 +139,7 @@ impl Roll<'_> {
             }
             // A supervisor such as Kubernetes may have started the new program already.
             let is_replaced = node.program.as_ref().is_some_and(|program| roll.plan.target.matches(program));
-            Ok(Poll::unless(safety::sign_of_life(&roll.survey, node).filter(|_| !is_replaced)))
+            Ok(Poll::unless(safety::sign_of_running(&roll.survey, node).filter(|_| !is_replaced)))
         })
         .await
     }
@@ -150,8 +150,8 @@ impl Roll<'_> {
             let (node, target) = (roll.node(id)?, roll.plan.target);
             if let Some(other) = &node.replaced_by {
                 bail!(
-                    "{other} responds at the address of node {id}\n  Stop it, and start {} with the node's own \
-                     configuration and directories.",
+                    "{other} responds at the address of node {id}\n  Stop it, and start {} with the node's \
+                     own configuration and directories.",
                     target.title()
                 );
             }

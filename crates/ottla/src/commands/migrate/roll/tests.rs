@@ -2,7 +2,7 @@
 
 use ottla_client::TopicPartition;
 
-use super::safety::{not_preferred, sign_of_life};
+use super::safety::{not_preferred, sign_of_running};
 use super::*;
 use crate::commands::migrate::survey::example::{cluster, node, set_partition, stop};
 
@@ -164,7 +164,7 @@ fn trouble_is_another_node_that_goes_down_or_a_new_offline_partition() {
 #[test]
 fn node_has_stopped_once_it_neither_responds_nor_fetches_and_is_fenced() {
     let mut survey = cluster("kkk");
-    let check = |survey: &Survey| sign_of_life(survey, &survey.nodes[&BrokerId(2)]).unwrap_or_default();
+    let check = |survey: &Survey| sign_of_running(survey, &survey.nodes[&BrokerId(2)]).unwrap_or_default();
     assert_eq!(check(&survey), "Apache Kafka 3.9 still responds");
     node(&mut survey, 2).program = None;
     assert_eq!(check(&survey), "it has just fetched from the active controller");

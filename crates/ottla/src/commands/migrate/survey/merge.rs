@@ -50,7 +50,7 @@ pub fn merge(known: &Nodes, cluster_id: Option<&str>, responses: &Responses) -> 
         add_response(node, cluster_id, responses);
     }
 
-    let is_zookeeper_mode = !views.is_empty() && quorums().next().is_none();
+    let is_zookeeper_mode = views.iter().any(|(_, view)| view.quorum.is_none());
     let active_controller = quorum.and_then(|quorum| quorum.leader);
     let quorum_error = (active_controller.is_none() && !is_zookeeper_mode).then(|| {
         let error = quorums().find_map(|quorum| quorum.as_ref().err());
