@@ -117,7 +117,8 @@ public final class Relay {
         producer.beginTransaction();
         for (ConsumerRecord<String, String> record : records) {
             int partition = record.partition();
-            producer.send(new ProducerRecord<>(OUTPUT, partition, null, commits ? record.value() : "aborted"));
+            String value = commits ? record.value() : "aborted";
+            producer.send(new ProducerRecord<>(OUTPUT, partition, null, value));
             next.put(new TopicPartition(INPUT, partition), new OffsetAndMetadata(record.offset() + 1));
         }
         producer.sendOffsetsToTransaction(next, consumer.groupMetadata());

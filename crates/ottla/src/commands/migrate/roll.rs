@@ -72,14 +72,18 @@ pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
     let result = roll.run().await;
     let Roll { survey, plan, .. } = roll;
     if options.output.json {
-        print_json(&json!({
+        let printed = print_json(&json!({
             "to": plan.target.name(),
             "rolled": raw_ids(&plan.rolled),
             "left": plan.remaining(&survey).iter().map(|node| node.id.0).collect::<Value>(),
             "nodes": survey.nodes.values().map(|node| node_json(&survey, node)).collect::<Value>(),
             "seconds": started.elapsed().as_secs_f64(),
             "error": result.as_ref().err().map(|error| json!({ "message": format!("{error:#}") })),
-        }))?;
+        }));
+        // A closed output counts as success, so it must not replace the error of the roll.
+        if result.is_ok() {
+            printed?;
+        }
     }
     result.map_err(|error| anyhow!("{error:#}\n\n{}", way_out(&plan, &survey)))?;
     let nodes = if plan.selected.is_empty() { "every node" } else { "every selected node" };

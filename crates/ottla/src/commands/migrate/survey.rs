@@ -138,6 +138,9 @@ impl Surveyor {
 
     /// Adds the addresses of dedicated controllers that are not voters, which only the controllers know.
     async fn find_observers(&self, survey: &mut Survey) {
+        // The leader still lists an observer for some minutes after it was removed.
+        let is_member = |node: &Node| node.is_broker || node.is_voter || node.is_fetching;
+        survey.nodes.retain(|id, node| is_member(node) || self.nodes.contains_key(id));
         let is_unknown = |node: &Node| !node.is_broker && node.controller_address.is_none();
         if survey.active_controller.is_none() || !survey.nodes.values().any(is_unknown) {
             return;
@@ -149,8 +152,6 @@ impl Surveyor {
                 (node.is_controller, node.controller_address) = (true, Some(address));
             }
         }
-        // The leader still lists an observer for some minutes after it was removed.
-        survey.nodes.retain(|_, node| node.is_broker || node.is_controller || node.is_fetching);
     }
 
     /// Identifies the controllers that have not responded on a broker listener.

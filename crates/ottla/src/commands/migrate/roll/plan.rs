@@ -147,8 +147,8 @@ impl Plan {
             ensure!(
                 node.is_broker || !self.selected.is_empty(),
                 "the program of controller {id} is unknown: {reason}\n  Run this command where the \
-                 controller listeners are reachable. Or name the nodes with --node; such a controller is then \
-                 restarted whatever it runs."
+                 controller listeners are reachable. Or name the nodes with --node; such a controller is \
+                 then restarted whatever it runs."
             );
         }
         ensure!(
