@@ -118,7 +118,7 @@ class Scenario:
         status = json.loads(self.expect_success("`migrate status` succeeds", done))
         programs = [node["program"] for node in status["nodes"]]
         self.checks.expect("the status shows three nodes of Ottla", programs == ["ottla"] * 3, status)
-        is_possible = status["way_back"]["is_possible"]
+        is_possible = status["back_to_zookeeper"]["is_possible"]
         self.checks.expect(
             "the status shows whether a rollback is possible", is_possible == can_roll_back, status
         )
@@ -160,7 +160,7 @@ class Scenario:
         self.checks.expect_no_problem("Kafka logs no error", errors[:5])
 
     def finalize(self):
-        done = self.cluster.node.ottla("migrate", "finalize", "-b", self.cluster.addresses)
+        done = self.cluster.node.ottla("migrate", "finalize", "--yes", "-b", self.cluster.addresses)
         self.expect_success("`migrate finalize` succeeds", done)
         self.check_new_protocols(True)
         self.check_status(can_roll_back=False)
