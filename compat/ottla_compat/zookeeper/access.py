@@ -17,6 +17,7 @@ from ottla_compat.zookeeper import topics
 from ottla_compat.zookeeper.client import error_codes
 
 BROKER_RESOURCE = 4
+ROLLBACK_MARKER = "ottla.zookeeper.rollback.enable"
 TOPIC_AUTHORIZATION_FAILED = 29
 MECHANISM_IDS = {sasl.SCRAM_256: 1, sasl.SCRAM_512: 2}
 # ZooKeeper has these names percent-encoded.
@@ -252,6 +253,8 @@ class Access:
                 found = topics.dynamic_configs(client, node.node_id, BROKER_RESOURCE, name)
                 # Kafka also lists a listener's config without its prefix, and hides more than passwords.
                 found = {key: value for key, value in found.items() if "ssl." not in key}
+                if node.kind == "ottla":
+                    found.pop(ROLLBACK_MARKER, None)
                 if found != {key: value for key, value in configs.items() if key not in KEY_STORE}:
                     return f"node {node.node_id} has {found} for {name!r}, not {configs}"
             identity = "node" if own.keys() >= KEY_STORE.keys() else "node-renewed"
