@@ -36,7 +36,7 @@ fn is_file_only(key: &str) -> bool {
         || support::why_static_only(key).is_some()
 }
 
-/// Returns `true` for a key that Kafka drops when it loads the znode. In the metadata log it would take effect.
+/// Returns `true` for a key that Kafka drops when it loads the znode, but that Ottla would apply.
 /// Source: Kafka `DynamicBrokerConfig.fromPersistentProps`.
 fn is_ignored_by_kafka(key: &str, is_per_broker: bool) -> bool {
     if key == ADVERTISED_LISTENERS || is_password_key(key) && !is_per_broker {

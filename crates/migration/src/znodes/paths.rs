@@ -86,8 +86,8 @@ pub fn delete_topic(name: &str) -> String {
     format!("{DELETE_TOPICS}/{name}")
 }
 
-/// Returns the path of an [`AclsZnode`](super::AclsZnode). The name is not encoded, so a slash in it makes the
-/// znode a descendant of other znodes.
+/// Returns the path of an [`AclsZnode`](super::AclsZnode). The name is not encoded, so a slash in it makes
+/// the znode a descendant of other znodes.
 #[must_use]
 pub fn acls(resource_type: ResourceType, pattern_type: i8, name: &str) -> String {
     let root = if pattern_type == PREFIXED { PREFIXED_ACLS } else { LITERAL_ACLS };
