@@ -50,9 +50,8 @@ impl ReplicaManager {
         for partition in self.partitions.values_mut().filter(|partition| !partition.has_lost_log) {
             let LogState::Closed { is_new, .. } = *partition.log_state() else { continue };
             let registration = cx.image.topics.partition(partition.id);
-            // After a takeover only a missing log counts, so that an empty one can lead after a kill.
-            let is_imported = is_new && cx.image.is_zookeeper_rollback_enabled();
-            let check = registration.and_then(|it| LogCheck::at_start(it, cx.identity.node_id, is_imported));
+            let check =
+                registration.and_then(|registration| LogCheck::at_start(registration, cx.identity.node_id));
             let Some(check) = check.filter(|_| !has_bug(Bug::TrustMissingLog)) else { continue };
             let recovery_point =
                 self.logs.dirs().previous_recovery_point(&partition.topic, partition.id.partition);

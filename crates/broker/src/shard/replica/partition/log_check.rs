@@ -30,28 +30,19 @@ pub(crate) struct LogCheck {
     /// The checkpointed recovery point, if it was above the high watermark. After a clean stop it is the log
     /// end.
     recovery_point: Offset,
-    /// `true` if the replica is checked although its directory is `MIGRATING`.
-    is_imported: bool,
 }
 
 impl LogCheck {
     /// The check for a replica of a broker that is starting; `None` if the replica must catch up before it
-    /// can lead. `is_imported` also checks a replica that the takeover from ZooKeeper has made eligible, and
-    /// whose directory the controller does not know yet.
-    pub fn at_start(
-        registration: &PartitionRegistration,
-        local: BrokerId,
-        is_imported: bool,
-    ) -> Option<Self> {
+    /// can lead.
+    pub fn at_start(registration: &PartitionRegistration, local: BrokerId) -> Option<Self> {
         // A starting broker is in the ISR of a partition with a leader only if the partition is new.
         let is_new = registration.has_leader() && registration.isr.contains(&local);
-        let check = Self {
+        (is_trusted(registration, local) && !is_new).then(|| Self {
             loss: None,
             recovery_point: Offset::ZERO,
             has_alternative: registration.other_electable_replica(local).is_some(),
-            is_imported,
-        };
-        (check.is_trusted(registration, local) && !is_new).then_some(check)
+        })
     }
 
     /// Records that the partition directory does not exist, though the checkpoint had this recovery point for
@@ -90,7 +81,7 @@ impl LogCheck {
     /// Applies a change of the partition. Returns `None` once the log may be used whatever it holds.
     pub fn updated(self, registration: &PartitionRegistration, local: BrokerId) -> Option<Self> {
         let has_alternative = registration.other_electable_replica(local).is_some();
-        let is_trusted = self.is_trusted(registration, local);
+        let is_trusted = is_trusted(registration, local);
         let continues = match self.loss {
             None => is_trusted,
             Some(Loss::Possible) => is_trusted && has_alternative,
@@ -120,15 +111,14 @@ impl LogCheck {
     fn with_loss(self, loss: Loss) -> Option<Self> {
         (loss == Loss::Certain || self.has_alternative).then_some(Self { loss: Some(loss), ..self })
     }
+}
 
-    /// Returns `true` if the controller may elect the replica for a log that it believes to exist.
-    fn is_trusted(self, registration: &PartitionRegistration, local: BrokerId) -> bool {
-        let has_log = match registration.directory(local) {
-            None | Some(DirectoryId::UNASSIGNED | DirectoryId::LOST) => false,
-            Some(DirectoryId::MIGRATING) => self.is_imported,
-            Some(_) => true,
-        };
-        let sets = [&registration.isr, &registration.elr, &registration.last_known_elr];
-        registration.replicas.len() > 1 && sets.iter().any(|set| set.contains(&local)) && has_log
-    }
+/// Returns `true` if the controller may elect the replica for a log that it believes to be in a known
+/// directory.
+fn is_trusted(registration: &PartitionRegistration, local: BrokerId) -> bool {
+    let unnamed = [DirectoryId::UNASSIGNED, DirectoryId::LOST, DirectoryId::MIGRATING];
+    let sets = [&registration.isr, &registration.elr, &registration.last_known_elr];
+    registration.replicas.len() > 1
+        && sets.iter().any(|set| set.contains(&local))
+        && registration.directory(local).is_some_and(|directory| !unnamed.contains(&directory))
 }
