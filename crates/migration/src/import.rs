@@ -10,7 +10,7 @@ mod old_configs;
 mod summary;
 #[cfg(test)]
 mod tests;
-mod topic_configs;
+pub(crate) mod topic_configs;
 mod topics;
 mod users;
 mod verify;

@@ -8,6 +8,7 @@ pub mod import;
 pub mod node_state;
 pub mod passwords;
 pub mod problem;
+pub mod review;
 pub mod rollback;
 pub mod settings;
 pub mod takeover;

@@ -2,7 +2,7 @@
 //! its configuration. Nothing is written, and no listener is bound.
 
 mod obstacles;
-mod permissions;
+pub(crate) mod permissions;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

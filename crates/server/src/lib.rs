@@ -39,5 +39,6 @@ pub use doctor::diagnose_directories;
 pub use embedded::EmbeddedBroker;
 pub use http::metrics::reference::metrics_reference;
 pub use inter_broker::join::is_joining;
+pub use options::preflight;
 pub use options::{Configuration, EffectiveValue, Environment, InitialController, Options, Source, Warning};
 pub use process::run;

@@ -38,6 +38,7 @@ mod flags;
 mod formatting;
 mod listeners;
 mod node_state;
+pub mod preflight;
 mod providers;
 mod review;
 mod settings;

@@ -38,15 +38,28 @@ impl NodeSecurity {
         layers: &ConfigLayers,
         jvm: &BTreeMap<String, String>,
     ) -> anyhow::Result<Arc<Self>> {
+        let mut errors = Vec::new();
+        let security = Self::load_usable(config, layers, jvm, &mut errors)?;
+        errors.into_iter().next().map_or_else(|| Ok(Arc::new(security)), Err)
+    }
+
+    /// Like [`Self::new`], but adds the error of each listener, mechanism and login to `errors`, and omits
+    /// that part. The result must not serve connections unless `errors` is empty.
+    pub(crate) fn load_usable(
+        config: &BrokerConfig,
+        layers: &ConfigLayers,
+        jvm: &BTreeMap<String, String>,
+        errors: &mut Vec<anyhow::Error>,
+    ) -> anyhow::Result<Self> {
         let protocols = support::listener_protocols(layers)?;
         let is_sasl = |listener: &str| protocols.get(listener).copied().is_some_and(uses_sasl);
-        Ok(Arc::new(Self {
+        Ok(Self {
             outbound: outbound_listeners(config).cloned().collect(),
-            tls: NodeTls::load(layers)?,
-            sasl: NodeSasl::load(config, layers.static_config(), jvm)?,
-            logins: sasl::outbound::resolve(layers.static_config(), config, jvm, is_sasl)?,
+            tls: NodeTls::load(layers, errors)?,
+            sasl: NodeSasl::load(config, layers.static_config(), jvm, errors),
+            logins: sasl::outbound::resolve(layers.static_config(), config, jvm, is_sasl, errors),
             protocols,
-        }))
+        })
     }
 
     /// Returns the protocol of the listener with this upper-case name, or `None` if it is not configured.

@@ -7,6 +7,7 @@ use ottla_metadata::config::{TopicConfig, support, topic_def};
 use ottla_metadata::image::{ConfigResource, ConfigResourceType};
 
 use super::{Importer, abbreviated, old_configs};
+use crate::review::confluent_tiering;
 use crate::znodes::{ConfigZnode, paths};
 
 impl Importer<'_> {
@@ -41,7 +42,10 @@ impl Importer<'_> {
 }
 
 /// Errors: the reason why Ottla cannot serve a topic with this config.
-fn check(key: &str, value: &str) -> Result<(), String> {
+pub(crate) fn check(key: &str, value: &str) -> Result<(), String> {
+    if let Some(problem) = confluent_tiering(key, value) {
+        return Err(problem.reason);
+    }
     match key {
         "remote.storage.enable" if is_true(value) => Err(
             "the topic uses tiered storage, which Ottla does not support: delete it, or keep this cluster on \
@@ -57,7 +61,8 @@ fn check(key: &str, value: &str) -> Result<(), String> {
     }
 }
 
-fn why_ignored(key: &str, value: &str) -> Option<&'static str> {
+/// Returns the reason why a value has no effect, unless no supported client can notice that.
+pub(crate) fn why_ignored(key: &str, value: &str) -> Option<&'static str> {
     let is_default = topic_def(key).is_some_and(|def| def.default_text() == Some(value.trim()));
     if is_default || old_configs::is_harmless(key, value) {
         None

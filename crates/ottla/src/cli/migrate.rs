@@ -33,6 +33,17 @@ pub struct MigrateArgs {
 #[derive(Debug, Subcommand)]
 pub enum MigrateCommand {
     /// Report whether a Kafka cluster can move to Ottla, and print the plan. Nothing is changed.
+    #[command(after_help = "\
+Run it on each node, as Kafka's user, with the options and the environment (such as KAFKA_OPTS) that `ottla
+serve` will have. Kafka may be running. The address and the credentials are those of the inter-broker
+listener, unless connection options are given. With only those, it checks what Kafka's APIs show.
+
+Exits with 1 if there is a blocker, or if a node or a permission is missing. Secrets are hidden.
+
+Examples:
+  ottla migrate check --config server.properties
+  ottla migrate check --bootstrap-server kafka-1:9092 --command-config admin.properties
+  ottla migrate check --config server.properties --json | jq -r '.blockers[].subject'")]
     Check(Box<check::CheckOptions>),
     /// Replace the nodes of a KRaft cluster one at a time, with Ottla or with Apache Kafka.
     Roll(Box<roll::RollOptions>),

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use self::properties::Properties;
 use super::explain::{print_notice, print_slow_call};
 use super::password;
+use super::profile::store::NONE;
 use crate::cli::{ClusterOptions, ConnectionSettings};
 
 /// Maximum time to wait at the end of a command for the responses to requests that it has abandoned.
@@ -43,6 +44,19 @@ pub async fn connect(options: &ClusterOptions, unknown_topic_wait: Duration) -> 
         }
         None => error,
     })
+}
+
+/// Returns `true` if `options` select brokers or a profile. The current profile does not count.
+pub fn names_brokers(options: &ClusterOptions) -> anyhow::Result<bool> {
+    let has_profile = options.profile.as_deref().is_some_and(|name| !["", NONE].contains(&name));
+    Ok(has_profile || settings::bootstrap(&options.settings, &Properties::of(&options.settings)?).is_some())
+}
+
+/// Returns `true` if `options` have any setting of TLS or SASL.
+pub fn has_credentials(ClusterOptions { settings, .. }: &ClusterOptions) -> bool {
+    let files = [&settings.command_config, &settings.tls_ca, &settings.tls_cert, &settings.sasl_token_file];
+    let has_file = files.into_iter().any(Option::is_some);
+    has_file || settings.tls || settings.sasl_user.is_some() || !settings.properties.is_empty()
 }
 
 /// Closes the connections of `client`, without waiting for a broker that does not respond.

@@ -24,6 +24,7 @@ mod ephemeral;
 mod explanations;
 mod formation;
 mod login;
+mod migrate_check;
 mod migrate_roll;
 mod monitoring;
 mod quorum_recovery;

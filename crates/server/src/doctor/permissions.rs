@@ -13,7 +13,7 @@ const FILE: Access = Access::READ_OK.union(Access::WRITE_OK);
 const DIRECTORY: Access = FILE.union(Access::EXEC_OK);
 
 /// Returns one finding for all paths in `dir` to which the broker would be denied access.
-pub(super) fn check(dir: &Path, is_metadata_dir: bool) -> Option<Finding> {
+pub(crate) fn check(dir: &Path, is_metadata_dir: bool) -> Option<Finding> {
     let mut needed = vec![(dir.to_path_buf(), DIRECTORY), (dir.join(LOCK), FILE)];
     let is_log = |name: &str| name == CLUSTER_METADATA_DIR || ReplicaDirName::parse(name).is_some();
     for (_, log) in entries(dir).filter(|(name, path)| is_log(name) && path.is_dir()) {

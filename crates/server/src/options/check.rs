@@ -83,11 +83,7 @@ impl Configuration {
     pub fn check(&self) -> anyhow::Result<()> {
         check_startup(&self.layers())?;
         let config = self.resolve()?;
-        let mut at_start = self.static_config();
-        if let Some(mode) = &self.secure_mode {
-            mode.inline_files(&mut at_start)?;
-        }
-        let layers = ConfigLayers::of_static(Arc::new(at_start));
+        let layers = self.layers_at_start()?;
         if let Err(error) = NodeSecurity::new(&config, &layers, &self.jvm_properties) {
             return Err(match error.downcast_ref() {
                 Some(EnvironmentError::Missing(missing)) => missing.restart_process().into(),
@@ -95,17 +91,32 @@ impl Configuration {
             });
         }
         check_addresses(&config)?;
-        if let Some(ensemble) = &self.zookeeper
-            && self.check_first_start(&config)?
-        {
+        self.check_storage(&config)?;
+        match &self.zookeeper {
+            Some(ensemble) if self.check_first_start(&config)? => check_credentials(ensemble),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the configs from which a start loads the security.
+    pub(super) fn layers_at_start(&self) -> anyhow::Result<ConfigLayers> {
+        let mut at_start = self.static_config();
+        if let Some(mode) = &self.secure_mode {
+            mode.inline_files(&mut at_start)?;
+        }
+        Ok(ConfigLayers::of_static(Arc::new(at_start)))
+    }
+
+    /// Runs the checks of a start that depend on the directories.
+    pub(super) fn check_storage(&self, config: &BrokerConfig) -> anyhow::Result<()> {
+        if self.check_first_start(config)? {
             let metadata_dir = &config.node.metadata_log_dir;
             ensure!(is_writable(metadata_dir.as_ref()), "{metadata_dir} is not a writable directory");
-            self.check_directories(&config)?;
-            return check_credentials(ensemble);
+            return self.check_directories(config);
         }
-        self.check_identities(&config)?;
-        self.check_directories(&config)?;
-        doctor::check_next_start(self, &config)
+        self.check_identities(config)?;
+        self.check_directories(config)?;
+        doctor::check_next_start(self, config)
     }
 
     fn check_identities(&self, config: &BrokerConfig) -> anyhow::Result<()> {
@@ -151,7 +162,7 @@ fn check_credentials(ensemble: &EnsembleConfig) -> anyhow::Result<()> {
 }
 
 /// Checks that every listener has an address of this machine, and a port of its own.
-fn check_addresses(config: &BrokerConfig) -> anyhow::Result<()> {
+pub(super) fn check_addresses(config: &BrokerConfig) -> anyhow::Result<()> {
     let listeners = config.node.listeners.iter().map(|it| (it.name.as_str(), it.host.as_str(), it.port));
     let mut listeners: Vec<_> = listeners.collect();
     if let Some(text) = config.monitor.listener.as_ref().filter(|_| !config.monitor.is_default_listener) {

@@ -31,6 +31,9 @@ pub(crate) use jaas::jaas_section_property;
 const TOKEN_FRAME_SIZE_MAX: usize = 68 << 10;
 const RECEIVE_SIZE: &str = "sasl.server.max.receive.size";
 const KAFKA_PACKAGE: &str = "org.apache.kafka.common.security.";
+const MECHANISMS: &str = "the mechanisms are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI";
+const NO_KERBEROS: &str = "this build of Ottla has no Kerberos support. Build it with `--features gssapi`, \
+                           or set sasl.enabled.mechanisms, whose default is GSSAPI, to other mechanisms";
 
 /// The SASL configs of a node's listeners, by listener name. They never change while the node runs.
 #[derive(Default)]
@@ -40,16 +43,36 @@ impl NodeSasl {
     /// Resolves the mechanisms of every SASL listener, and loads their users and keys. It may block for
     /// seconds while it fetches a JWKS.
     ///
-    /// Errors: a config is missing or unsupported, or a file or URL cannot be read. The message names the
-    /// key.
+    /// Adds to `errors` for each mechanism whose config is missing or unsupported, or whose file or URL
+    /// cannot be read. The message names the key.
     pub(crate) fn load(
         config: &BrokerConfig,
         static_config: &StaticConfig,
         jvm: &BTreeMap<String, String>,
-    ) -> anyhow::Result<Self> {
-        let listeners = config.node.listeners.iter().filter(|listener| uses_sasl(listener.security_protocol));
-        let resolved = listeners.map(|it| Ok((it.name.clone(), resolve(static_config, jvm, &it.name)?)));
-        resolved.collect::<anyhow::Result<_>>().map(Self)
+        errors: &mut Vec<anyhow::Error>,
+    ) -> Self {
+        let mut loaded = BTreeMap::new();
+        for listener in config.node.listeners.iter().filter(|listener| uses_sasl(listener.security_protocol))
+        {
+            match resolve(static_config, jvm, &listener.name, errors) {
+                Ok(resolved) => drop(loaded.insert(listener.name.clone(), resolved)),
+                Err(error) => errors.push(error),
+            }
+        }
+        Self(loaded)
+    }
+
+    /// Returns the reason for each mechanism of `listener` that this build lacks. No file is read.
+    pub(crate) fn missing_mechanisms(config: &StaticConfig, listener: &str) -> Vec<String> {
+        let configs = SaslConfigs { config, jvm: &BTreeMap::new(), listener, mechanism: None };
+        let enabled = configs.get_or_default("sasl.enabled.mechanisms");
+        let reason = |name| match name {
+            "GSSAPI" if !cfg!(feature = "gssapi") => Some(format!("listener {listener}: {NO_KERBEROS}")),
+            "GSSAPI" | "OAUTHBEARER" | "PLAIN" => None,
+            _ if ScramMechanism::from_name(name).is_some() => None,
+            _ => Some(format!("listener {listener} enables {name}, but {MECHANISMS}")),
+        };
+        list(&enabled.value).filter_map(reason).collect()
     }
 
     /// Returns the config of a listener, or `None` if the static configuration does not bind it with SASL.
@@ -68,17 +91,19 @@ fn resolve(
     config: &StaticConfig,
     jvm: &BTreeMap<String, String>,
     name: &str,
+    errors: &mut Vec<anyhow::Error>,
 ) -> anyhow::Result<Arc<SaslListener>> {
     let configs = SaslConfigs { config, jvm, listener: name, mechanism: None };
     let enabled = configs.get_or_default("sasl.enabled.mechanisms");
+    ensure!(list(&enabled.value).next().is_some(), "listener {name} uses SASL, but {} is empty", enabled.key);
     let mut mechanisms = Vec::new();
     for mechanism in list(&enabled.value) {
         let configs = SaslConfigs { mechanism: Some(mechanism), ..configs };
-        mechanisms.push(enable(&configs, mechanism).with_context(|| {
+        let result = enable(&configs, mechanism).with_context(|| {
             format!("cannot enable SASL mechanism {mechanism} of {} on listener {name}", enabled.key)
-        })?);
+        });
+        mechanisms.extend(result.map_err(|error| errors.push(error)));
     }
-    ensure!(!mechanisms.is_empty(), "listener {name} uses SASL, but {} is empty", enabled.key);
     Ok(Arc::new(SaslListener {
         mechanisms,
         receive_size_max: configs.parse(RECEIVE_SIZE)?,
@@ -105,11 +130,8 @@ fn enable(configs: &SaslConfigs<'_>, name: &str) -> anyhow::Result<EnabledMechan
             Mechanism::Gssapi(gssapi::acceptor(configs, &entry()?)?)
         }
         #[cfg(not(feature = "gssapi"))]
-        ("GSSAPI", _) => bail!(
-            "this build of Ottla has no Kerberos support. Build it with `--features gssapi`, or set \
-             sasl.enabled.mechanisms, whose default is GSSAPI, to other mechanisms"
-        ),
-        _ => bail!("the mechanisms are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI"),
+        ("GSSAPI", _) => bail!(NO_KERBEROS),
+        _ => bail!(MECHANISMS),
     };
     let frame_size_max = match mechanism {
         Mechanism::Plain(_) | Mechanism::Scram(_) => SMALL_FRAME_SIZE_MAX,

@@ -49,16 +49,20 @@ pub(super) struct ListenerConfigs {
 }
 
 impl NodeTls {
-    /// Loads the stores of every listener that uses TLS.
+    /// Loads the stores of every listener that uses TLS. Adds to `errors` for each one whose config is
+    /// invalid, whose store cannot be loaded, or through which brokers could not connect to each other.
     ///
-    /// Errors: a config is invalid, a store cannot be loaded, or brokers could not connect to each other.
-    pub(super) fn load(layers: &ConfigLayers) -> anyhow::Result<Self> {
+    /// Errors: the listeners are invalid.
+    pub(super) fn load(layers: &ConfigLayers, errors: &mut Vec<anyhow::Error>) -> anyhow::Result<Self> {
         let tls = Self::default();
         for (name, configs) in ListenerConfigs::of_node(layers)? {
-            let loaded = ListenerTls::load(Source::new(configs), None)
-                .map_err(|error| anyhow::anyhow!("cannot set up TLS for listener {name}: {error}"))?;
-            loaded.warn_about_weak_settings(&name, layers);
-            tls.set(&name, loaded);
+            match ListenerTls::load(Source::new(configs), None) {
+                Ok(loaded) => {
+                    loaded.warn_about_weak_settings(&name, layers);
+                    tls.set(&name, loaded);
+                }
+                Err(error) => errors.push(anyhow::anyhow!("cannot set up TLS for listener {name}: {error}")),
+            }
         }
         Ok(tls)
     }

@@ -120,6 +120,9 @@ async fn prepare(
         Target::Ottla => WayBack::default(),
     };
     plan.check_cluster(&survey, &way_back)?;
+    if plan.target == Target::Ottla {
+        super::check::check_roll(client, surveyor, &survey, |id| plan.includes(id)).await?;
+    }
     plan.check_downtime(&survey, &limits)?;
     let remaining = plan.remaining(&survey);
     for node in &remaining {

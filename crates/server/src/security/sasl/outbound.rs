@@ -11,13 +11,14 @@ use super::{SaslConfigs, jaas, list};
 /// Returns the credentials for the inter-broker listener and for the first controller listener, by listener
 /// name. A listener for which `uses_sasl` returns `false` is omitted.
 ///
-/// Errors: the node cannot log in with a configured mechanism, or its own listener does not enable that one.
+/// Adds to `errors` if the node cannot log in with a mechanism, or its own listener does not enable that one.
 pub(crate) fn resolve(
     static_config: &StaticConfig,
     config: &BrokerConfig,
     jvm: &BTreeMap<String, String>,
     uses_sasl: impl Fn(&str) -> bool,
-) -> anyhow::Result<BTreeMap<String, Sasl>> {
+    errors: &mut Vec<anyhow::Error>,
+) -> BTreeMap<String, Sasl> {
     let node = &config.node;
     let outbound = [
         (node.roles.broker.then_some(&node.inter_broker_listener), "sasl.mechanism.inter.broker.protocol"),
@@ -31,10 +32,10 @@ pub(crate) fn resolve(
         let is_bound = node.listeners.iter().any(|bound| bound.name == *listener);
         let sasl = credentials(configs, &mechanism, is_bound).with_context(|| {
             format!("this node cannot log in to listener {listener} of other nodes with {key}={mechanism}")
-        })?;
-        logins.insert(listener.clone(), sasl);
+        });
+        logins.extend(sasl.map(|sasl| (listener.clone(), sasl)).map_err(|error| errors.push(error)));
     }
-    Ok(logins)
+    logins
 }
 
 fn credentials(configs: SaslConfigs<'_>, mechanism: &str, is_bound: bool) -> anyhow::Result<Sasl> {

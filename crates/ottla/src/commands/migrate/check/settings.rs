@@ -1,0 +1,160 @@
+//! The rules about the configs and the feature levels of a running cluster, without I/O.
+
+use std::collections::BTreeMap;
+
+use ottla_broker::config::{ConfigType, StaticConfig, Status, broker_def};
+use ottla_migration::problem::Problem;
+use ottla_migration::review;
+use ottla_protocol::types::BrokerId;
+use ottla_server::preflight::{self, ReportedValues};
+
+use super::abbreviated;
+use super::inventory::{Inventory, NodeConfigs};
+use crate::commands::migrate::program::Program;
+use crate::commands::migrate::survey::Survey;
+
+/// The parts of the cluster that were checked at their source, which shows more than DescribeConfigs.
+#[derive(Clone, Copy, Default)]
+pub struct Known<'a> {
+    /// The local node and its file. The node may still run with an older version of the file.
+    pub file: Option<(BrokerId, &'a StaticConfig)>,
+    /// Whether the import has checked the dynamic configs and the topic configs.
+    pub has_znodes: bool,
+}
+
+/// Returns every setting and feature level that Ottla would reject or ignore. A problem that several nodes or
+/// topics have is returned once.
+pub fn problems(survey: &Survey, inventory: &Inventory, known: Known<'_>) -> Vec<Problem> {
+    let mut of_nodes: BTreeMap<Problem, Vec<BrokerId>> = BTreeMap::new();
+    for (&id, configs) in &inventory.nodes {
+        // A node that runs Ottla has passed these checks.
+        if survey.nodes.get(&id).and_then(|node| node.program.as_ref()).is_some_and(Program::is_ottla) {
+            continue;
+        }
+        for problem in node_problems(id, configs, survey.is_zookeeper_mode, known) {
+            of_nodes.entry(problem).or_default().push(id);
+        }
+    }
+    let mut of_topics: BTreeMap<Problem, Vec<&str>> = BTreeMap::new();
+    for (name, configs) in inventory.topics.iter().filter(|_| !known.has_znodes) {
+        for problem in configs.overrides.iter().filter_map(|(key, value)| review::topic_config(key, value)) {
+            of_topics.entry(problem).or_default().push(name);
+        }
+    }
+    let mut problems = if survey.is_zookeeper_mode { Vec::new() } else { review::features(&survey.features) };
+    problems.extend(of_nodes.into_iter().map(|(problem, ids)| located(problem, "node", &ids)));
+    problems.extend(of_topics.into_iter().map(|(problem, names)| located(problem, "topic", &names)));
+    problems
+}
+
+fn node_problems(
+    id: BrokerId,
+    configs: &NodeConfigs,
+    is_zookeeper_mode: bool,
+    known: Known<'_>,
+) -> Vec<Problem> {
+    let local = known.file.filter(|(local, _)| *local == id).map(|(_, file)| file);
+    let values =
+        |file: &StaticConfig| file.iter().map(|(key, value)| (key.into(), Some(value.into()))).collect();
+    let file: ReportedValues = local.map_or_else(|| configs.file.clone(), values);
+    let mut problems = if local.is_some() { Vec::new() } else { preflight::review_file(&file) };
+    if !known.has_znodes {
+        for (values, is_per_broker) in [(&configs.cluster_default, false), (&configs.per_broker, true)] {
+            problems.extend(preflight::review_dynamic(&file, values, is_per_broker, is_zookeeper_mode));
+        }
+    }
+    if local.is_none() || !known.has_znodes {
+        problems.extend(preflight::missing_at_start(&file, configs.per_broker.keys().map(String::as_str)));
+    }
+    // A configuration with ZooKeeper keeps the defaults of Kafka 3.9.
+    if !is_zookeeper_mode {
+        let unset = configs.defaults.iter().filter(|(key, _)| !file.contains_key(*key));
+        problems.extend(unset.filter_map(|(key, value)| changed_default(key, value)));
+    }
+    problems.sort();
+    problems.dedup();
+    problems
+}
+
+/// Returns a warning if Ottla has another default than the node's `value` for a number or a switch.
+fn changed_default(key: &str, value: &str) -> Option<Problem> {
+    let def = broker_def(key).filter(|def| def.status == Status::Implemented)?;
+    let is_scalar = matches!(def.value_type, ConfigType::Boolean | ConfigType::Int | ConfigType::Long);
+    let default = def.default_text().filter(|default| is_scalar && def.parse(default) != def.parse(value))?;
+    let reason = format!("the default changes from {value} to {default}: set the key to keep its value");
+    Some(Problem::warning(key, reason))
+}
+
+fn located(problem: Problem, noun: &str, places: &[impl std::fmt::Display]) -> Problem {
+    let plural = if places.len() == 1 { "" } else { "s" };
+    Problem { subject: format!("{} ({noun}{plural} {})", problem.subject, abbreviated(places)), ..problem }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::inventory::TopicConfigs;
+    use super::*;
+    use crate::commands::migrate::survey::example::cluster;
+
+    fn values(text: &str) -> ReportedValues {
+        let pairs = text.split_whitespace().map(|item| item.split_once('=').unwrap());
+        pairs.map(|(key, value)| (key.to_owned(), (value != "hidden").then(|| value.to_owned()))).collect()
+    }
+
+    fn inventory(nodes: &[NodeConfigs]) -> Inventory {
+        Inventory { nodes: (1..).map(BrokerId).zip(nodes.iter().cloned()).collect(), ..Inventory::default() }
+    }
+
+    fn subjects(survey: &Survey, inventory: &Inventory, known: Known<'_>) -> Vec<String> {
+        let found = problems(survey, inventory, known).into_iter();
+        found.map(|it| format!("{} {}", if it.is_blocker() { "!" } else { "?" }, it.subject)).collect()
+    }
+
+    #[test]
+    fn all_layers_of_all_kafka_nodes_are_reported_once() {
+        let node = NodeConfigs {
+            file: values("create.topic.policy.class.name=a.Policy num.io.threads=4 confluent.license=hidden"),
+            cluster_default: values("metric.reporters=a.Reporter"),
+            ..NodeConfigs::default()
+        };
+        let other = NodeConfigs { per_broker: values("principal.builder.class=a.Builder"), ..node.clone() };
+        assert_eq!(
+            subjects(&cluster("kko"), &inventory(&[node, other.clone(), other]), Known::default()),
+            [
+                "! create.topic.policy.class.name (nodes 1, 2)",
+                "! principal.builder.class (node 2)",
+                "? confluent.license (nodes 1, 2)",
+                "? metric.reporters (nodes 1, 2)",
+            ]
+        );
+    }
+
+    #[test]
+    fn local_file_replaces_the_one_with_which_the_node_runs() {
+        let node = NodeConfigs {
+            file: values("authorizer.class.name=a.Authorizer"),
+            defaults: [("log.message.timestamp.after.max.ms".into(), i64::MAX.to_string())].into(),
+            ..NodeConfigs::default()
+        };
+        let file = StaticConfig::from_iter([("log.message.timestamp.after.max.ms", "5")]);
+        let known = Known { file: Some((BrokerId(1), &file)), has_znodes: false };
+        assert_eq!(
+            subjects(&cluster("kk"), &inventory(&[node.clone(), node]), known),
+            ["! authorizer.class.name (node 2)", "? log.message.timestamp.after.max.ms (node 2)"]
+        );
+    }
+
+    #[test]
+    fn tiered_topic_and_unknown_feature_are_blockers() {
+        let (mut survey, mut inventory) = (cluster("k"), Inventory::default());
+        survey.features.insert("confluent.metadata.version".into(), 120);
+        for (name, value) in [("cold", "true"), ("local", "false")] {
+            let overrides = [("remote.storage.enable".to_owned(), value.to_owned())].into();
+            inventory.topics.insert(name.into(), TopicConfigs { overrides, min_isr: 1 });
+        }
+        assert_eq!(
+            subjects(&survey, &inventory, Known::default()),
+            ["! confluent.metadata.version", "! remote.storage.enable (topic cold)"]
+        );
+    }
+}
