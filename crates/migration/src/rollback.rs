@@ -235,6 +235,9 @@ impl Report {
             plan.remaining.iter().copied().filter(|id| plan.progress.restored.contains_key(id)).collect();
         self.kafka_version = Some(plan.progress.kafka_version.to_string());
         self.problems.extend(plan.problems.iter().cloned().chain(directories::review(node)?));
+        let topics = plan.topics.as_ref();
+        self.problems
+            .extend(topics.and_then(|it| directories::review_missing(node, placement, it, &plan.tree)));
         self.problems.sort();
         self.problems.dedup();
         Ok(())

@@ -392,6 +392,14 @@ fn takeover_without_an_import_is_undone_without_changing_kafkas_znodes() {
 }
 
 #[test]
+fn preview_warns_of_in_sync_replicas_without_a_directory() {
+    let (tree, node) = (claimed_tree(false), Node::of_kafka(2, &[("/a/old-0", None)]));
+    let report = preview(tree.clone(), &[node.read(&tree).unwrap().0], &Options::default()).unwrap();
+    assert_eq!((report.remaining_nodes, report.problems.len()), (vec![1], 1));
+    assert!(report.problems[0].reason.ends_with("other replicas: kept-0, old-1"));
+}
+
+#[test]
 fn refusals_change_no_file() {
     let (tree, node) = (claimed_tree(false), busy_node());
     assert!(node.refusal(&tree, &[1]).contains("the node on which the command runs"));
