@@ -184,7 +184,7 @@ def test_passwords_are_encrypted_and_files_keep_their_owner(sample_cluster):
     node.configure({"password.encoder.secret": "encoder-2449"})
     owner = NOBODY if os.geteuid() == 0 else os.geteuid()
     os.chown(node.data, owner, -1)
-    done = node.migrate("rollback", "--kafka-version", "3.9")
+    done = node.migrate("rollback")
     assert "ack.durability" in done.stderr and password not in succeed(done) + done.stderr
     assert password.encode() not in b"".join(znode.data or b"" for znode in brokers.chroot.dump().values())
     paths = glob.glob(f"{node.data}/**", recursive=True, include_hidden=True)

@@ -51,7 +51,7 @@ const ATTEMPT_COUNT_MAX: usize = 1000;
 pub struct Options {
     /// The nodes whose disks are lost.
     pub skipped_nodes: BTreeSet<i32>,
-    /// The Kafka that will run, if it is newer than the znodes show.
+    /// The Kafka that will run, if it is not the one that the znodes suggest.
     pub kafka_version: Option<KafkaVersion>,
 }
 

@@ -18,21 +18,22 @@ impl KafkaVersion {
     const OLDEST: Self = Self(2, 4);
     const NEWEST: Self = Self(3, 9);
 
-    /// Returns the oldest release that can have written `tree` and run with `config`. ZooKeeper does not
-    /// record the release, but each one creates the parents of the znodes that it knows.
+    /// Returns the release that has written `tree` and runs with `config`, as far as they show. ZooKeeper
+    /// does not record it, but each release creates the parents of the znodes that it knows. Of the releases
+    /// that leave the same znodes this is the oldest, except for 3.3 to 3.9: these load all of each other's
+    /// znodes, so choosing the newest loses no setting.
     #[must_use]
     pub fn infer(tree: &Tree, config: &StaticConfig) -> Self {
         let introduced = [
             (paths::FEATURE, Self(2, 7)),
             (paths::IP_CONFIGS, Self(2, 7)),
-            ("/kafka-acl/User", Self(3, 3)),
-            ("/config/client-metrics", Self(3, 7)),
+            ("/kafka-acl/User", Self::NEWEST),
         ];
         let present = introduced.into_iter().filter_map(|(path, version)| tree.get(path).map(|_| version));
         let with_ids = has_topic_ids(tree).then_some(Self(2, 8));
         let features = tree.get(paths::FEATURE);
         let features = features.and_then(|it| serde_json::from_slice::<serde_json::Value>(&it.data).ok());
-        let with_features = features.filter(|it| it["version"] == 2).map(|_| Self(3, 3));
+        let with_features = features.filter(|it| it["version"] == 2).map(|_| Self::NEWEST);
         let protocol = config.get("inter.broker.protocol.version").and_then(|it| it.parse().ok());
         present.chain(with_ids).chain(with_features).chain(protocol).max().unwrap_or(Self::OLDEST)
     }

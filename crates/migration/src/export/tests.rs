@@ -288,7 +288,7 @@ fn import_of_export_equals_image_also_over_an_interrupted_export_of_another_log(
 }
 
 #[test]
-fn topics_without_ids_get_leaderless_states_and_keep_their_identity() {
+fn topics_without_ids_get_leaders_from_the_isr_and_keep_their_identity() {
     let mut tree = kafka_tree();
     let before = imported(&tree);
     let original = |name: &str| Some(Topics::read(&kafka_tree()).get(name).unwrap().id);
@@ -308,7 +308,7 @@ fn topics_without_ids_get_leaderless_states_and_keep_their_identity() {
         r#""adding_replicas":{"0":[3]},"removing_replicas":{"0":[1]}}"#
     );
     assert_eq!(content(&tree, "/brokers/topics/old"), expected);
-    let expected = r#"{"version":1,"controller_epoch":4,"leader":-1,"leader_epoch":21,"isr":[1]}"#;
+    let expected = r#"{"version":1,"controller_epoch":4,"leader":1,"leader_epoch":21,"isr":[1]}"#;
     assert_eq!(content(&tree, "/brokers/topics/old/partitions/0/state"), expected);
     for path in [
         "/brokers/topics/old/partitions/1",
@@ -495,7 +495,7 @@ fn release_is_inferred_from_znodes_and_protocol_version() {
     let cases = [
         ("/brokers", "", "2.4"),
         ("/feature", "", "2.7"),
-        ("/kafka-acl/User", "", "3.3"),
+        ("/kafka-acl/User", "", "3.9"),
         ("/feature", "3.6-IV2", "3.6"),
     ];
     for (path, protocol, expected) in cases {

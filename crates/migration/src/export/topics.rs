@@ -1,7 +1,7 @@
 //! The export of topics, assignments and partition states.
 //!
-//! No partition gets a leader. Kafka's controller then elects one from the ISR, as it does for every offline
-//! partition, and raises the leader epoch once more. An ISR is never widened.
+//! The states are those of a cluster whose brokers have all stopped. Kafka's controller keeps a leader that
+//! is running, and otherwise elects one from the ISR. An ISR is never widened.
 
 use std::collections::BTreeSet;
 
@@ -59,7 +59,7 @@ pub fn remove_from_isrs(draft: &mut Draft, lost: &BTreeSet<i32>) {
                 continue;
             }
             if lost.contains(&state.leader) {
-                state.leader = BrokerId::NONE.0;
+                state.leader = state.isr[0];
             }
             draft.put(&path, &state);
         }
@@ -92,9 +92,11 @@ fn state(partition: &PartitionRegistration, controller_epoch: i32) -> PartitionS
     if isr.is_empty() {
         isr = partition.isr.iter().map(|id| id.0).collect();
     }
+    // Without a leader, every broker would log an error for each partition before the election.
+    let mut candidates = [partition.leader].into_iter().chain(partition.replicas.iter().copied());
     PartitionStateZnode {
         controller_epoch,
-        leader: BrokerId::NONE.0,
+        leader: candidates.find(|id| isr.contains(&id.0)).unwrap_or(BrokerId::NONE).0,
         // A broker writes a leader epoch to a log only after its metadata log has that epoch.
         leader_epoch: partition.leader_epoch.0.saturating_add(1),
         isr,

@@ -39,7 +39,7 @@ pub struct RollbackOptions {
     #[arg(long = "skip-node", value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
     pub skipped_nodes: Vec<i32>,
     /// The Kafka release that will run, such as 3.9; settings that it does not know are left out [default:
-    /// the oldest one that can have written the znodes]
+    /// 2.4, 2.7, 2.8 or 3.9, according to the znodes]
     #[arg(long, value_name = "VERSION")]
     pub kafka_version: Option<KafkaVersion>,
     /// The mode and the confirmation.

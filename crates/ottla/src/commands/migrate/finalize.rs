@@ -14,12 +14,14 @@ use serde_json::json;
 use crate::cli::FeatureOptions;
 use crate::cli::migrate::finalize::FinalizeOptions;
 use crate::commands::cluster::features::{add_remedy, changes, level_name, level_of};
-use crate::commands::cluster::{self, ClusterAdmin, ids, voters};
+use crate::commands::cluster::{self, ClusterAdmin, ids};
 use crate::commands::output::print_json;
 use crate::commands::{BRIEF_WAIT, connect};
 
 /// Maximum time for all nodes to fetch the committed metadata.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which a fetch can wait at the leader, and so still count for a node that has stopped.
+const FETCH_WAIT_MAX: Duration = Duration::from_millis(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs `ottla migrate finalize`.
@@ -131,7 +133,7 @@ async fn give_up_rollback(admin: &Admin) -> anyhow::Result<()> {
 /// Returns the nodes that do not have the metadata that is committed now, after up to [`CATCH_UP_TIMEOUT`].
 /// A broker that has not started since the takeover is known only from its replicas.
 async fn nodes_behind(admin: &Admin) -> anyhow::Result<Vec<BrokerId>> {
-    let mut quorum = admin.describe_quorum().await?;
+    let quorum = admin.describe_quorum().await?;
     let committed = quorum.high_watermark;
     let mut nodes: BTreeSet<BrokerId> = quorum.voters.iter().map(|voter| voter.id).collect();
     nodes.extend(admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id));
@@ -140,8 +142,11 @@ async fn nodes_behind(admin: &Admin) -> anyhow::Result<Vec<BrokerId>> {
     }
     let started = Instant::now();
     loop {
+        // Only a fetch after the start of this check shows that a node is running.
+        let age_max = started.elapsed().saturating_sub(FETCH_WAIT_MAX);
+        let quorum = admin.describe_quorum().await?;
         let has_committed = |replica: &&QuorumReplica| {
-            replica.log_end_offset >= Some(committed) && voters::is_caught_up(replica)
+            replica.log_end_offset >= Some(committed) && replica.since_fetch.is_some_and(|age| age < age_max)
         };
         for replica in quorum.voters.iter().chain(&quorum.observers).filter(has_committed) {
             nodes.remove(&replica.id);
@@ -150,6 +155,5 @@ async fn nodes_behind(admin: &Admin) -> anyhow::Result<Vec<BrokerId>> {
             return Ok(nodes.into_iter().collect());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        quorum = admin.describe_quorum().await?;
     }
 }

@@ -112,7 +112,7 @@ fn describe(node: &NodeReport, report: &Report, mode: Mode) -> Vec<String> {
     let NodeReport { node_id, is_exported, znode_write_count, replica_count, set_aside } = node;
     let (changes, replicas) = (counted(znode_write_count, "change"), counted(replica_count, "replica"));
     let source = match (is_exported, &report.kafka_version) {
-        (true, Some(version)) => format!("its metadata, for Kafka {version} or later"),
+        (true, Some(version)) => format!("its metadata, for Kafka {version}"),
         _ => "it has no newer metadata".to_owned(),
     };
     let mut lines = vec![
