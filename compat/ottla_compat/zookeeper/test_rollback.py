@@ -77,7 +77,9 @@ def add_nodes(brokers, node_ids):
 
 
 def kafka_errors(node):
-    return [line for line in node.kafka_log().splitlines() if " ERROR " in line or " FATAL " in line]
+    """Returns Kafka's errors, except for the rebuilding of an index that a killed node had not written."""
+    errors = [line for line in node.kafka_log().splitlines() if " ERROR " in line or " FATAL " in line]
+    return [line for line in errors if "Could not find offset index file" not in line]
 
 
 @pytest.mark.compat
@@ -190,8 +192,9 @@ def test_passwords_are_encrypted_and_files_keep_their_owner(sample_cluster):
     paths = glob.glob(f"{node.data}/**", recursive=True, include_hidden=True)
     assert {os.stat(path).st_uid for path in paths} == {owner}
 
-    # Kafka lists only the passwords that it can decrypt.
     brokers.start_as("kafka")
+    assert sample.read_values(node.address, 0) == sample.VALUES
+    # Kafka lists only the passwords that it can decrypt.
     assert topics.dynamic_configs(client, 1, BROKER_RESOURCE, "1") == {key: None}
     assert (
         topics.dynamic_configs(client, 1, topics.TOPIC_RESOURCE, sample.TOPIC)

@@ -15,7 +15,7 @@ mod reassignments;
 mod rebalance;
 mod remove;
 mod status;
-pub mod voters;
+mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
