@@ -1,7 +1,7 @@
 //! The connection to the ZooKeeper ensemble.
 //!
-//! A session belongs to one server. If its connection is lost, [`Ensemble`] opens a new session on any server,
-//! so callers must not depend on watches or ephemeral znodes.
+//! A session belongs to one server. If its connection is lost, [`Ensemble`] opens a new session on any
+//! server, so callers must not depend on watches or ephemeral znodes.
 
 mod config;
 mod error;
@@ -38,8 +38,8 @@ impl Ensemble {
     /// Connects to any server and logs in. Unreachable servers are retried for
     /// `zookeeper.connection.timeout.ms`. Nothing is written.
     ///
-    /// Errors: the credentials cannot be loaded, no server is reachable, the TLS handshake or the login fails,
-    /// or the chroot does not exist ([`EnsembleError::ChrootMissing`]).
+    /// Errors: the credentials cannot be loaded, no server is reachable, the TLS handshake or the login
+    /// fails, or the chroot does not exist ([`EnsembleError::ChrootMissing`]).
     pub async fn connect(config: &EnsembleConfig) -> Result<Self, EnsembleError> {
         let ensemble = Self::open(config).await?;
         let root = ensemble
@@ -50,8 +50,8 @@ impl Ensemble {
         }
     }
 
-    /// Like [`Self::connect`], but creates the chroot and its parents if they are missing, as Kafka does for a
-    /// new cluster.
+    /// Like [`Self::connect`], but creates the chroot and its parents if they are missing, as Kafka does for
+    /// a new cluster.
     pub async fn connect_and_create_chroot(config: &EnsembleConfig) -> Result<Self, EnsembleError> {
         match Self::connect(config).await {
             Err(EnsembleError::ChrootMissing { chroot }) => {
@@ -85,8 +85,8 @@ impl Ensemble {
         Ok(client.clone())
     }
 
-    /// Runs `operation`, and runs it again if it loses its connection. A write may have been applied before the
-    /// connection was lost, so `operation` must be safe to repeat.
+    /// Runs `operation`, and runs it again if it loses its connection. A write may have been applied before
+    /// the connection was lost, so `operation` must be safe to repeat.
     ///
     /// Errors: those of `operation` and of [`Self::client`].
     pub async fn retry<T, F>(&self, operation: impl Fn(Client) -> F) -> Result<T, EnsembleError>
@@ -148,3 +148,6 @@ fn acls(path: &str, config: &EnsembleConfig) -> Acls<'static> {
         Acls::new(&CREATOR_ALL_ANYONE_READ)
     }
 }
+
+#[cfg(test)]
+mod tests;

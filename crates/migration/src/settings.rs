@@ -43,7 +43,8 @@ pub struct Translation {
     pub problems: Vec<Problem>,
 }
 
-/// Translates the configuration of a ZooKeeper-mode broker. If it has no broker id, the result has no `node.id`.
+/// Translates the configuration of a ZooKeeper-mode broker. If it has no broker id, the result has no
+/// `node.id`.
 #[must_use]
 pub fn translate(config: &StaticConfig) -> Translation {
     let values = config.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
@@ -102,8 +103,8 @@ impl Translator {
         if self.is(KRAFT_MIGRATION_ENABLE, "true") {
             self.block(
                 KRAFT_MIGRATION_ENABLE,
-                "Kafka's own migration to KRaft (KIP-866) is configured. Finish it and then use `ottla migrate \
-                 roll`, or revert it and remove the key",
+                "Kafka's own migration to KRaft (KIP-866) is configured. Finish it and then use `ottla \
+                 migrate roll`, or revert it and remove the key",
             );
         }
         let parsed = self.get(PROTOCOL_VERSION)?.parse::<ProtocolVersion>();
@@ -253,7 +254,8 @@ impl Translator {
                     key,
                     format!(
                         "a quota in the file would not be enforced. Store it with `kafka-configs.sh --alter \
-                         --entity-type clients --entity-default --add-config {quota}={rate}`, and remove the key"
+                         --entity-type clients --entity-default --add-config {quota}={rate}`, and remove the \
+                         key"
                     ),
                 );
             }

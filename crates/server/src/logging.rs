@@ -135,8 +135,8 @@ impl Log {
     /// Returns `true` if the output or the recent lines include such events.
     fn includes(&self, metadata: &Metadata<'_>) -> bool {
         let level = metadata.level();
-        // The ZooKeeper client logs each failed attempt, and the password of its session. Its errors are reported
-        // by its caller.
+        // The ZooKeeper client logs each failed attempt, and the password of its session. Its errors are
+        // reported by its caller.
         if metadata.target().starts_with("zookeeper_client") {
             return false;
         }

@@ -32,6 +32,7 @@ fn report(input: &str) -> String {
             "--node-id" => options.node_id = value.parse().ok(),
             "--secure" => options.secure = true,
             "--set" => options.set.push(value.into()),
+            "--zookeeper" => options.zookeeper = Some(value.into()),
             _ if line.starts_with(char::is_uppercase) => {
                 let (name, value) = line.split_once('=').unwrap();
                 variables.push((name.to_owned(), value.to_owned()));
@@ -327,4 +328,189 @@ fn controller_is_formatted_as_standalone_only_if_it_names_no_other() {
             "error: invalid KAFKA_INITIAL_CONTROLLERS",
         );
     }
+}
+
+/// The start of a ZooKeeper configuration.
+const ZOOKEEPER: &str = "zookeeper.connect=zk:2181/kafka\nlog.dirs=DIR/data\n";
+
+#[test]
+fn stock_zookeeper_files_of_kafka_2_4_to_3_9_have_no_warnings() {
+    // The files of these releases have the same keys, and differ only in the last value.
+    let stock = "broker.id=0 num.network.threads=3 num.io.threads=8 socket.send.buffer.bytes=102400 \
+        socket.receive.buffer.bytes=102400 socket.request.max.bytes=104857600 num.partitions=1 \
+        num.recovery.threads.per.data.dir=1 offsets.topic.replication.factor=1 \
+        transaction.state.log.replication.factor=1 transaction.state.log.min.isr=1 log.retention.hours=168 \
+        log.segment.bytes=1073741824 log.retention.check.interval.ms=300000 \
+        group.initial.rebalance.delay.ms=0 zookeeper.connection.timeout.ms=6000";
+    check(
+        &format!("{ZOOKEEPER}{}", stock.replace(' ', "\n")),
+        "
+        node.id=0 # translated from broker.id (DIR/file:3)
+        process.roles=broker,controller
+        listeners=PLAINTEXT://:9092,CONTROLLER://:10092
+        log.message.timestamp.after.max.ms=9223372036854775807 # default of Kafka 3.9
+        zookeeper.connect=zk:2181/kafka # DIR/file:1
+        !broker.id
+        !advertised.listeners
+        !ottla.replication.factor.max",
+    );
+}
+
+#[test]
+fn controller_listener_is_modeled_on_inter_broker_listener() {
+    let plain = "org.apache.kafka.common.security.plain.PlainLoginModule";
+    let listeners = format!(
+        "{ZOOKEEPER}
+        listeners=CONTROLLER://:10094,INNER://127.0.0.1:9094
+        advertised.listeners=CONTROLLER://a:1,INNER://b:2
+        listener.security.protocol.map=CONTROLLER:PLAINTEXT,INNER:SASL_PLAINTEXT
+        inter.broker.listener.name=INNER
+        sasl.mechanism.inter.broker.protocol=PLAIN
+        listener.name.inner.sasl.enabled.mechanisms=PLAIN
+        listener.name.inner.max.connections=5"
+    );
+    let entry = format!("{plain} required username=a password=b user_a=b;");
+    let expected = "
+        listeners=CONTROLLER://:10094,INNER://127.0.0.1:9094,OTTLA_CONTROLLER://127.0.0.1:10095
+        advertised.listeners=CONTROLLER://a:1,INNER://b:2,OTTLA_CONTROLLER://b:10095
+        listener.security.protocol.map=CONTROLLER:PLAINTEXT,INNER:SASL_PLAINTEXT,OTTLA_CONTROLLER:SASL_
+        sasl.mechanism.controller.protocol=PLAIN # translated from sasl.mechanism.inter.broker.protocol
+        listener.name.ottla_controller.sasl.enabled.mechanisms=PLAIN
+        !listener.name.ottla_controller.max.connections";
+    check(
+        &format!("{listeners}\nlistener.name.inner.plain.sasl.jaas.config={entry}"),
+        &format!("{expected}\nlistener.name.ottla_controller.plain.sasl.jaas.config=[hidden]"),
+    );
+    let jaas = tempfile::NamedTempFile::new().unwrap();
+    fs::write(jaas.path(), format!("inner.KafkaServer {{ {entry} }};")).unwrap();
+    check(
+        &format!("{listeners}\nKAFKA_OPTS=-Djava.security.auth.login.config={}", jaas.path().display()),
+        expected,
+    );
+}
+
+#[test]
+fn controller_listener_of_zookeeper_configuration_can_be_chosen() {
+    for (input, expected) in [
+        ("listeners=PLAINTEXT://:65000", "listeners=PLAINTEXT://:65000,CONTROLLER://:64000"),
+        ("listeners=PLAINTEXT://:0", "listeners=PLAINTEXT://:0,CONTROLLER://:0"),
+        ("--listen 9000", "listeners=PLAINTEXT://:9000,CONTROLLER://:10000"),
+        ("--advertise a:1", "advertised.listeners=PLAINTEXT://a:1,CONTROLLER://a:10092"),
+        ("--controller-listen 7", "listeners=PLAINTEXT://:9092,CONTROLLER://:7"),
+        (
+            "advertised.host.name=a\n--controller-listen 127.0.0.1:7",
+            "listeners=PLAINTEXT://:9092,CONTROLLER://127.0.0.1:7\nadvertised.listeners=PLAINTEXT://a:9092 #",
+        ),
+        ("--set controller.listener.names=Q", "listeners=PLAINTEXT://:9092,Q://:10092"),
+        (
+            "listeners=PLAINTEXT://:1,C://:2\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:PLAINTEXT
+             advertised.listeners=PLAINTEXT://a:1,C://b:3\ncontrol.plane.listener.name=C",
+            "listeners=PLAINTEXT://:1,C://:2 #\nadvertised.listeners=PLAINTEXT://a:1,C://b:3 #
+             controller.listener.names=C # translated from control.plane.listener.name",
+        ),
+        ("inter.broker.listener.name=X", "error: the inter-broker listener X is not in listeners"),
+    ] {
+        check(&format!("{ZOOKEEPER}{input}"), expected);
+    }
+}
+
+#[test]
+fn only_default_controller_port_is_replaced() {
+    for (controller_listen, port) in [(None, 5), (Some("localhost"), 5), (Some("7"), 7)] {
+        let environment =
+            [("KAFKA_ZOOKEEPER_CONNECT", "a"), ("KAFKA_ADVERTISED_PORT", "1")].into_iter().collect();
+        let controller_listen = controller_listen.map(str::to_owned);
+        let options = Options { environment, controller_listen, ..Options::default() };
+        let mut configuration = Configuration::load(&options).unwrap();
+        configuration.set_controller_port(5);
+        let node = configuration.resolve().unwrap().node;
+        assert_eq!((node.listeners[1].port, node.advertised_controller_listeners[0].port), (port, port));
+    }
+}
+
+#[test]
+fn generated_broker_id_is_taken_from_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("meta.properties"), "version=0\nbroker.id=1007\ncluster.id=a\n").unwrap();
+    let stored = format!("{ZOOKEEPER}log.dirs={}", dir.path().display());
+    check(&stored, "node.id=1007 # id in meta.properties");
+    check(&format!("{stored}\nbroker.id=-1"), "node.id=1007 # id in meta.properties");
+    check(&format!("{stored}\nbroker.id=1"), "error: ");
+    check(&format!("{ZOOKEEPER}reserved.broker.max.id=50"), "node.id=51 #");
+    check(&format!("{ZOOKEEPER}broker.id.generation.enable=false"), "error: broker.id is not set");
+}
+
+#[test]
+fn zookeeper_configuration_is_read_from_variables_of_images() {
+    check(
+        "KAFKA_ZOOKEEPER_CONNECT=a\nKAFKA_BROKER_ID=2\nKAFKA_LOG_DIRS=DIR/data
+         KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://b:29092\nKAFKA_INTER_BROKER_PROTOCOL_VERSION=2.8
+         KAFKA_ZOOKEEPER_CLIENT_CNXN_SOCKET=a.B\nKAFKA_PASSWORD_ENCODER_SECRET=secret",
+        "node.id=2 # translated from broker.id (KAFKA_BROKER_ID)
+         listeners=PLAINTEXT://0.0.0.0:29092,CONTROLLER://0.0.0.0:30092
+         advertised.listeners=PLAINTEXT://b:29092,CONTROLLER://b:30092
+         password.encoder.secret=[hidden]
+         !offsets.topic.replication.factor",
+    );
+    check(
+        "KAFKA_ZOOKEEPER_CONNECT=a\nKAFKA_ADVERTISED_HOST_NAME=b\nKAFKA_PORT=9000\nKAFKA_LOG_DIRS=DIR/data
+         HOSTNAME_COMMAND=hostname",
+        "advertised.listeners=PLAINTEXT://b:9000,CONTROLLER://b:10000
+         offsets.topic.replication.factor=1 # default of wurstmeister's image
+         warning: environment variable has no effect: HOSTNAME_COMMAND",
+    );
+    let bitnami =
+        "KAFKA_CFG_ZOOKEEPER_CONNECT=a\nKAFKA_CFG_LOG_DIRS=DIR/data\nKAFKA_CFG_ZOOKEEPER_SET_ACL=true";
+    check(bitnami, "offsets.topic.replication.factor=1\nerror: cannot load the credentials for ZooKeeper");
+    check(
+        &format!(
+            "{bitnami}\nKAFKA_ZOOKEEPER_PROTOCOL=SASL_SSL\nKAFKA_ZOOKEEPER_USER=a\nKAFKA_ZOOKEEPER_PASSWORD=b
+             KAFKA_ZOOKEEPER_TLS_VERIFY_HOSTNAME=no\nKAFKA_ZOOKEEPER_TLS_KEYSTORE_PASSWORD=c"
+        ),
+        "zookeeper.ssl.client.enable=true\nzookeeper.ssl.endpoint.identification.algorithm= #
+         zookeeper.ssl.keystore.password=[hidden]",
+    );
+}
+
+#[test]
+fn zookeeper_flag_keeps_zero_configuration_defaults() {
+    for option in ["--zookeeper a", "OTTLA_ZOOKEEPER=a", "--set zookeeper.connect=a"] {
+        check(
+            &format!("{option}\n--data-dir DIR/data"),
+            "listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\nnode.id=1\nzookeeper.connect=a
+             ottla.replication.factor.max=3\n!log.message.timestamp.after.max.ms",
+        );
+    }
+}
+
+#[test]
+fn zookeeper_configuration_that_cannot_be_honored_is_rejected() {
+    for (input, error) in [
+        ("inter.broker.protocol.version=2.3", "DIR/file:3: inter.broker.protocol.version: 2.3 is too old"),
+        ("zookeeper.metadata.migration.enable=true", "DIR/file:3: zookeeper.metadata.migration.enable: "),
+        ("authorizer.class.name=a.Authorizer", "DIR/file:3: authorizer.class.name is not supported"),
+        ("principal.builder.class=a.Builder", "DIR/file:3: principal.builder.class is not supported"),
+        ("zookeeper.connect=a:b", "DIR/file:3: zookeeper.connect: `a:b` is not an address"),
+        ("--join a:1", "--join"),
+        ("--secure", "DIR/file:1: --secure cannot be combined with ZooKeeper"),
+    ] {
+        let report = report(&format!("{ZOOKEEPER}{input}"));
+        assert!(report.split_once("\nerror: ").is_some_and(|(_, text)| text.contains(error)), "{report}");
+    }
+}
+
+#[test]
+fn kraft_configuration_ignores_zookeeper_unless_kafkas_migration_is_enabled() {
+    let kraft = format!("{KRAFT}\nCLUSTER_ID=a\nKAFKA_ZOOKEEPER_CONNECT=a");
+    check(
+        &format!("{kraft}\nKAFKA_ADVERTISED_HOST_NAME=a"),
+        "warning: environment variable has no effect: KAFKA_ADVERTISED_HOST_NAME
+         warning: configuration key has no effect: KAFKA_ZOOKEEPER_CONNECT: a KRaft node
+         !log.message.timestamp.after.max.ms",
+    );
+    check(&format!("{kraft}\n--zookeeper a"), "error: --zookeeper cannot be combined");
+    check(
+        &format!("{kraft}\nKAFKA_ZOOKEEPER_METADATA_MIGRATION_ENABLE=true"),
+        "error: KAFKA_ZOOKEEPER_CONNECT: Ottla cannot take part",
+    );
 }

@@ -1,6 +1,7 @@
 //! The settings of the connection to ZooKeeper.
 //!
-//! Source: Kafka `ZkConfigs` and `KafkaServer.zkClientConfigFromKafkaConfig`; ZooKeeper `ConnectStringParser`.
+//! Source: Kafka `ZkConfigs` and `KafkaServer.zkClientConfigFromKafkaConfig`; ZooKeeper
+//! `ConnectStringParser`.
 
 use std::collections::BTreeMap;
 use std::fmt;

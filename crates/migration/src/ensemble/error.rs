@@ -29,9 +29,9 @@ pub enum EnsembleError {
     },
     /// The ACL of a znode, or of its parent, denies the operation.
     #[error(
-        "ZooKeeper denies access to the znode {path} (NOAUTH): use the credentials of the Kafka brokers, which \
-         are in the section Client of their JAAS file (KAFKA_OPTS=-Djava.security.auth.login.config=FILE) or in \
-         zookeeper.ssl.keystore.location"
+        "ZooKeeper denies access to the znode {path} (NOAUTH): use the credentials of the Kafka brokers, \
+         which are in the section Client of their JAAS file \
+         (KAFKA_OPTS=-Djava.security.auth.login.config=FILE) or in zookeeper.ssl.keystore.location"
     )]
     NotAuthorized {
         /// The path of the znode.

@@ -109,8 +109,9 @@ impl Login {
     pub(super) fn remedy(&self, server_host: &str) -> String {
         match self {
             Self::Digest { user, .. } => format!(
-                "the password of the user {user} was rejected, or the server does not use DIGEST-MD5. Correct \
-                 the section Client of the JAAS file, or add -Dzookeeper.sasl.client=false to KAFKA_OPTS"
+                "the password of the user {user} was rejected, or the server does not use DIGEST-MD5. \
+                 Correct the section Client of the JAAS file, or add -Dzookeeper.sasl.client=false to \
+                 KAFKA_OPTS"
             ),
             Self::Kerberos { service, host } => format!(
                 "no Kerberos ticket for {service}/{} was obtained or accepted. Check the key table in the \

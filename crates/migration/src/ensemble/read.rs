@@ -76,8 +76,8 @@ pub(super) async fn subtrees(
     Ok(tree)
 }
 
-/// Reads the groups that have offsets. Their consumers choose the ACLs, and nothing is imported from them, so a
-/// group that is not readable is left out.
+/// Reads the groups that have offsets. Their consumers choose the ACLs, and nothing is imported from them, so
+/// a group that is not readable is left out.
 pub(super) async fn old_consumers(
     client: &Client,
     in_flight_count_max: usize,

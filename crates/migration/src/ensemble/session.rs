@@ -1,7 +1,7 @@
 //! The opening of a session on the first server that accepts one.
 //!
-//! The client library reports only that all servers have failed. Each server therefore gets its own client, so
-//! that the error states the cause.
+//! The client library reports only that all servers have failed. Each server therefore gets its own client,
+//! so that the error states the cause.
 
 use std::io;
 use std::time::Duration;
@@ -36,8 +36,8 @@ impl Credentials {
         {
             return Err(EnsembleError::Credentials(
                 "zookeeper.set.acl is true, but no identity is configured: use the JAAS file of the Kafka \
-                 brokers, with its section Client (KAFKA_OPTS=-Djava.security.auth.login.config=FILE), or set \
-                 zookeeper.ssl.keystore.location"
+                 brokers, with its section Client (KAFKA_OPTS=-Djava.security.auth.login.config=FILE), or \
+                 set zookeeper.ssl.keystore.location"
                     .to_owned(),
             ));
         }
@@ -152,16 +152,16 @@ async fn attempt(
                 return Err(Failure::Login(login.remedy(&server.host)));
             }
             Err(Failure::Unreachable(
-                "the port is open, but no session was established (the server has no quorum, requires TLS, or \
-                 is not ZooKeeper)"
+                "the port is open, but no session was established (the server has no quorum, requires TLS, \
+                 or is not ZooKeeper)"
                     .to_owned(),
             ))
         }
     }
 }
 
-/// Keeps `relay` until the session of `client` has ended. Until then the client reconnects to the relay's port,
-/// which another user must not be able to bind.
+/// Keeps `relay` until the session of `client` has ended. Until then the client reconnects to the relay's
+/// port, which another user must not be able to bind.
 fn keep_for_session(relay: Relay, client: &Client) {
     let mut watcher = client.state_watcher();
     // Like the client's own task, this one ends after the last clone of the client is dropped.

@@ -17,7 +17,8 @@ const KEY_STORE_PASSWORD: &str = "ssl.keystore.password";
 const TRUST_STORE: &str = "ssl.truststore.location";
 const TRUST_STORE_PASSWORD: &str = "ssl.truststore.password";
 
-/// Each key, which the broker's file has with the prefix `zookeeper.`, and the JVM properties that it overrides.
+/// Each key, which the broker's file has with the prefix `zookeeper.`, and the JVM properties that it
+/// overrides.
 const KEYS: [(&str, &[&str]); 9] = [
     ("ssl.cipher.suites", &["zookeeper.ssl.ciphersuites"]),
     ("ssl.enabled.protocols", &["zookeeper.ssl.enabledProtocols"]),

@@ -1,7 +1,8 @@
 use super::*;
 
-/// Checks the translation of the space-separated settings in `input`. `expected` lists the resulting settings,
-/// each with `<` and its origin if it has one, followed by the severity and the subject of each problem.
+/// Checks the translation of the space-separated settings in `input`. `expected` lists the resulting
+/// settings, each with `<` and its origin if it has one, followed by the severity and the subject of each
+/// problem.
 #[track_caller]
 fn check(input: &str, expected: &str) {
     let config = StaticConfig::from_properties(&input.replace(' ', "\n")).unwrap();

@@ -54,7 +54,8 @@ pub struct ServeOptions {
     /// include this node. A secured seed is named by its inter-broker listener
     #[arg(long, short = 'j', value_name = "HOST:PORT,...")]
     pub join: Option<String>,
-    /// Find the other nodes through this ZooKeeper ensemble instead of --join; only a node's first start needs it
+    /// Find the other nodes through this ZooKeeper ensemble instead of --join; only a node's first start
+    /// needs it
     #[arg(long, value_name = "HOST:PORT,...[/CHROOT]")]
     pub zookeeper: Option<String>,
     /// On an empty directory: require TLS, a password and ACLs, and create a CA and an admin user. The node

@@ -48,8 +48,8 @@ const ZOOKEEPER_VARIABLES: [&str; 8] = [
     "KAFKA_ZOOKEEPER_USER",
 ];
 
-/// The keys that the image's `server.properties` sets to 1, so that a single broker works. That of wurstmeister's
-/// image does the same.
+/// The keys that the image's `server.properties` sets to 1, so that a single broker works. That of
+/// wurstmeister's image does the same.
 const SINGLE_BROKER_KEYS: [&str; 5] = [
     "offsets.topic.replication.factor",
     "share.coordinator.state.topic.min.isr",

@@ -93,8 +93,8 @@ fn unused_name(settings: &Settings) -> String {
     name.to_uppercase()
 }
 
-/// Returns the first port from `PORT_DISTANCE` above `port` that the settings do not use, or else the first one
-/// below `port`. Port 0, which selects a free port, stays.
+/// Returns the first port from `PORT_DISTANCE` above `port` that the settings do not use, or else the first
+/// one below `port`. Port 0, which selects a free port, stays.
 fn default_port(settings: &Settings, port: u16, listeners: &[Entry]) -> u16 {
     let http = settings.get("ottla.http.listener").unwrap_or(":9404");
     let http_port = http.rsplit(':').next().and_then(|port| port.parse().ok());

@@ -13,8 +13,8 @@ const PREFIX: &str = "KAFKA_";
 const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 pub(super) const NO_EFFECT: &str = "environment variable has no effect";
 
-/// Sets the key of every variable that has one, and warns about the other variables. With `has_zookeeper`, the
-/// keys of Kafka 2.4 to 3.9 count too.
+/// Sets the key of every variable that has one, and warns about the other variables. With `has_zookeeper`,
+/// the keys of Kafka 2.4 to 3.9 count too.
 ///
 /// Errors: a value is malformed, or a secret's file is unreadable.
 pub(super) fn apply(

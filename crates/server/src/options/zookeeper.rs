@@ -1,5 +1,5 @@
-//! A ZooKeeper configuration: one that sets `zookeeper.connect` and not `process.roles`. It is translated into
-//! that of a combined broker and controller (docs/decisions/0050).
+//! A ZooKeeper configuration: one that sets `zookeeper.connect` and not `process.roles`. It is translated
+//! into that of a combined broker and controller (docs/decisions/0050).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,15 +27,17 @@ const COMMAND_VARIABLES: [&str; 4] =
     ["BROKER_ID_COMMAND", "HOSTNAME_COMMAND", "PORT_COMMAND", "RACK_COMMAND"];
 
 impl Configuration {
-    /// Returns the connection settings if this is a ZooKeeper configuration. [`Self::static_config`] then keeps
-    /// the keys that a takeover reads, such as `password.encoder.*` and `inter.broker.protocol.version`.
+    /// Returns the connection settings if this is a ZooKeeper configuration. [`Self::static_config`] then
+    /// keeps the keys that a takeover reads, such as `password.encoder.*` and
+    /// `inter.broker.protocol.version`.
     #[must_use]
     pub fn zookeeper(&self) -> Option<&EnsembleConfig> {
         self.zookeeper.as_ref()
     }
 
-    /// Returns `true` if the operator has set the node id or, in a ZooKeeper configuration, a `meta.properties`
-    /// has one. Otherwise `node.id` is a placeholder, which is the first id that may be generated.
+    /// Returns `true` if the operator has set the node id or, in a ZooKeeper configuration, a
+    /// `meta.properties` has one. Otherwise `node.id` is a placeholder, which is the first id that may be
+    /// generated.
     #[must_use]
     pub fn is_node_id_known(&self) -> bool {
         self.is_node_id_set() || self.settings.source("node.id") == Some(&STORED_ID)
@@ -52,8 +54,8 @@ impl Configuration {
         self.settings.set(key, value, &Source::Default("found through ZooKeeper"));
     }
 
-    /// Returns `true` if this is a ZooKeeper configuration in which Ottla, and not the operator, has chosen the
-    /// port of the controller listener.
+    /// Returns `true` if this is a ZooKeeper configuration in which Ottla, and not the operator, has chosen
+    /// the port of the controller listener.
     #[must_use]
     pub fn has_default_controller_port(&self) -> bool {
         self.has_default_controller_port
@@ -67,7 +69,8 @@ impl Configuration {
     }
 }
 
-/// Returns `true` if the settings are a ZooKeeper configuration. Kafka 3 reads an empty `process.roles` as unset.
+/// Returns `true` if the settings are a ZooKeeper configuration. Kafka 3 reads an empty `process.roles` as
+/// unset.
 pub(super) fn is_selected(settings: &Settings) -> bool {
     let is_set = |key| settings.is_explicit(key) && settings.get(key) != Some("");
     is_set(CONNECT) && !is_set("process.roles")
@@ -79,17 +82,18 @@ pub(super) fn check_options(settings: &Settings, flags: &Flags) -> anyhow::Resul
     if is_selected(settings) {
         ensure!(
             flags.seeds.is_none(),
-            "{source}: the nodes find each other through ZooKeeper, so --join is not needed: remove one of them"
+            "{source}: the nodes find each other through ZooKeeper, so --join is not needed: remove one of \
+             them"
         );
         ensure!(
             !flags.secure && flags.join_file.is_none(),
-            "{source}: --secure cannot be combined with ZooKeeper: use --join instead, or configure TLS and SASL \
-             listeners"
+            "{source}: --secure cannot be combined with ZooKeeper: use --join instead, or configure TLS and \
+             SASL listeners"
         );
     } else if settings.get(KRAFT_MIGRATION_ENABLE).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         bail!(
-            "{source}: Ottla cannot take part in Kafka's own migration to KRaft (KIP-866). Finish it with Apache \
-             Kafka 3.9 first, and remove {KRAFT_MIGRATION_ENABLE}"
+            "{source}: Ottla cannot take part in Kafka's own migration to KRaft (KIP-866). Finish it with \
+             Apache Kafka 3.9 first, and remove {KRAFT_MIGRATION_ENABLE}"
         );
     } else if let Some((_, given)) =
         flags.keys.iter().find(|(key, it)| *key == CONNECT && !it.value.is_empty())
@@ -102,8 +106,8 @@ pub(super) fn check_options(settings: &Settings, flags: &Flags) -> anyhow::Resul
     Ok(())
 }
 
-/// Replaces the old keys, and adds the roles and the node id. A setting that cannot be carried over is added to
-/// `rejected`.
+/// Replaces the old keys, and adds the roles and the node id. A setting that cannot be carried over is added
+/// to `rejected`.
 ///
 /// Errors: a variable is invalid, or the node has no id and may not generate one.
 pub(super) fn translate_settings(

@@ -62,8 +62,9 @@ pub(super) fn entry(configs: &SaslConfigs<'_>, mechanism: &str) -> anyhow::Resul
     Ok(JaasEntry { source, module })
 }
 
-/// Returns the name of the JVM property that names another listener, whose section in the JAAS file `listener`
-/// uses if it has none of its own. The controller listener of a ZooKeeper configuration has this property.
+/// Returns the name of the JVM property that names another listener, whose section in the JAAS file
+/// `listener` uses if it has none of its own. The controller listener of a ZooKeeper configuration has this
+/// property.
 pub(crate) fn jaas_section_property(listener: &str) -> String {
     format!("ottla.jaas.section.{}", listener.to_lowercase())
 }
