@@ -35,6 +35,15 @@ def add_flag_node(target, key):
     return target.nodes[key]
 
 
+def add_kafka_broker(target, node_id):
+    """Adds a stopped broker without replicas. As with a generated ID, only its directory has the ID."""
+    node = target.add_node(node_id, {"broker.id": None})
+    os.makedirs(node.data)
+    values = {"version": 0, "broker.id": node_id}
+    zookeeper.write_properties(os.path.join(node.data, "meta.properties"), values)
+    return node
+
+
 def start(nodes, broker_count):
     """Starts nodes at once, and returns the IDs of all brokers."""
     for node in [node.launch_as("ottla") for node in nodes]:
@@ -74,7 +83,7 @@ def test_simultaneous_nodes_without_a_file_form_one_cluster_with_three_voters(ne
     assert len(voters(nodes[0].address)) == 3
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_cluster_from_kafka_files_survives_the_loss_of_zookeeper(new_cluster, work_dir):
     with zookeeper.Server(os.path.join(work_dir, "own-zookeeper")) as server:
         target = new_cluster(node_ids=(0, 7), configs=KAFKA_DEFAULTS, chroot=server.chroot())
@@ -109,7 +118,7 @@ def test_new_node_of_a_taken_over_cluster_keeps_kafka_defaults_and_takes_no_impo
     assert sample.read_values(target.node.address, 0) == sample.VALUES
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_late_broker_joins_while_the_claimant_is_down(sample_cluster):
     target = replicated.replicate(sample_cluster())
     target.add_node(4)
@@ -121,3 +130,26 @@ def test_late_broker_joins_while_the_claimant_is_down(sample_cluster):
     target.start_as("ottla", [3])
     replicated.verify_records(target, [2, 3])
     assert voters(target.nodes[3].address) == [1, 2, 4]
+
+
+@pytest.mark.full
+def test_thirty_simultaneous_brokers_have_one_import_and_three_voters(sample_cluster):
+    target = sample_cluster(configs={"ottla.http.listener": ""})
+    for node_id in [0, *range(2, 29), 1001]:
+        add_kafka_broker(target, node_id)
+    target.start_as("ottla", timeout=600)
+    until(lambda: len(voters(target.node.address)) == 3, "three voters")
+    logs = "".join(node.output() for node in target.running)
+    assert (logs.count("imported the metadata from ZooKeeper"), logs.count("is_voter=true")) == (1, 3)
+    replicated.verify_records(target, [1])
+
+
+@pytest.mark.full
+def test_late_broker_joins_a_finalized_cluster(sample_cluster):
+    target = sample_cluster().start_as("ottla")
+    replicated.verify_records(target, [1])
+    done = target.node.ottla("migrate", "finalize", "-b", target.node.address, "--yes")
+    assert done.returncode == 0, done.stdout + done.stderr
+    add_kafka_broker(target, 2).start_as("ottla")
+    until(lambda: voters(target.node.address) == [1, 2], "two voters")
+    replicated.verify_records(target, [1])

@@ -154,7 +154,7 @@ def test_empty_disk_of_an_in_sync_broker_waits_for_a_leader_with_the_data(sample
     replicated.verify_records(target)
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_restored_disk_of_the_claimant_joins_as_a_replacement(sample_cluster):
     target = replicated.replicate(sample_cluster())
     backup = shutil.copytree(target.node.data, os.path.join(target.directory, "backup"))
@@ -201,3 +201,32 @@ def test_offline_commands_leave_kafka_directories_alone_and_work_afterwards(samp
     node.configure({"log.dirs": f"{node.data},{node.data}-2"})
     target.start_as("ottla")
     replicated.verify_records(target, [1])
+
+
+@pytest.mark.full
+def test_broker_without_one_of_its_disks_leaves_the_isr_before_it_starts(sample_cluster):
+    target = replicated.replicate(sample_cluster())
+    damaged = target.nodes[3]
+    damaged.configure({"log.dirs": f"{damaged.data}-replaced,{damaged.data}"})
+    shutil.rmtree(os.path.join(damaged.data, f"{sample.TOPIC}-1"))
+    wait_for_log(damaged.launch_as("ottla"), f"in the ISR of {sample.TOPIC}-1, but has no log")
+    assert not target.chroot.exists("/ottla")
+    target.nodes[1].start_as("ottla")
+    replicated.verify_records(target, [1, 3])
+
+
+@pytest.mark.full
+def test_logs_of_deleted_and_recreated_topics_become_stray(sample_cluster):
+    target = sample_cluster()
+    node = target.node
+    for topic in ("doomed", "recreated"):
+        shutil.copytree(f"{node.data}/{sample.TOPIC}-0", f"{node.data}/{topic}-0")
+        target.chroot.write(f"/brokers/topics/{topic}", {"version": 1, "partitions": {"0": [1]}})
+    os.remove(f"{node.data}/doomed-0/partition.metadata")
+    os.mkdir(f"{node.data}/lost+found")
+    target.chroot.write("/admin/delete_topics/doomed")
+    target.start_as("ottla")
+    replicated.verify_records(target, [1])
+    assert sample.read_values(node.address, 0, "recreated") == []
+    strays = sorted(name.split(".")[0] for name in os.listdir(node.data) if name.endswith("-stray"))
+    assert strays == ["doomed-0", "recreated-0"]

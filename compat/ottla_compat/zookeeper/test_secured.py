@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from ottla_compat.lib import pki, zookeeper
+from ottla_compat.lib import cluster, messages, pki, zookeeper
 from ottla_compat.zookeeper import replicated, sample
 from ottla_compat.zookeeper.replicated import NODE_IDS, until, voters
 
@@ -56,7 +56,7 @@ RIGHTS = {
     "cluster-action": {},
     "allow-everyone": {"allow.everyone.if.no.acl.found": "true"},
 }
-IN_CI = [("scram", "cluster-action"), ("mutual-tls", "allow-everyone")]
+IN_CI = [("scram", "cluster-action")]
 
 
 def secured_cluster(sample_cluster, login, rights):
@@ -89,7 +89,7 @@ def test_three_voters_form_a_quorum_and_restart_at_once(login, rights, sample_cl
     replicated.verify_records(target)
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_empty_node_joins_with_only_cluster_action(sample_cluster):
     target = secured_cluster(sample_cluster, "plain", "cluster-action")
     target.nodes[3].configure({"log.dirs": "{directory}/empty"})
@@ -98,7 +98,7 @@ def test_empty_node_joins_with_only_cluster_action(sample_cluster):
     replicated.verify_records(target)
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_broker_with_its_own_secret_imports_its_passwords(sample_cluster):
     target = secured_cluster(sample_cluster, "plain", "cluster-action")
     node, key, password = target.nodes[2], "listener.name.internal.ssl.key.password", "dynamic-secret-577"
@@ -121,3 +121,29 @@ def test_broker_with_its_own_secret_imports_its_passwords(sample_cluster):
         assert password.encode() in log.read()
     assert password not in node.output() + target.node.output()
     replicated.verify_records(target, [1, 2])
+
+
+@pytest.mark.compat
+@pytest.mark.parametrize(
+    ("configs", "has_acl", "expected"),
+    [
+        ({}, True, {"quorum", "partitions"}),
+        ({"ottla.authorizer.node.acls.enable": "false"}, True, set()),
+        # The sample topic has an ACL of another user, which hides it.
+        (RIGHTS["allow-everyone"], False, {"quorum", "acls"}),
+    ],
+)
+def test_only_an_acl_for_cluster_action_gives_the_rights_of_a_node(configs, has_acl, expected, sample_cluster):
+    target = sample_cluster(configs={"super.users": None} | configs)
+    if has_acl:
+        acl = CLUSTER_ACTION | {"principal": "User:ANONYMOUS"}
+        target.chroot.write("/kafka-acl/Cluster/kafka-cluster", {"version": 1, "acls": [acl]})
+    with messages.Connection(target.start_as("ottla").node.address, timeout=60) as connection:
+        quorum = [{"TopicName": cluster.METADATA_TOPIC, "Partitions": [{"PartitionIndex": 0}]}]
+        topics = connection.request("DescribeTopicPartitions", 0, Topics=[{"Name": sample.TOPIC}], Cursor=None)
+        responses = {
+            "quorum": connection.request("DescribeQuorum", 0, Topics=quorum),
+            "partitions": topics["Topics"][0],
+            "acls": connection.request("DescribeAcls", 3, **sample.ACL.filter()),
+        }
+    assert {name for name, response in responses.items() if not response["ErrorCode"]} == expected
