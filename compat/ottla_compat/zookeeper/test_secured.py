@@ -1,16 +1,18 @@
 """Secured brokers form a quorum with the credentials and the rights that they had with Kafka."""
 
 import glob
+import struct
 import subprocess
 
 import pytest
 
-from ottla_compat.lib import cluster, messages, pki, zookeeper
+from ottla_compat.lib import cluster, messages, pki, wire, zookeeper
 from ottla_compat.zookeeper import replicated, sample
 from ottla_compat.zookeeper.replicated import NODE_IDS, until, voters
 
 pytestmark = pytest.mark.ottla_only
 
+DESCRIBE_TOPIC_PARTITIONS = 75
 PLAIN, SCRAM = (
     f"org.apache.kafka.common.security.{name}LoginModule required" for name in ("plain.Plain", "scram.Scram")
 )
@@ -57,6 +59,14 @@ RIGHTS = {
     "allow-everyone": {"allow.everyone.if.no.acl.found": "true"},
 }
 IN_CI = [("scram", "cluster-action")]
+
+
+def describe_partitions(connection):
+    """Returns the sample topic's error code. `messages` cannot encode the request's null cursor."""
+    body = wire.uvarint(2) + wire.compact_string(sample.TOPIC) + b"\0" + struct.pack(">ib", 100, -1) + b"\0"
+    reader = connection.call(DESCRIBE_TOPIC_PARTITIONS, 0, body, flexible=True)
+    reader.i32(), reader.uvarint()
+    return {"ErrorCode": reader.i16()}
 
 
 def secured_cluster(sample_cluster, login, rights):
@@ -133,17 +143,18 @@ def test_broker_with_its_own_secret_imports_its_passwords(sample_cluster):
         (RIGHTS["allow-everyone"], False, {"quorum", "acls"}),
     ],
 )
-def test_only_an_acl_for_cluster_action_gives_the_rights_of_a_node(configs, has_acl, expected, sample_cluster):
+def test_only_an_acl_for_cluster_action_gives_the_rights_of_a_node(
+    configs, has_acl, expected, sample_cluster
+):
     target = sample_cluster(configs={"super.users": None} | configs)
     if has_acl:
         acl = CLUSTER_ACTION | {"principal": "User:ANONYMOUS"}
         target.chroot.write("/kafka-acl/Cluster/kafka-cluster", {"version": 1, "acls": [acl]})
     with messages.Connection(target.start_as("ottla").node.address, timeout=60) as connection:
         quorum = [{"TopicName": cluster.METADATA_TOPIC, "Partitions": [{"PartitionIndex": 0}]}]
-        topics = connection.request("DescribeTopicPartitions", 0, Topics=[{"Name": sample.TOPIC}], Cursor=None)
         responses = {
             "quorum": connection.request("DescribeQuorum", 0, Topics=quorum),
-            "partitions": topics["Topics"][0],
+            "partitions": describe_partitions(connection),
             "acls": connection.request("DescribeAcls", 3, **sample.ACL.filter()),
         }
     assert {name for name, response in responses.items() if not response["ErrorCode"]} == expected

@@ -319,8 +319,8 @@ impl Directory {
             }
         }
         if properties.is_none() && !replicas.is_empty() {
-            let reason = "the directory holds logs but no meta.properties, so its broker is unknown: copy \
-                          the file from another directory of this broker, or start Kafka once, which writes it";
+            let reason = "the directory holds logs but no meta.properties, so its broker is unknown: \
+                          start Kafka once, which writes the file, or remove the directory from log.dirs";
             return Err(Problem::blocker(path.display(), reason));
         }
         Ok(Self { path: path.to_owned(), properties, replicas })

@@ -20,8 +20,8 @@
 //!
 //! * `OTTLA_DEFAULTS`: a properties file with defaults for both kinds, such as `log.dirs`.
 //! * `OTTLA_DEFAULT_LISTEN`: the address of the client listener of a partial configuration without listeners.
-//! * `OTTLA_DEFAULT_ADVERTISE`: the `--advertise` of such a configuration, unless it has `--listen` or
-//!   `--join`.
+//! * `OTTLA_DEFAULT_ADVERTISE`: the `--advertise` of such a configuration, unless it has `--listen`,
+//!   `--join` or `--zookeeper`.
 //! * `OTTLA_DEFAULT_CLUSTER_ID`: the id with which a Kafka configuration formats empty directories. Unlike
 //!   `CLUSTER_ID`, it accepts directories of any cluster.
 //! * `OTTLA_DEFAULT_CONFIG_FILES` and `OTTLA_DEFAULT_DATA_DIRS`: candidates for `--config` and `--data-dir`,

@@ -72,8 +72,8 @@ impl Conversion<'_> {
     }
 
     /// Durably writes `partition.metadata` into each of Kafka's replica directories that lacks it, and whose
-    /// partition is in `assigned`. Every other directory becomes stray when the node starts, unless it has the
-    /// right id. Returns the number of files written.
+    /// partition is in `assigned`. Every other directory becomes stray when the node starts, unless it has
+    /// the right id. Returns the number of files written.
     ///
     /// Errors: the disk failed.
     pub fn write_topic_ids(
@@ -100,8 +100,8 @@ impl Conversion<'_> {
     /// Durably gives every directory a `meta.properties` of version 1, the metadata directory first, after
     /// copying Kafka's file. Returns the ids of the directories, in their order.
     ///
-    /// A `directory.id` of Kafka 3.7 or later is not kept, so that a copy of the disk from before the takeover
-    /// never passes for the disk itself.
+    /// A `directory.id` of Kafka 3.7 or later is not kept, so that a copy of the disk from before the
+    /// takeover never passes for the disk itself.
     ///
     /// Errors: the disk failed.
     pub fn write_meta_properties(

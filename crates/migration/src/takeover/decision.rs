@@ -231,7 +231,11 @@ impl<'a> View<'a> {
                  /controller (for a new cluster also /cluster), and start again",
                 claim.node_id
             );
-            return Err(Problem::blocker(CLAIM_PATH, reason));
+            let hint = match self.node_id {
+                Some(_) => "",
+                None => ". If this is a second node, give each its own address with --listen HOST:PORT",
+            };
+            return Err(Problem::blocker(CLAIM_PATH, reason + hint));
         }
         let is_registered =
             own.is_some() && own == directory_id.map(|id| self.node.registration(id)).as_ref();

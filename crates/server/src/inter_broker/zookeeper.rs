@@ -236,8 +236,8 @@ impl Driver<'_> {
         join::join(&seeds, &mut joined, &local)?;
         ensure!(
             format::stored_identity(&**local.disk, self.paths.metadata_dir())?.is_some(),
-            "the only node under /ottla/nodes has this node's address, but its directories are empty: restore \
-             its disk, or use another chroot in zookeeper.connect"
+            "the only node under /ottla/nodes has this node's address, but its directories are empty: \
+             restore its disk, or use another chroot in zookeeper.connect"
         );
         self.vacancy = Some(match joined.get(join::AUTO_JOIN) {
             Some("true") if registered.len() < VOTER_COUNT => Vacancy::Contested,

@@ -124,7 +124,8 @@ pub(super) fn complete(
         flags.default_listen.iter().for_each(|given| client.move_to(&given.value));
         let source = Source::Default("zero-configuration default");
         settings.set(LISTENERS, client.to_string(), &source);
-        if flags.listen.is_none() && flags.seeds.is_none() && advertise.is_none() {
+        let is_alone = flags.seeds.is_none() && !super::zookeeper::is_selected(settings);
+        if flags.listen.is_none() && is_alone && advertise.is_none() {
             advertise = flags.default_advertise.clone().map(|given| Given { source, ..given });
         }
     }

@@ -34,7 +34,7 @@ impl Configuration {
         let Some(membership) = state.membership else { return };
         self.set_node_id(BrokerId(state.node_id));
         self.set_discovered("controller.quorum.auto.join.enable", membership.auto_join.to_string());
-        // The voters in the metadata log follow later changes, and are used if there are no bootstrap servers.
+        // The voters in the metadata log follow later changes, and apply without bootstrap servers.
         if paths.metadata_log(&PosixDisk) != Ok(MetadataLogContent::Records) {
             self.set_discovered(
                 "controller.quorum.bootstrap.servers",

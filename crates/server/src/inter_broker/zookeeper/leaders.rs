@@ -1,8 +1,9 @@
 //! The check that a node with missing or outdated logs cannot be elected.
 //!
-//! A leader without its log would make the other replicas truncate theirs. The log check (docs/decisions/0019)
-//! cannot prevent that if the node is the last member of an ISR, or if its disk was restored together with
-//! its checkpoints. Such a node therefore starts only when it has left the ISRs of its replicated partitions.
+//! A leader without its log would make the other replicas truncate theirs. The log check
+//! (docs/decisions/0019) cannot prevent that if the node is the last member of an ISR, or if its disk was
+//! restored together with its checkpoints. Such a node therefore starts only when it has left the ISRs of its
+//! replicated partitions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -91,9 +92,10 @@ async fn check(
             let mut electable = affected.filter(|it| is_electable(it, node_id));
             if let Some(partition) = electable.clone().find(|it| it.leader_id < 0) {
                 return Ok(Some(format!(
-                    "{name}-{} has no leader, and node {node_id} would be elected although its log is missing \
-                     or may be outdated. Start the partition's other in-sync replicas, or restore this node's \
-                     disk. If neither is possible, run `ottla cluster elect-leaders --unclean --topic {name}`",
+                    "{name}-{} has no leader, and node {node_id} would be elected although its log is \
+                     missing or may be outdated. Start the partition's other in-sync replicas, or restore \
+                     this node's disk. If neither is possible, run `ottla cluster elect-leaders --unclean \
+                     --topic {name}`",
                     partition.partition_index
                 )));
             }

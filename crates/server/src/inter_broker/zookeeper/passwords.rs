@@ -19,7 +19,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId};
 use crate::inter_broker::join::LocalNode;
 use crate::seed::random_seed;
 
-/// Timeout of the attempt on one controller. A node that is starting has bound its port, but does not respond.
+/// Timeout of the attempt on one controller. A starting node has bound its port, but does not respond.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The `ConfigOperation` SET.
 const SET: i8 = 0;
@@ -56,8 +56,8 @@ impl Request<'_> {
                     | ErrorCode::INVALID_REQUEST
                     | ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
                 )) => bail!(
-                    "the controller at {controller} rejected the passwords in /config/brokers/{} with {code}: \
-                     move them to server.properties, and delete them from that znode",
+                    "the controller at {controller} rejected the passwords in /config/brokers/{} with \
+                     {code}: move them to server.properties, and delete them from that znode",
                     self.state.node_id
                 ),
                 Ok(Ok(code)) => code.to_string(),
