@@ -5,7 +5,6 @@ node after each system call that changes a file or sends to ZooKeeper, so the pr
 """
 
 import copy
-import glob
 import itertools
 import os
 import re
@@ -20,7 +19,7 @@ from ottla_compat.zookeeper.client import TIMEOUT_S
 
 pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
-CALLS = "/^(mkdir|rename|unlink|link|fsync|fdatasync|writev|send)"
+CALLS = "/^(open|mkdir|rename|unlink|link|fsync|fdatasync|writev|send)"
 # Without topic IDs, the takeover has the most steps.
 VERSION, CONFIGS = "2.8.2", {"inter.broker.protocol.version": "2.4"}
 VICTIM, OTHERS = 1, [0, 2]
@@ -78,7 +77,7 @@ def _recover(steps, original, stage, others_start_first):
         for node in (brokers.nodes[node_id] for node_id in OTHERS):
             length = len(node.output())
             node.launch_as("ottla")
-            seconds = cluster.wait(lambda: re.search("(?i)waiting|ready", node.output()[length:]), TIMEOUT_S)
+            seconds = cluster.wait(lambda: re.search("waiting|node started", node.output()[length:]), TIMEOUT_S)
             assert seconds is not None, node.output()[length:]
     for node in brokers.nodes.values():
         if node.pid is None:
@@ -102,7 +101,8 @@ def _imports(brokers):
     """Returns `{node ID: modification time}` of the first snapshots that contain Kafka's topics."""
     found = {}
     for node in brokers.nodes.values():
-        for path in glob.glob(os.path.join(node.data, FIRST_SNAPSHOT)):
+        path = os.path.join(node.data, FIRST_SNAPSHOT)
+        if os.path.exists(path):
             with open(path, "rb") as file:
                 if topics.LEDGER.encode() in file.read():
                     found[node.node_id] = os.stat(path).st_mtime_ns
@@ -134,6 +134,8 @@ def _calls(trace):
         thread, event = line.split(maxsplit=1)
         if re.match(r"\w+\(", event):
             pending[thread] = event
+        elif event.startswith("<... "):
+            pending[thread] = pending.get(thread, "") + event
         elif event.startswith("--- SIGSTOP"):
             signaled.add(thread)
         elif event.startswith("--- stopped by") and thread in signaled:
@@ -151,6 +153,8 @@ def _steps(calls, data):
         if name.startswith(("writev", "send")):
             if "directory_id" in call and (znode := re.search(r"/ottla/(cluster|nodes/\d+)", call)):
                 yield f"a write of {znode[0]}"
+            continue
+        if name.startswith("open") and "O_TRUNC" not in call:
             continue
         *_, path = re.findall(rf'{re.escape(data)}/?([^">]*)', call) or [None]
         # After a kill, unlike after a power loss, the sync of a directory makes no difference.
