@@ -189,7 +189,7 @@ impl Node {
         let listener = if is_on_controller_listener { Listener::Controller } else { Listener::Broker };
         let is_from_client = request.envelope.is_none() && !is_on_controller_listener;
         let is_for_other_node = is_from_client && !is_active && !is_served_by_any_node(api);
-        if !is_for_other_node && let Err(code) = self.authorize(&request.context, listener) {
+        if !is_for_other_node && let Err(code) = self.authorize(&request, listener) {
             self.effects.push_back(respond(&request, error_frame(&request, code)));
             return Ok(());
         }
@@ -381,7 +381,7 @@ impl Node {
 
     fn local_configs(&mut self, request: &NodeRequest, is_from_client: bool) -> configs::Local {
         let (node_id, log_levels) = (self.identity.node_id, Arc::clone(&self.log_levels));
-        let (published, access) = (Arc::clone(&self.published), self.access(&request.context));
+        let (published, access) = (Arc::clone(&self.published), self.access(request));
         let control = self.control();
         let is_active = control.is_active();
         let layers = control.layers(if is_active { control.controller.image() } else { &published });
@@ -463,7 +463,7 @@ impl Node {
         };
         let (now, seed) = (self.now, self.random.next_u64());
         let mut quota = self.mutation_quotas.of(&self.published.client_quotas, &request.context, now.mono);
-        let access = self.access(&request.context);
+        let access = self.access(&request);
         let controller = &self.control().controller;
         let mut outcome = with_context(now, seed, version, |context| {
             decide(controller, &body, &mut RequestContext { access: &access, quota: &mut quota, ..*context })

@@ -41,6 +41,8 @@ struct Policy {
     acls: Option<AclsImage>,
     /// The ACLs at the end of the local metadata log, which decide the quorum's requests until then.
     local_acls: Option<AclsImage>,
+    /// `true` for a change that a client has sent to a broker listener.
+    is_from_client: bool,
     audit_log: Arc<AuditLog>,
 }
 
@@ -56,7 +58,8 @@ impl Authorizer {
     pub fn unloaded(config: &BrokerConfig) -> Self {
         Self(config.authorizer.is_enabled.then(|| {
             let config = Arc::new(config.authorizer.clone());
-            Arc::new(Policy { config, acls: None, local_acls: None, audit_log: Arc::default() })
+            let audit_log = Arc::default();
+            Arc::new(Policy { config, acls: None, local_acls: None, is_from_client: false, audit_log })
         }))
     }
 
@@ -68,6 +71,19 @@ impl Authorizer {
             Arc::make_mut(policy).local_acls = acls();
         }
         self
+    }
+
+    /// Returns the authorizer for a request that a client has sent to a broker listener. There, ClusterAction
+    /// does not allow the changes that a node makes: the client may have no access to a controller listener.
+    pub fn for_client(&self, context: &RequestContext) -> Self {
+        let mut authorizer = self.clone();
+        if let Some(policy) = &mut authorizer.0
+            && policy.config.has_node_acls
+            && is_change_by_node(context.api_key)
+        {
+            Arc::make_mut(policy).is_from_client = true;
+        }
+        authorizer
     }
 
     /// Returns `true` if only the control plane, which has the local ACLs, can decide the request yet.
@@ -192,6 +208,7 @@ impl Authorizer {
         };
         if let (Rule::DefaultDeny, Some(acls)) = (rule, acls)
             && config.has_node_acls
+            && !policy.is_from_client
             && is_needed_by_node(event)
         {
             let (operation, cluster) = (AclOperation::ClusterAction, ResourceType::Cluster);
@@ -219,15 +236,19 @@ fn is_of_quorum(api: ApiKey) -> bool {
     matches!(api, Vote | BeginQuorumEpoch | EndQuorumEpoch | Fetch | FetchSnapshot | UpdateRaftVoter)
 }
 
+/// Returns `true` for the APIs with which a joining node changes the cluster, on a controller listener.
+fn is_change_by_node(api: ApiKey) -> bool {
+    matches!(api, ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter | ApiKey::IncrementalAlterConfigs)
+}
+
 /// Returns `true` for an access that a node needs to join its cluster. Granting it with ClusterAction adds no
-/// power, because that permission already allows to read the metadata log and to send an Envelope.
+/// power: that permission already allows to fetch every partition, and to send an Envelope to a controller.
 fn is_needed_by_node(event: &Event<'_>) -> bool {
     match event.context.api_key {
-        ApiKey::AddRaftVoter
-        | ApiKey::RemoveRaftVoter
-        | ApiKey::DescribeQuorum
-        | ApiKey::IncrementalAlterConfigs => event.resource_type == ResourceType::Cluster,
         ApiKey::DescribeTopicPartitions => event.operation == AclOperation::Describe,
-        _ => false,
+        api => {
+            (api == ApiKey::DescribeQuorum || is_change_by_node(api))
+                && event.resource_type == ResourceType::Cluster
+        }
     }
 }

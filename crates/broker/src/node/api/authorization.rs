@@ -15,6 +15,7 @@ use ottla_metadata::image::ConfigResourceType;
 use ottla_protocol::api::Listener;
 use ottla_protocol::error::ErrorCode;
 
+use crate::message::NodeRequest;
 use crate::node::{Node, NodeEffect};
 use crate::request::RequestContext;
 use crate::request::route::route;
@@ -39,11 +40,12 @@ impl Node {
     /// other APIs check each item with a [`ClientAccess`].
     ///
     /// Errors: `CLUSTER_AUTHORIZATION_FAILED`; `UNKNOWN_SERVER_ERROR` before the ACLs are loaded.
-    pub(super) fn authorize(&self, context: &RequestContext, listener: Listener) -> Result<(), ErrorCode> {
-        self.authorizer.check_ready(context)?;
+    pub(super) fn authorize(&self, request: &NodeRequest, listener: Listener) -> Result<(), ErrorCode> {
+        let (authorizer, context) = (self.authorizer_for(request), &request.context);
+        authorizer.check_ready(context)?;
         match *route(context.api_key).permissions(listener) {
             [Permission { operation, resource_type: cluster @ ResourceType::Cluster }]
-                if !self.authorizer.authorize(context, operation, cluster, CLUSTER_NAME) =>
+                if !authorizer.authorize(context, operation, cluster, CLUSTER_NAME) =>
             {
                 Err(cluster.denied_error())
             }
@@ -51,13 +53,19 @@ impl Node {
         }
     }
 
-    pub(super) fn access(&self, context: &RequestContext) -> ClientAccess {
+    pub(super) fn access(&self, request: &NodeRequest) -> ClientAccess {
         ClientAccess {
-            authorizer: self.authorizer.clone(),
-            context: context.clone(),
+            authorizer: self.authorizer_for(request),
+            context: request.context.clone(),
             may_create_any: OnceCell::new(),
             may_delete_any: OnceCell::new(),
         }
+    }
+
+    fn authorizer_for(&self, request: &NodeRequest) -> Authorizer {
+        let is_direct = request.envelope.is_none()
+            && self.controller_listeners.iter().any(|name| **name == *request.context.listener);
+        if is_direct { self.authorizer.clone() } else { self.authorizer.for_client(&request.context) }
     }
 }
 

@@ -314,6 +314,28 @@ pub(super) fn set_configs(changes: &[(i8, &str, &str, &str)]) -> IncrementalAlte
 }
 
 #[test]
+fn cluster_action_allows_the_changes_of_a_node_only_on_a_controller_listener() {
+    fn allowed<R: Request<Response: std::fmt::Debug>>(harness: &mut Harness, body: &R) -> Vec<Via> {
+        let is_allowed = |via: &Via| {
+            !format!("{:?}", call(harness, *via, &user("alice"), body)).contains("error_code: 31")
+        };
+        EVERY_WAY.into_iter().filter(is_allowed).collect()
+    }
+    let harness = &mut start("ottla.authorizer.node.acls.enable=true");
+    let configs = set_configs(&[(4, "", "log.retention.ms", "1000")]);
+    assert_eq!(allowed(harness, &configs), []);
+    grant(harness, ClusterAction, ResourceType::Cluster, CLUSTER_NAME);
+    assert_eq!(allowed(harness, &configs), [Via::Controller]);
+    let (add, remove) = Default::default();
+    assert_eq!(allowed::<add_raft_voter_request::AddRaftVoterRequest>(harness, &add), [Via::Controller]);
+    assert_eq!(
+        allowed::<remove_raft_voter_request::RemoveRaftVoterRequest>(harness, &remove),
+        [Via::Controller]
+    );
+    assert_eq!(allowed(harness, &describe_quorum_request::DescribeQuorumRequest::default()), EVERY_WAY);
+}
+
+#[test]
 fn config_resources_are_authorized_before_validation() {
     let incremental = set_configs(&[
         (2, "orders", "retention.ms", "1000"),
