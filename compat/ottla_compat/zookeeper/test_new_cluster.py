@@ -22,10 +22,13 @@ KAFKA_DEFAULTS = dict.fromkeys(
 
 
 class FlagNode(zookeeper_cluster.Node):
-    """A node without a config file."""
+    """A node without a config file. With a `seed`, it does not use ZooKeeper."""
+
+    seed = None
 
     def _ottla_command(self):
-        options = ["--zookeeper", self.chroot.connect, "--listen", self.address, "--data-dir", self.data]
+        discovery = ["--join", self.seed] if self.seed else ["--zookeeper", self.chroot.connect]
+        options = [*discovery, "--listen", self.address, "--data-dir", self.data]
         return [paths.ottla_binary(), "serve", *options, "--set", "ottla.shard.count=2"], os.environ
 
 
@@ -116,6 +119,14 @@ def test_new_node_of_a_taken_over_cluster_keeps_kafka_defaults_and_takes_no_impo
     assert replicated.broker_config(new.address, 4, "transaction.state.log.min.isr")["Value"] == "2"
     assert default_replication_factor(new.address, "kafka-default") == 1
     assert sample.read_values(target.node.address, 0) == sample.VALUES
+
+
+@pytest.mark.compat
+def test_node_with_a_seed_does_not_take_the_id_of_an_absent_in_sync_broker(sample_cluster):
+    target = replicated.replicate(sample_cluster(), isr=[2, 3]).start_as("ottla", [1])
+    new = add_flag_node(target, "new")
+    new.seed = target.node.address
+    assert start([new], 2) == [1, 4]
 
 
 @pytest.mark.full

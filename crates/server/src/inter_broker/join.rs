@@ -296,10 +296,10 @@ impl Joiner<'_> {
         }
         let predecessor = predecessors.map(|broker| BrokerId(broker.broker_id)).max();
         let node_id = match (self.local.node_id, predecessor) {
-            (Some(id), _) => id,
-            (None, None) => self.next_id(running),
+            (Some(id), _) => Ok(id),
+            (None, None) => self.next_id(running).await,
             (None, Some(id)) => match takeover::check(running, &self.to_brokers, id).await {
-                Ok(Takeover::Safe) => id,
+                Ok(Takeover::Safe) => Ok(id),
                 Ok(Takeover::Wait(reason)) => {
                     // Like the wait for the seeds, this one has no limit by default.
                     if !self.is_timeout_set {
@@ -313,10 +313,14 @@ impl Joiner<'_> {
                         "the previous node at this address has the only current replica of some partitions: joining with \
                          a new node id, so that they stay offline and do not restart empty"
                     );
-                    self.next_id(running)
+                    self.next_id(running).await
                 }
-                Err(error) => return Ok(Err(format!("{error:#}"))),
+                Err(error) => Err(error),
             },
+        };
+        let node_id = match node_id {
+            Ok(id) => id,
+            Err(error) => return Ok(Err(format!("{error:#}"))),
         };
         self.configure(config, running, node_id);
         let options = format_options(&resolve(config)?, &running.cluster_id);
@@ -347,10 +351,13 @@ impl Joiner<'_> {
     }
 
     /// Returns the first unused id, counting from the default of `node.id`.
-    fn next_id(&self, running: &RunningCluster) -> BrokerId {
-        let is_free = |id: &BrokerId| !running.used_ids.contains(id) && !self.local.reserved_ids.contains(id);
+    ///
+    /// Errors: the seed is unreachable.
+    async fn next_id(&self, running: &RunningCluster) -> anyhow::Result<BrokerId> {
+        let in_sync = takeover::in_sync_ids(running, &self.to_brokers).await?;
+        let taken = [&running.used_ids, &self.local.reserved_ids, &in_sync];
         let mut ids = (self.config.node.id.0..=i32::MAX).chain(0..).map(BrokerId);
-        ids.find(is_free).expect("an unused node id exists")
+        Ok(ids.find(|id| !taken.iter().any(|ids| ids.contains(id))).expect("an unused node id exists"))
     }
 
     fn configure(&self, config: &mut StaticConfig, running: &RunningCluster, node_id: BrokerId) {

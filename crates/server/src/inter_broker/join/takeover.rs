@@ -1,9 +1,12 @@
 //! The rule by which a node with an empty disk takes over the id of the fenced broker at its address
 //! (docs/decisions/0030).
 
+use std::collections::BTreeSet;
+
 use ottla_client::{Connection, ConnectionOptions};
 use ottla_protocol::messages::describe_topic_partitions_request::{Cursor, DescribeTopicPartitionsRequest};
 use ottla_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
+use ottla_protocol::messages::metadata_request::MetadataRequest;
 use ottla_protocol::types::BrokerId;
 
 use super::seeds::{self, RunningCluster};
@@ -40,6 +43,22 @@ pub(super) async fn check(
         let Some(next) = response.next_cursor else { return Ok(result) };
         request.cursor = Some(Cursor { topic_name: next.topic_name, partition_index: next.partition_index });
     }
+}
+
+/// Returns the members of all ISRs. They include the brokers that have not registered since a takeover from
+/// ZooKeeper. An empty node with such an id would be elected, and the other replicas would truncate their
+/// logs.
+///
+/// Errors: the seed is unreachable.
+pub(super) async fn in_sync_ids(
+    running: &RunningCluster,
+    options: &ConnectionOptions,
+) -> anyhow::Result<BTreeSet<BrokerId>> {
+    let connection =
+        Connection::connect(&running.source, seeds::pinned(options, running.source_addr)).await?;
+    let response = connection.send(&MetadataRequest { topics: None, ..Default::default() }).await?;
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    Ok(partitions.flat_map(|partition| &partition.isr_nodes).map(|id| BrokerId(*id)).collect())
 }
 
 fn check_partition(
