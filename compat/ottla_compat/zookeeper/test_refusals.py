@@ -3,6 +3,7 @@
 import os
 import shutil
 import signal
+import socket
 import urllib.error
 import urllib.request
 
@@ -87,6 +88,13 @@ def test_refusal_changes_nothing(name, sample_cluster):
     check_refusal(target, target.node, message)
 
 
+@pytest.mark.compat
+def test_refusal_of_a_used_controller_port_names_its_flag(sample_cluster):
+    target = sample_cluster()
+    with socket.create_server(("127.0.0.1", int(target.node.controller_address.split(":")[1]))):
+        check_refusal(target, target.node, "choose another with --controller-listen")
+
+
 @pytest.mark.full
 def test_own_running_kafka_is_refused_after_a_minute_and_awaited_if_it_stops(sample_cluster):
     target = sample_cluster().start_as("kafka")
@@ -152,6 +160,39 @@ def test_empty_disk_of_an_in_sync_broker_waits_for_a_leader_with_the_data(sample
     assert [(leader, isr) for leader, _, isr in states] == [(-1, [2, 3])] * sample.PARTITIONS
     target.nodes[2].start_as("ottla")
     replicated.verify_records(target)
+
+
+@pytest.mark.full
+def test_empty_disk_of_the_only_in_sync_broker_starts_after_unclean_elections(sample_cluster):
+    target = replicated.replicate(sample_cluster(), isr=[3])
+    wipe(target.nodes[3])
+    target.start_as("ottla", [1, 2])
+    wait_for_log(target.nodes[3].launch_as("ottla"), "elect-leaders --unclean --topic")
+    for topic in target.chroot.children("/brokers/topics"):
+        command = ("cluster", "elect-leaders", "--unclean", "--topic", topic, "-b", target.node.address)
+        assert target.node.ottla(*command).returncode == 0
+    replicated.verify_records(target)
+
+
+@pytest.mark.full
+def test_log_that_no_broker_has_starts_empty_once_its_directory_is_created(sample_cluster):
+    target = replicated.replicate(sample_cluster())
+    target.chroot.write("/brokers/topics/new", {"version": 1, "partitions": {"0": replicated.NODE_IDS}})
+    state = {"version": 1, "leader": 1, "leader_epoch": 0, "isr": replicated.NODE_IDS}
+    target.chroot.write("/brokers/topics/new/partitions/0/state", state)
+    for node in target.nodes.values():
+        wait_for_log(node.launch_as("ottla"), "in the ISR of new-0, but has no log")
+    os.mkdir(os.path.join(target.node.data, "new-0"))
+    target.wait_until_ready()
+    replicated.verify_records(target)
+    assert sample.read_values(target.node.address, 0, "new") == []
+
+
+@pytest.mark.compat
+def test_topic_whose_znode_has_lost_the_id_keeps_its_records(sample_cluster):
+    target, path = sample_cluster(), f"/brokers/topics/{sample.TOPIC}"
+    target.chroot.write(path, {"version": 1, "partitions": target.chroot.read_json(path)["partitions"]})
+    replicated.verify_records(target.start_as("ottla"), [1])
 
 
 @pytest.mark.full

@@ -124,7 +124,7 @@ impl DirectoryPaths {
                 path.display(),
                 "the directory is in ZooKeeper mode, but this node has been taken over. If `ottla migrate \
                  rollback` was interrupted, run it again. Otherwise the directory was absent at the takeover \
-                 and its replicas are outdated: empty it, or remove it from log.dirs",
+                 and its replicas are outdated: move its content away, or remove it from log.dirs",
             ));
         }
         let has_log = self.metadata_log(disk)? != MetadataLogContent::Nothing;

@@ -15,7 +15,7 @@ mod topics;
 mod users;
 mod verify;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 pub use broker_configs::is_imported_broker_config;
@@ -38,6 +38,8 @@ use crate::znodes::{self, Content};
 
 /// Maximum size of a string in a metadata record. The encoder truncates a longer one.
 const STRING_SIZE_MAX: usize = 32_767;
+/// Subject of the blocker for records that do not replay. The image is then empty.
+pub(crate) const REPLAY_SUBJECT: &str = "metadata";
 
 /// The broker on whose behalf the import runs.
 #[derive(Clone, Copy)]
@@ -67,6 +69,8 @@ pub struct Import {
     pub own_passwords: BTreeMap<String, String>,
     /// The keys of other brokers' passwords that the local secret does not decrypt. The records lack them.
     pub undecrypted_passwords: BTreeMap<BrokerId, Vec<String>>,
+    /// The other brokers that have passwords, if the local node has no secret at all.
+    pub brokers_needing_secret: BTreeSet<BrokerId>,
     /// The counts of the imported objects.
     pub summary: Summary,
     /// The blockers, followed by the warnings.
@@ -78,6 +82,8 @@ pub struct Import {
 pub struct ImportedTopic {
     /// The id in ZooKeeper, or else the [`derived_topic_id`].
     pub id: TopicId,
+    /// `true` if ZooKeeper has the id.
+    pub is_id_stored: bool,
     /// The replicas by partition index.
     pub replicas: Vec<Vec<BrokerId>>,
     /// `true` if the records omit the topic, because its deletion is pending.
@@ -112,6 +118,7 @@ pub fn import(tree: &Tree, node: LocalNode<'_>) -> Import {
         topics: BTreeMap::new(),
         own_passwords: BTreeMap::new(),
         undecrypted_passwords: BTreeMap::new(),
+        brokers_needing_secret: BTreeSet::new(),
         summary: Summary::default(),
         problems: Vec::new(),
     };
@@ -124,6 +131,7 @@ pub fn import(tree: &Tree, node: LocalNode<'_>) -> Import {
     importer.import_tokens();
     importer.import_acls();
     importer.verify();
+    importer.check_unclean_elections();
     let mut result = importer.result;
     result.summary = Summary::of(&result);
     result.problems.sort();

@@ -236,10 +236,14 @@ impl Translator {
             self.values.insert(TIMESTAMP_LIMITS[1].to_owned(), UNLIMITED.to_owned());
             self.origins.insert(TIMESTAMP_LIMITS[1].to_owned(), None);
         }
-        let key = "log.segment.bytes";
-        if let Some(size @ 14..SEGMENT_SIZE_MIN) = self.get(key).and_then(|size| size.parse::<i64>().ok()) {
-            self.set(key, SEGMENT_SIZE_MIN.to_string(), key);
-            self.warn(key, format!("{size} is raised to {SEGMENT_SIZE_MIN}, the minimum since Kafka 4"));
+        // A smaller size for an internal topic would prevent its creation.
+        for key in ["log.segment.bytes", "offsets.topic.segment.bytes", "transaction.state.log.segment.bytes"]
+        {
+            if let Some(size @ 14..SEGMENT_SIZE_MIN) = self.get(key).and_then(|size| size.parse::<i64>().ok())
+            {
+                self.set(key, SEGMENT_SIZE_MIN.to_string(), key);
+                self.warn(key, format!("{size} is raised to {SEGMENT_SIZE_MIN}, the minimum since Kafka 4"));
+            }
         }
     }
 

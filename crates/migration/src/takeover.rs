@@ -11,6 +11,7 @@
 
 mod actor;
 mod decision;
+mod logs;
 mod observer;
 #[cfg(test)]
 mod tests;

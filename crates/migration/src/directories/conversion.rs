@@ -1,6 +1,5 @@
 //! The writes that turn Kafka's directories, or empty ones, into those of a KRaft node.
 
-use std::collections::BTreeMap;
 use std::io::IoSlice;
 
 use ottla_broker::node::format::{ReplicaKey, VoterEndpoint, write_standalone_bootstrap};
@@ -10,11 +9,11 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, DirectoryId, TopicId};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, OpenMode, read_file, replace_file};
-use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES, PARTITION_METADATA, TopicPartition};
+use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES, PARTITION_METADATA};
 use ottla_storage::log_dir::MetaProperties;
 use ottla_storage::partition_metadata;
 
-use super::{Directories, Directory, MetadataLogContent};
+use super::{Directories, Directory, MetadataLogContent, Replica};
 use crate::node_state::{META_PROPERTIES_COPY, NodeState};
 
 const META_PROPERTIES_SIZE_MAX: u64 = 1 << 20;
@@ -71,22 +70,22 @@ impl Conversion<'_> {
         Ok(())
     }
 
-    /// Durably writes `partition.metadata` into each of Kafka's replica directories that lacks it, and whose
-    /// partition is in `assigned`. Every other directory becomes stray when the node starts, unless it has
-    /// the right id. Returns the number of files written.
+    /// Durably writes `partition.metadata` into each of Kafka's replica directories for which `new_id`
+    /// returns an id. Every other directory becomes stray when the node starts, unless it has the right id.
+    /// Returns the number of files written.
     ///
     /// Errors: the disk failed.
     pub fn write_topic_ids(
         &self,
         disk: &dyn Disk,
-        assigned: &BTreeMap<TopicPartition, TopicId>,
+        new_id: impl Fn(&Replica) -> Option<TopicId>,
     ) -> Result<usize, StorageError> {
         let mut count = 0;
         for dir in self.directories.all.iter().filter(|dir| is_of_kafka(dir)) {
-            for replica in dir.replicas.iter().filter(|replica| replica.topic_id.is_none()) {
-                let Some(id) = assigned.get(&replica.name.topic_partition) else { continue };
+            for replica in &dir.replicas {
+                let Some(id) = new_id(replica) else { continue };
                 let path = dir.path.join(replica.name.as_str()).join(PARTITION_METADATA);
-                let content = partition_metadata::format(*id);
+                let content = partition_metadata::format(id);
                 disk.open(&path, OpenMode::Truncate)?.write_at(&[IoSlice::new(content.as_bytes())], 0)?;
                 count += 1;
             }

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use ottla_metadata::config::{
     BrokerConfig, ConfigLayers, StaticConfig, TopicConfig, broker_def, placeholders, support, validate,
 };
-use ottla_metadata::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
+use ottla_metadata::image::{
+    ConfigMap, ConfigResource, ConfigResourceType, SecurityProtocol, ZOOKEEPER_ROLLBACK_ENABLE,
+};
 use ottla_protocol::types::BrokerId;
 
 use super::{Importer, old_configs};
-use crate::passwords::is_password_key;
+use crate::passwords::{PasswordError, is_password_key};
 use crate::znodes::{ConfigZnode, DEFAULT_ENTITY, paths};
 
 const LISTENERS: &str = "listeners";
@@ -74,6 +76,9 @@ impl Importer<'_> {
         let is_own = id.is_some() && id == self.node.id;
         let is_password = is_password_key(&key);
         let value = if is_password { self.node.encoder.decrypt(&stored) } else { Ok(stored) };
+        if !is_own && value == Err(PasswordError::MissingSecret) {
+            self.result.brokers_needing_secret.extend(id);
+        }
         let has_placeholder = value.as_ref().is_ok_and(|value| placeholders(value).next().is_some());
         let mut value = match (value, id) {
             (Err(error), _) if is_own => return self.block(path, format!("cannot decrypt {key}: {error}")),
@@ -108,6 +113,13 @@ impl Importer<'_> {
         {
             self.warn(path, format!("{key} has no effect: {reason}"));
         }
+        if is_own
+            && is_store_of_inter_broker_listener(self.node.config, &key)
+            && !is_in_file(self.node.config, &key, &value)
+        {
+            let reason = "the controller listener uses the store in the file, which must still be valid";
+            self.warn(path, format!("{key} differs from the file: {reason}"));
+        }
         if is_own && is_password {
             self.result.own_passwords.insert(key.clone(), value.clone());
         }
@@ -125,6 +137,9 @@ impl Importer<'_> {
         match local_value {
             None => self.warn(path, format!("{reason}, so the broker's file must have the same value")),
             Some(value) if is_in_file(self.node.config, key, value) => {}
+            Some(_) if is_unused_sasl_config(self.node.config, key) => {
+                self.warn(path, format!("{key} is not imported: this broker has no such SASL listener"));
+            }
             Some(_) if is_password_key(key) => {
                 self.block(path, format!("{reason}: copy the value of this dynamic config into the file"));
             }
@@ -168,8 +183,11 @@ fn is_in_file(config: &StaticConfig, key: &str, value: &str) -> bool {
     match key {
         // The file's value has been resolved, and the dynamic one cannot be.
         _ if placeholders(value).next().is_some() => config.get(key).is_some(),
-        LISTENERS => listeners() == Some(items(value)),
-        ADVERTISED_LISTENERS => broker_listeners(config.get(key)).or_else(listeners) == Some(items(value)),
+        // Both may have Kafka's control plane listener, which has become the controller listener.
+        LISTENERS => listeners() == broker_listeners(Some(value)),
+        ADVERTISED_LISTENERS => {
+            broker_listeners(config.get(key)).or_else(listeners) == broker_listeners(Some(value))
+        }
         PROTOCOL_MAP => {
             let protocols = support::listener_protocols(&ConfigLayers::of_static(Arc::new(config.clone())));
             let is_same = |entry: &String| {
@@ -189,6 +207,36 @@ fn is_in_file(config: &StaticConfig, key: &str, value: &str) -> bool {
                 .is_some_and(|text| words(text) == words(value))
         }
     }
+}
+
+/// Returns `true` for a SASL config of a listener that the broker lacks, or that does not use SASL.
+fn is_unused_sasl_config(config: &StaticConfig, key: &str) -> bool {
+    let Some(name) = listener_of(key).filter(|_| support::why_static_only(key).is_some()) else {
+        return false;
+    };
+    let is_bound =
+        items(config.get(LISTENERS).unwrap_or_default()).iter().any(|it| it.starts_with(&format!("{name}:")));
+    let protocols = support::listener_protocols(&ConfigLayers::of_static(Arc::new(config.clone())));
+    let is_without_sasl = |protocol: &SecurityProtocol| !protocol.name().starts_with("SASL");
+    !is_bound || protocols.is_ok_and(|protocols| protocols.get(&name).is_some_and(is_without_sasl))
+}
+
+/// Returns `true` for a key that selects a key store or a trust store of the inter-broker listener.
+fn is_store_of_inter_broker_listener(config: &StaticConfig, key: &str) -> bool {
+    let stores = [
+        "ssl.keystore.location",
+        "ssl.keystore.key",
+        "ssl.truststore.location",
+        "ssl.truststore.certificates",
+    ];
+    let name = config.get("inter.broker.listener.name").or(config.get("security.inter.broker.protocol"));
+    without_listener(key).is_some_and(|key| stores.contains(&key))
+        && listener_of(key) == name.map(|name| name.trim().to_uppercase())
+}
+
+/// Returns the `<listener>` in `listener.name.<listener>.<key>`, in upper case.
+fn listener_of(key: &str) -> Option<String> {
+    key.strip_prefix("listener.name.")?.split_once('.').map(|(name, _)| name.to_uppercase())
 }
 
 /// Returns the items of a list in upper case, because the case of listener and host names does not matter.

@@ -1,9 +1,10 @@
 //! The import of topic configs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_metadata::config::validate::is_true;
-use ottla_metadata::config::{TopicConfig, support, topic_def};
+use ottla_metadata::config::{ConfigLayers, TopicConfig, support, topic_def};
 use ottla_metadata::image::{ConfigResource, ConfigResourceType};
 
 use super::{Importer, abbreviated, old_configs};
@@ -37,6 +38,28 @@ impl Importer<'_> {
                 format!("topic config {key}"),
                 format!("no effect on {}: {reason}", abbreviated(&topics)),
             );
+        }
+    }
+
+    /// Warns about the replicated topics that do not wait for their ISR. It needs the image.
+    pub(super) fn check_unclean_elections(&mut self) {
+        let (file, image) = (Arc::new(self.node.config.clone()), &self.result.image);
+        let layers = ConfigLayers::new(file, &image.configs, self.node.id.unwrap_or_default());
+        let defaults = TopicConfig::defaults(&layers);
+        let affected = image.topics.iter().filter(|topic| {
+            let overrides = image.configs.get_or_empty(&ConfigResource::topic(&topic.name));
+            topic.partitions.values().any(|partition| partition.replicas.len() > 1)
+                && defaults.with_overrides(&overrides).unclean_leader_election_enable
+        });
+        let mut names: Vec<_> = affected.map(|topic| Arc::clone(&topic.name)).collect();
+        if !names.is_empty() {
+            names.sort();
+            let reason = format!(
+                "as in Kafka, the first broker that starts leads {} even if it lacks acknowledged records: \
+                 start the broker that stopped last first, or disable the config beforehand",
+                abbreviated(&names)
+            );
+            self.warn("topic config unclean.leader.election.enable", reason);
         }
     }
 }

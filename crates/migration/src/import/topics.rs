@@ -53,7 +53,7 @@ impl Importer<'_> {
                 Err(reason) => self.block(paths::topic(name), reason),
             }
         }
-        self.check_collisions();
+        self.check_unique_ids();
         let mut warn = |subject: &str, reason: &str, names: String| {
             if !names.is_empty() {
                 self.warn(subject, format!("{reason}: {names}"));
@@ -104,7 +104,7 @@ impl Importer<'_> {
             }
             replicas.push(ids.into_iter().map(BrokerId).collect());
         }
-        Ok(ImportedTopic { id, replicas, is_deleted })
+        Ok(ImportedTopic { id, is_id_stored: topic.topic_id.is_some(), replicas, is_deleted })
     }
 
     /// Adds the records of a topic, and the names of its partitions with an empty ISR to `without_isr`.
@@ -124,19 +124,13 @@ impl Importer<'_> {
         }
     }
 
-    fn check_collisions(&mut self) {
-        let (mut by_id, mut by_name, mut collisions) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    fn check_unique_ids(&mut self) {
+        let (mut names, mut duplicates) = (BTreeMap::new(), Vec::new());
         for (name, topic) in self.result.topics.iter().filter(|(_, topic)| !topic.is_deleted) {
-            if let Some(other) = by_id.insert(topic.id, name) {
-                collisions.push((paths::topic(name), format!("the topic has the same id as {other}")));
-            }
-            if let Some(other) = by_name.insert(topic_name::unify_collision_chars(name), name) {
-                let reason = format!("the name collides with {other}, because `.` and `_` count as equal");
-                collisions.push((paths::topic(name), reason));
-            }
+            duplicates.extend(names.insert(topic.id, name).map(|other| (paths::topic(name), other.clone())));
         }
-        for (path, reason) in collisions {
-            self.block(path, format!("{reason}: delete one of them with Kafka"));
+        for (path, other) in duplicates {
+            self.block(path, format!("the topic has the same id as {other}: delete one of them with Kafka"));
         }
     }
 }

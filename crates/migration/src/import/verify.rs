@@ -7,7 +7,7 @@ use ottla_metadata::image::{MetadataImage, Provenance};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::Offset;
 
-use super::Importer;
+use super::{Importer, REPLAY_SUBJECT};
 
 impl Importer<'_> {
     /// Replays the records as the first active controller will. That also builds the image.
@@ -24,7 +24,7 @@ impl Importer<'_> {
             controller.replay(at, record)
         });
         if let Err(error) = replayed {
-            return self.block("metadata", format!("the imported records do not replay: {error}"));
+            return self.block(REPLAY_SUBJECT, format!("the imported records do not replay: {error}"));
         }
         self.result.image = controller.image().clone();
         self.check_effective_config();

@@ -78,7 +78,9 @@ fn values_that_kafka_4_rejects_are_made_valid() {
     let key = "security.inter.broker.protocol";
     check(&format!("{key}=ssl"), &format!("{key}=SSL<{key}"));
     check("remote.log.manager.copier.thread.pool.size=-1", "");
-    check("log.segment.bytes=1000", "log.segment.bytes=1048576<log.segment.bytes Warning:log.segment.bytes");
+    for key in ["log.segment.bytes", "offsets.topic.segment.bytes", "transaction.state.log.segment.bytes"] {
+        check(&format!("{key}=1000"), &format!("{key}=1048576<{key} Warning:{key}"));
+    }
     check("num.partitions=0", "num.partitions=0");
 }
 

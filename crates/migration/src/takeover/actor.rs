@@ -9,17 +9,17 @@ use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{BrokerId, DirectoryId, TopicId};
+use ottla_protocol::types::{BrokerId, DirectoryId};
 use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
-use ottla_storage::layout::TopicPartition;
 
+use super::logs::Logs;
 use super::{Admission, Candidate, Write};
 use crate::claim::{
     CLAIM_PATH, Claim, ClaimState, FENCE_BROKER_ID, NODES_PATH, NodeRegistration, Origin, ROOT_PATH,
 };
 use crate::directories::{Conversion, Directories, FirstSnapshot};
-use crate::import::Import;
+use crate::import::{Import, abbreviated};
 use crate::node_state::{Membership, NodeState};
 use crate::tree::Tree;
 use crate::znodes::{self, ClusterIdZnode, Content, ControllerEpochZnode, ControllerZnode, paths};
@@ -190,8 +190,15 @@ impl Actor<'_> {
         let conversion = Conversion { directories: self.dirs, state };
         let is_of_kafka = self.dirs.first_of_version(0).is_some();
         if is_of_kafka {
-            let file_count =
-                conversion.write_topic_ids(self.disk, &self.assigned(BrokerId(state.node_id)))?;
+            let Self { dirs, tree, import, .. } = *self;
+            let logs = Logs { node_id: BrokerId(state.node_id), dirs, tree, import };
+            let lost = logs.missing().into_iter().filter(|log| !log.is_replicated);
+            let lost: Vec<_> = lost.map(|log| log.partition.to_string()).collect();
+            if !lost.is_empty() {
+                let partitions = abbreviated(&lost);
+                tracing::warn!(partitions, "the only replicas of partitions are missing, and start empty");
+            }
+            let file_count = conversion.write_topic_ids(self.disk, |replica| logs.new_topic_id(replica))?;
             tracing::info!(file_count, "wrote the missing topic ids");
         }
         let ids = conversion.write_meta_properties(self.disk, self.random)?;
@@ -199,17 +206,6 @@ impl Actor<'_> {
             tracing::info!("rewrote meta.properties; ZooKeeper-mode Kafka cannot start on these directories");
         }
         Ok(ids)
-    }
-
-    /// Returns the partitions that have a replica on `node_id`, with their topic ids.
-    fn assigned(&self, node_id: BrokerId) -> BTreeMap<TopicPartition, TopicId> {
-        // Only the claimant's `delete.topic.enable` decides whether a topic is imported. If it is not, its
-        // directories become stray with or without an id.
-        let partitions = self.import.topics.iter().flat_map(|(name, topic)| {
-            let own = (0..).zip(&topic.replicas).filter(move |(_, replicas)| replicas.contains(&node_id));
-            own.map(|(index, _)| (TopicPartition::new(name, index), topic.id))
-        });
-        partitions.collect()
     }
 
     /// Returns the first records of a new cluster. Kafka's tools can write users, quotas and ACLs to

@@ -3,14 +3,15 @@
 use ottla_protocol::types::BrokerId;
 use ottla_storage::layout::TopicPartition;
 
+use super::logs::Logs;
 use super::{Admission, Candidate, Step, VOTER_COUNT};
 use crate::claim::{CLAIM_PATH, Claim, ClaimState, FENCE_BROKER_ID, NodeRegistration, Origin, ROOT_PATH};
 use crate::directories::{Directories, MetadataLogContent};
-use crate::import::Import;
+use crate::import::{Import, REPLAY_SUBJECT};
 use crate::node_state::Membership;
 use crate::problem::Problem;
 use crate::tree::Tree;
-use crate::znodes::{self, ClusterIdZnode, ControllerZnode, paths};
+use crate::znodes::{self, ClusterIdZnode, ConfigZnode, ControllerZnode, paths};
 
 /// Decides the next step of a node whose first start is incomplete. `import` is that of `tree`.
 ///
@@ -28,11 +29,8 @@ pub fn next_step(
         Err(problem) => Err(problem),
     };
     let step = step.map_err(|problem| vec![problem])?;
-    // A running Kafka may still resolve a blocker, such as a reassignment.
-    if view.content == Content::Kafka && import.has_blockers() && !matches!(step, Step::WaitForKafka(_)) {
-        return Err(import.problems.iter().filter(|problem| problem.is_blocker()).cloned().collect());
-    }
-    Ok(step)
+    let blockers = view.blockers(&step);
+    if blockers.is_empty() { Ok(step) } else { Err(blockers) }
 }
 
 /// Returns the sign that Kafka is running, or `None` if it has stopped.
@@ -122,6 +120,54 @@ impl<'a> View<'a> {
         Ok(Self { node, dirs, tree, import, content, node_id, cluster_id })
     }
 
+    /// Returns the problems that prevent `step`.
+    fn blockers(&self, step: &Step) -> Vec<Problem> {
+        let of_import = self.import.problems.iter().filter(|problem| problem.is_blocker()).cloned();
+        let mut blockers: Vec<_> = match step {
+            // A running Kafka may still resolve a blocker, such as a reassignment.
+            Step::WaitForKafka(_) => return Vec::new(),
+            Step::Claim(Origin::New) => {
+                let of_import = of_import.filter(|problem| problem.subject != paths::CLUSTER_ID);
+                return of_import.chain(self.prepared_broker_configs()).collect();
+            }
+            _ if self.content != Content::Kafka => return Vec::new(),
+            // Old tools can still write znodes after the import. A node needs only its configs and topic ids.
+            Step::Register(_) | Step::Complete(..) => {
+                let needed = [paths::BROKER_CONFIGS, paths::TOPICS, REPLAY_SUBJECT];
+                of_import.filter(|it| needed.iter().any(|root| it.subject.starts_with(root))).collect()
+            }
+            _ => of_import.collect(),
+        };
+        if *step == Step::Claim(Origin::Takeover) {
+            blockers.extend(self.missing_secret());
+        }
+        blockers.extend(self.logs().and_then(|logs| logs.check_unreplicated().err()));
+        blockers
+    }
+
+    /// Returns a blocker if another broker has passwords, and this one has no secret. The secret is probably
+    /// missing on that broker too, which could then run neither Ottla nor the fenced Kafka.
+    fn missing_secret(&self) -> Option<Problem> {
+        let has_replicas = |id: &&BrokerId| self.import.summary.brokers.contains_key(&id.0);
+        let id = self.import.brokers_needing_secret.iter().find(has_replicas)?;
+        let reason = format!(
+            "cannot decrypt the passwords, because password.encoder.secret is not set: set it to the secret \
+             of broker {id}, or start that broker first"
+        );
+        Some(Problem::blocker(paths::broker_config(Some(*id)), reason))
+    }
+
+    /// Returns a blocker for each znode with broker configs, which a new cluster does not import.
+    fn prepared_broker_configs(&self) -> impl Iterator<Item = Problem> {
+        self.tree.children(paths::BROKER_CONFIGS).filter_map(|(name, _)| {
+            let path = format!("{}/{name}", paths::BROKER_CONFIGS);
+            let ConfigZnode { config } = znodes::read(self.tree, &path).ok()??;
+            let reason = "a new cluster does not import broker configs: move them to server.properties, and \
+                          delete the znode";
+            (!config.is_empty()).then(|| Problem::blocker(path, reason))
+        })
+    }
+
     fn unclaimed(&self) -> Result<Step, Problem> {
         self.check_no_fence()?;
         let has_kafka = self.cluster_id.is_some() || self.tree.children(paths::TOPICS).next().is_some();
@@ -129,7 +175,8 @@ impl<'a> View<'a> {
         Ok(match self.content {
             Content::Empty if has_kafka || running.is_some() => Step::Wait(
                 "ZooKeeper has a Kafka cluster that has not been taken over, and this node's directories \
-                 are empty: start Ottla on a broker that has its data first"
+                 are empty: start Ottla on a broker that has its data first. For a new cluster, use another \
+                 chroot in zookeeper.connect"
                     .to_owned(),
             ),
             Content::Empty => Step::Claim(Origin::New),
@@ -138,7 +185,8 @@ impl<'a> View<'a> {
                 (None, []) => Step::Claim(Origin::Takeover),
                 (None, [partition, ..]) => Step::Wait(format!(
                     "this broker is in the ISR of {partition}, but has no log with that topic's id, so \
-                     another broker must take the cluster over first. Is a disk of log.dirs not mounted?"
+                     another broker must take the cluster over first. Is a disk of log.dirs not mounted? If \
+                     no broker has that log, see \"A broker whose logs are missing\" in the migration guide"
                 )),
             },
             Content::Formatted => {
@@ -258,20 +306,11 @@ impl<'a> View<'a> {
 
     /// Returns the replicated partitions whose ISR has this node, but whose log is not in its directories.
     fn missing(&self) -> Vec<TopicPartition> {
-        let Some(node_id) = self.node_id else { return Vec::new() };
-        let (replicas, mut missing) = (self.dirs.current_replicas(), Vec::new());
-        for topic in self.import.image.topics.iter() {
-            let replicated = topic.partitions.iter().filter(|(_, partition)| partition.replicas.len() > 1);
-            for (index, _) in replicated.filter(|(_, partition)| partition.isr.contains(&node_id)) {
-                let name = TopicPartition::new(&topic.name, *index);
-                let has_log = replicas.get(&name).is_some_and(|id| id.is_none_or(|id| id == topic.id));
-                // A partition without a state has never had a leader, and so has no log on any broker.
-                if !has_log && self.tree.get(&paths::partition_state(&topic.name, *index)).is_some() {
-                    missing.push(name);
-                }
-            }
-        }
-        missing.sort();
-        missing
+        let missing = self.logs().into_iter().flat_map(|logs| logs.missing());
+        missing.filter(|log| log.is_replicated).map(|log| log.partition).collect()
+    }
+
+    fn logs(&self) -> Option<Logs<'a>> {
+        Some(Logs { node_id: self.node_id?, dirs: self.dirs, tree: self.tree, import: self.import })
     }
 }

@@ -27,7 +27,17 @@ impl Listeners {
         let mut controllers = Vec::new();
         let mut advertised_controllers = Vec::new();
         for listener in controller {
-            let bound = listener::bind_configured(listener, &config.network)?;
+            let bound = listener::bind_configured(listener, &config.network).map_err(|error| {
+                // The general hint names the flag of the client listener.
+                if !listener::is_in_use(&error) {
+                    return error;
+                }
+                anyhow::anyhow!(
+                    "cannot listen on port {} for the controller listener: is another broker running there? \
+                     (choose another with --controller-listen HOST:PORT)",
+                    listener.port
+                )
+            })?;
             let configured =
                 config.node.advertised_controller_listeners.iter().find(|it| it.name == listener.name);
             let configured = configured.unwrap_or(listener);

@@ -112,9 +112,9 @@ fn configs_that_only_file_can_hold_must_equal_it() {
         ("listeners", "plaintext://a:9092", "PLAINTEXT://a:9092,SSL://a:9093"),
         ("advertised.listeners", "PLAINTEXT://a:9092", "PLAINTEXT://b:9092"),
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,UNUSED:SSL", "PLAINTEXT:SSL"),
-        ("listener.name.plaintext.sasl.enabled.mechanisms", "PLAIN", "GSSAPI"),
+        ("listeners", "PLAINTEXT://a:9092,CONTROLLER://a:10092", "SSL://a:9093,CONTROLLER://a:10092"),
     ] {
-        let base = Cluster::new().with_setting("sasl.enabled.mechanisms", "PLAIN");
+        let base = Cluster::new();
         let cluster = base.clone().with_configs(OWN, &[(key, same)]);
         let layers = layers(&cluster, &cluster.accepted());
         assert!(layers.broker().is_empty() && check_startup(&layers).is_ok());
@@ -128,6 +128,17 @@ fn configs_that_only_file_can_hold_must_equal_it() {
 fn dynamic_jaas_config_and_placeholder_must_be_in_file() {
     let (key, jaas) = ("listener.name.a.plain.sasl.jaas.config", r#"Module required user_a="hunter2";"#);
     let cluster = Cluster::new().with_configs(OWN, &[(key, &encrypted("encoder-secret", jaas))]);
+    cluster.warned("has no such SASL listener");
+    let with_protocol = |protocol: &str| {
+        let map = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,A:{protocol}");
+        (cluster.clone().with_setting("listener.security.protocol.map", &map))
+            .with_setting("listeners", "PLAINTEXT://a:9092,A://a:9093,CONTROLLER://a:10092")
+            .with_setting("sasl.enabled.mechanisms", "PLAIN")
+    };
+    with_protocol("SSL").warned("has no such SASL listener");
+    let (cluster, mechanisms) = (with_protocol("SASL_PLAINTEXT"), "listener.name.a.sasl.enabled.mechanisms");
+    cluster.clone().with_configs(OWN, &[(mechanisms, "PLAIN")]).accepted();
+    cluster.clone().with_configs(OWN, &[(mechanisms, "GSSAPI")]).blocked("=GSSAPI there");
     assert!(!format!("{:?}", cluster.blocked("copy the value")).contains("hunter2"));
     assert!(cluster.with_setting(key, jaas).accepted().own_passwords.is_empty());
     let cluster =
@@ -162,4 +173,24 @@ fn dynamic_configs_that_prevent_startup_block() {
     Cluster::new().with_configs(DEFAULT, &[("log.retention.ms", "0")]).blocked("log.retention.ms");
     let import = Cluster::new().with_configs(OWN, &[("log.segment.bytes", "1000")]).warned("is raised");
     assert_eq!(configs_of(&import, &ConfigResource::broker(BrokerId(1))), ["log.segment.bytes=1048576"]);
+}
+
+#[test]
+fn dynamic_store_of_inter_broker_listener_warns_unless_file_has_it() {
+    let key = "listener.name.plaintext.ssl.keystore.location";
+    let cluster = Cluster::new().with_configs(OWN, &[(key, "/new.p12")]);
+    cluster.accepted();
+    let cluster = cluster.with_setting("inter.broker.listener.name", "PLAINTEXT");
+    cluster.warned("the controller listener uses the store in the file");
+    cluster.with_setting("ssl.keystore.location", "/new.p12").accepted();
+}
+
+#[test]
+fn unclean_elections_of_replicated_topics_warn() {
+    let (key, topic) = ("unclean.leader.election.enable", json!({"version": 1, "partitions": {"0": [1, 2]}}));
+    let cluster = Cluster::new().with("/brokers/topics/wide", topic);
+    cluster.clone().with_configs("/config/topics/wide", &[(key, "true")]).warned("leads wide even if");
+    let cluster = cluster.with_setting(key, "true");
+    cluster.warned("leads wide even if");
+    cluster.with_configs("/config/topics/wide", &[(key, "false")]).accepted();
 }

@@ -88,14 +88,14 @@ fn invalid_assignments_block() {
 }
 
 #[test]
-fn invalid_and_colliding_names_and_ids_block() {
+fn invalid_names_and_duplicate_ids_block() {
     let topic = |id: Option<&str>| json!({"version": 3, "topic_id": id, "partitions": {"0": [1]}});
     let with = |cluster: Cluster, name: &str, id| cluster.with(&paths::topic(name), topic(id));
     let id = Some("uKwV0tzxTGmQwgFpfqBsuA");
     with(Cluster::new(), "a b", None).blocked("name is invalid");
     with(Cluster::new(), "__cluster_metadata", None).blocked("metadata log");
     with(Cluster::new(), "a", Some("AAAAAAAAAAAAAAAAAAAAAQ")).blocked("metadata log");
-    with(with(Cluster::new(), "a.b", None), "a_b", None).blocked("collides with a.b");
+    with(with(Cluster::new(), "a.b", None), "a_b", None).accepted();
     with(with(Cluster::new(), "a", id), "b", id).blocked("same id as a");
 }
 

@@ -199,3 +199,87 @@ fn directory_of_kafka_that_returns_after_the_takeover_is_refused() {
     let problem = node.paths.completed_state(&node.disk).unwrap_err();
     assert!(problem.to_string().starts_with("/new: the directory is in ZooKeeper mode"), "{problem}");
 }
+
+/// Returns a stopped Kafka in which broker 0 has the only replica of `solo-0`.
+fn tree_with_unreplicated_topic(topic_id: Option<&str>) -> Tree {
+    let mut tree = kafka_tree();
+    let topic = serde_json::json!({"version": 3, "topic_id": topic_id, "partitions": {"0": [0]}});
+    put(&mut tree, "/brokers/topics/solo", topic.to_string());
+    put(&mut tree, "/brokers/topics/solo/partitions/0/state", r#"{"leader":0,"leader_epoch":2,"isr":[0]}"#);
+    tree
+}
+
+#[test]
+fn log_in_sync_is_kept_if_its_topic_has_lost_the_id() {
+    let stored = format!("version: 0\ntopic_id: {CLUSTER_ID}");
+    let paths = ["/a/solo-0/partition.metadata", "/b/old-0/partition.metadata"];
+    let (mut tree, mut node) = (tree_with_unreplicated_topic(None), Node::kafka(0));
+    paths.iter().for_each(|path| node.write(path, &stored));
+    node.start(&mut tree).unwrap();
+    for (topic, path) in ["solo", "old"].into_iter().zip(paths) {
+        let created_zxid = tree.get(&format!("/brokers/topics/{topic}")).unwrap().created_zxid;
+        let id = crate::import::derived_topic_id(CLUSTER_ID, topic, created_zxid);
+        assert!(node.read(path).unwrap().contains(&id.to_string()), "{topic}");
+    }
+    // A replica that is out of sync may be of an earlier topic with this name.
+    put(&mut tree, "/brokers/topics/old/partitions/0/state", r#"{"leader":0,"leader_epoch":2,"isr":[0]}"#);
+    let mut lagging = kafka_with(1, paths[1], &stored);
+    lagging.start(&mut tree).unwrap();
+    assert_eq!(lagging.read(paths[1]).unwrap(), stored);
+}
+
+#[test]
+fn only_replica_does_not_start_empty_while_its_records_may_exist() {
+    let mut tree = tree_with_unreplicated_topic(Some("uKwV0tzxTGmQwgFpfqBsuA"));
+    let mut node =
+        kafka_with(0, "/a/solo-0/partition.metadata", &format!("version: 0\ntopic_id: {CLUSTER_ID}"));
+    assert!(
+        describe(node.step(&mut tree)).starts_with("refuse solo-0: the only replica has another topic id")
+    );
+    let mut node = Node::kafka(0);
+    assert!(describe(node.step(&mut tree)).starts_with("refuse /new: the directory is empty"));
+    node.paths = DirectoryPaths::new("/a", &["/b".into()]);
+    node.start(&mut tree).unwrap();
+}
+
+#[test]
+fn broker_without_secret_does_not_claim_a_cluster_with_passwords() {
+    let encoder = PasswordEncoder::from_config(&[("password.encoder.secret", "s")].into_iter().collect());
+    let configs =
+        serde_json::json!({"config": {"listener.name.a.ssl.key.password": encoder.encrypt("p").unwrap()}});
+    let (mut tree, mut taken_over) = (kafka_tree(), Znodes::TakenOver(&[0]).tree());
+    // Broker 9 has no replicas, so it has probably been removed.
+    put(&mut tree, "/config/brokers/9", configs.to_string());
+    assert_eq!(describe(Node::kafka(1).prepare(&tree).map(|(step, _)| step)), "Claim(Takeover)");
+    put(&mut tree, "/config/brokers/0", configs.to_string());
+    assert!(describe(Node::kafka(1).step(&mut tree)).starts_with("refuse /config/brokers/0: cannot decrypt"));
+    put(&mut taken_over, "/config/brokers/0", configs.to_string());
+    Node::kafka(1).start(&mut taken_over).unwrap();
+}
+
+#[test]
+fn request_of_an_old_tool_after_the_import_does_not_block_a_late_broker() {
+    let mut tree = Znodes::TakenOver(&[0]).tree();
+    put(&mut tree, "/admin/reassign_partitions", r#"{"partitions":[{"topic":"old","partition":0}]}"#);
+    Node::kafka(1).start(&mut tree).unwrap();
+    put(&mut tree, "/brokers/topics/old", "garbage");
+    assert!(describe(Node::kafka(2).step(&mut tree)).starts_with("refuse /brokers/topics/old"));
+}
+
+#[test]
+fn new_cluster_is_refused_if_it_would_drop_prepared_znodes() {
+    for (path, content) in [
+        (
+            "/kafka-acl/Topic/a",
+            r#"{"acls":[{"principal":"a","permissionType":"Deny","operation":"All","host":"*"}]}"#,
+        ),
+        ("/config/brokers/<default>", r#"{"config":{"max.connections":"9"}}"#),
+    ] {
+        let mut tree = Tree::default();
+        put(&mut tree, path, content);
+        assert!(
+            describe(Node::empty(None, 1).step(&mut tree)).starts_with(&format!("refuse {path}")),
+            "{path}"
+        );
+    }
+}

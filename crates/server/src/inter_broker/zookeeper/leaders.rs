@@ -94,8 +94,8 @@ async fn check(
                 return Ok(Some(format!(
                     "{name}-{} has no leader, and node {node_id} would be elected although its log is \
                      missing or may be outdated. Start the partition's other in-sync replicas, or restore \
-                     this node's disk. If neither is possible, run `ottla cluster elect-leaders --unclean \
-                     --topic {name}`",
+                     this node's disk. If neither is possible, start any other replica and run `ottla \
+                     cluster elect-leaders --unclean --topic {name}`, or delete the topic",
                     partition.partition_index
                 )));
             }
