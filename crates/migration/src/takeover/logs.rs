@@ -60,7 +60,7 @@ impl Logs<'_> {
         missing
     }
 
-    /// Checks the partitions that have no other replica. If one of those starts empty, its offsets are reused.
+    /// Checks the partitions that have no other replica. If one starts empty, its offsets are reused.
     ///
     /// Errors: the log of such a partition is missing, but its records probably still exist.
     pub(super) fn check_unreplicated(&self) -> Result<(), Problem> {
@@ -68,9 +68,9 @@ impl Logs<'_> {
         for MissingLog { partition, has_other_id, .. } in self.missing().iter().filter(|it| !it.is_replicated)
         {
             if *has_other_id {
-                let reason = "the only replica has another topic id than ZooKeeper. If a tool from before Kafka \
-                              2.8 has changed the topic (KAFKA-14190), delete the file partition.metadata to \
-                              keep the records. Otherwise move the partition's directory away";
+                let reason = "the only replica has another topic id than ZooKeeper. If a tool from before \
+                              Kafka 2.8 has changed the topic (KAFKA-14190), delete its partition.metadata \
+                              to keep the records. Otherwise move the partition's directory away";
                 return Err(Problem::blocker(partition, reason));
             }
             if let Some(dir) = empty_dir {
