@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 use ottla_metadata::image::Endpoint;
 use ottla_protocol::types::BrokerId;
 
@@ -77,7 +77,7 @@ pub(super) fn claim(tree: &Tree, node: &LocalNode) -> anyhow::Result<Option<Clai
             node.id
         );
     }
-    let claim = Claim::read(tree).map_err(refusal)?;
+    let claim = Claim::read(tree).map_err(anyhow::Error::msg)?;
     ensure!(claim.as_ref().is_none_or(|claim| claim.origin == Origin::Takeover), FORMED_BY_OTTLA);
     Ok(claim)
 }
@@ -85,7 +85,7 @@ pub(super) fn claim(tree: &Tree, node: &LocalNode) -> anyhow::Result<Option<Clai
 /// Returns the listeners at which the nodes of the cluster would be running.
 pub(super) fn listeners(tree: &Tree, node: &LocalNode) -> anyhow::Result<BTreeSet<(BrokerId, String)>> {
     let mut listeners = BTreeSet::new();
-    for (id, registration) in NodeRegistration::read_all(tree).map_err(refusal)? {
+    for (id, registration) in NodeRegistration::read_all(tree).map_err(anyhow::Error::msg)? {
         listeners.extend([(id, registration.controller), (id, registration.inter_broker)]);
     }
     // Nodes that joined through another node are only in the metadata log.
@@ -165,7 +165,7 @@ pub(super) fn left_behind(node: &LocalNode) -> String {
 }
 
 fn read_progress(tree: &Tree, claim: &Claim, node: &LocalNode) -> anyhow::Result<Progress> {
-    let registrations = NodeRegistration::read_all(tree).map_err(refusal)?;
+    let registrations = NodeRegistration::read_all(tree).map_err(anyhow::Error::msg)?;
     // The log of an earlier takeover may well be the longest.
     if let Some(state) = node.state.as_ref().filter(|_| node.served_image().is_some()) {
         let is_own =
@@ -177,15 +177,16 @@ fn read_progress(tree: &Tree, claim: &Claim, node: &LocalNode) -> anyhow::Result
             node.id
         );
     }
-    let mut progress = znodes::read(tree, PROGRESS_PATH).map_err(refusal)?.unwrap_or_else(|| Progress {
-        kafka_version: KafkaVersion::infer(tree, &node.config),
-        has_topic_ids: export::has_topic_ids(tree),
-        export: None,
-        nodes: BTreeSet::new(),
-        restored: [].into(),
-        skipped: BTreeSet::new(),
-        is_finishing: false,
-    });
+    let mut progress =
+        znodes::read(tree, PROGRESS_PATH).map_err(anyhow::Error::msg)?.unwrap_or_else(|| Progress {
+            kafka_version: KafkaVersion::infer(tree, &node.config),
+            has_topic_ids: export::has_topic_ids(tree),
+            export: None,
+            nodes: BTreeSet::new(),
+            restored: [].into(),
+            skipped: BTreeSet::new(),
+            is_finishing: false,
+        });
     progress.nodes.extend(registrations.iter().map(|(id, _)| id.0).chain([claim.node_id, node.id.0]));
     Ok(progress)
 }
@@ -302,12 +303,8 @@ fn exclude_skipped(draft: &mut Draft, progress: &Progress, topics: &Topics) {
 }
 
 fn cluster_id(tree: &Tree) -> anyhow::Result<String> {
-    let znode = znodes::read::<ClusterIdZnode>(tree, paths::CLUSTER_ID).map_err(refusal)?;
+    let znode = znodes::read::<ClusterIdZnode>(tree, paths::CLUSTER_ID).map_err(anyhow::Error::msg)?;
     Ok(znode
         .context("ZooKeeper has no Kafka cluster here\n  Check zookeeper.connect, including its chroot.")?
         .id)
-}
-
-fn refusal(problem: Problem) -> anyhow::Error {
-    anyhow!("{}: {}", problem.subject, problem.reason)
 }

@@ -157,7 +157,8 @@ impl Driver<'_> {
     fn step(&mut self, tree: &Tree, import: &Import) -> anyhow::Result<bool> {
         let disk = &**self.local.disk;
         let dirs = Directories::read(disk, &self.paths).map_err(refusal)?;
-        let step = takeover::next_step(&self.node, &dirs, tree, import).map_err(refusals)?;
+        let step =
+            takeover::next_step(&self.node, &dirs, tree, import).map_err(|problems| refusals(&problems))?;
         match &step {
             Step::WaitForKafka(reason) => return self.waiter.wait_for_kafka(reason).map(|()| false),
             Step::Wait(reason) => return self.waiter.wait(reason).map(|()| false),
@@ -345,8 +346,8 @@ fn refusal(problem: Problem) -> anyhow::Error {
     anyhow!(problem)
 }
 
-fn refusals(problems: Vec<Problem>) -> anyhow::Error {
-    match &problems[..] {
+fn refusals(problems: &[Problem]) -> anyhow::Error {
+    match problems {
         [problem] => anyhow!("{problem}"),
         _ => {
             let lines: String = problems.iter().map(|problem| format!("\n  {problem}")).collect();

@@ -113,7 +113,7 @@ mod tests {
         }
     }
 
-    fn texts(problems: Vec<Problem>) -> Vec<String> {
+    fn texts(problems: &[Problem]) -> Vec<String> {
         problems.iter().map(Problem::to_string).collect()
     }
 
@@ -122,7 +122,7 @@ mod tests {
         let mut survey = survey(3, &[("a", &[1, 2], &[1, 2]), ("b", &[1, 3], &[1]), ("c", &[3], &[])]);
         survey.nodes.insert(BrokerId(3), Node { is_broker: true, ..Node::new(BrokerId(3)) });
         assert_eq!(
-            texts(blockers(&survey)),
+            texts(&blockers(&survey)),
             [
                 "node 3: the node is down: start it, or remove it from the cluster",
                 "1 offline partition: c-0: start a broker that is in their ISR",
