@@ -1,6 +1,8 @@
 """The connection to ZooKeeper: the chroot, SASL, TLS, the ACLs of znodes, and lost connections."""
 
+import collections
 import contextlib
+import json
 import os
 import select
 import socket
@@ -205,3 +207,11 @@ def test_tree_is_read_completely_despite_dead_servers_and_lost_connections(sampl
         check_sample_is_served(target)
     assert size_limits == []
     assert f"quota_count={user_count + 1}" in target.node.output()
+
+
+@pytest.mark.full
+def test_correct_login_never_fails(secure_server, sample_cluster):
+    """The client library gets one in 16 logins wrong."""
+    node = sample_cluster(chroot=secure_server.chroot()).node
+    reports = [json.loads(node.migrate("check", "--json").stdout) for _ in range(100)]
+    assert collections.Counter(it["reason"] for report in reports for it in report["blockers"]) == {}

@@ -59,13 +59,15 @@ impl EnsembleError {
     /// Returns `true` if a request got no result, so that a write may or may not have been applied.
     #[must_use]
     pub fn is_connection_loss(&self) -> bool {
-        // The client reports socket errors and silent servers as `Custom`.
+        // The client reports socket errors and silent servers as `Custom`. `AuthFailed` is the result of its
+        // own attempt to reconnect.
         matches!(
             self,
             Self::Request {
                 error: Error::ConnectionLoss
                     | Error::SessionExpired
                     | Error::SessionMoved
+                    | Error::AuthFailed
                     | Error::Timeout
                     | Error::Custom(_),
                 ..

@@ -20,6 +20,9 @@ use super::{EnsembleConfig, EnsembleError};
 
 /// Delay before the next server is tried too, and between two attempts on one server.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
+/// Number of failed logins after which the credentials count as wrong. zookeeper-client 0.11 pads one in 16
+/// DIGEST-MD5 nonces with a NUL byte, and the server then rejects a correct password.
+const LOGIN_COUNT_MAX: u32 = 8;
 
 /// The contents of the JAAS file and of the stores.
 pub(super) struct Credentials {
@@ -45,7 +48,7 @@ impl Credentials {
     }
 }
 
-/// The cause of a failed attempt. Only `Unreachable` is retried.
+/// The cause of a failed attempt. `Tls` is not retried.
 #[derive(Debug)]
 enum Failure {
     Unreachable(String),
@@ -95,9 +98,14 @@ async fn open_until(
     deadline: Instant,
 ) -> Result<Client, Failure> {
     let mut reason = format!("no response within {} ms", config.connection_timeout.as_millis());
+    let mut login_count = 1;
     while Instant::now() < deadline {
         match timeout_at(deadline, attempt(server, config, credentials)).await {
             Ok(Err(Failure::Unreachable(latest))) => reason = latest,
+            Ok(Err(Failure::Login(latest))) if login_count < LOGIN_COUNT_MAX => {
+                (reason, login_count) = (latest, login_count + 1);
+                continue;
+            }
             Ok(result) => return result,
             Err(_) => break,
         }
