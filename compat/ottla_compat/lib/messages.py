@@ -125,6 +125,11 @@ class _Codec:
         if kind == "uuid":
             return reader.take(16)
         if not kind.startswith("[]") and kind not in ("string", "bytes", "records"):
+            is_nullable = kind == field["type"] and _includes(
+                field.get("nullableVersions", "none"), self.version
+            )
+            if is_nullable and reader.take(1) == b"\xff":
+                return None
             return self.decode_struct(field.get("fields") or self.common[kind], reader)
         length = (
             reader.uvarint() - 1 if self.is_flexible else reader.i16() if kind == "string" else reader.i32()

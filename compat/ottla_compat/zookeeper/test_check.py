@@ -64,7 +64,11 @@ def changes(before, after):
 
 
 def create_topic(address, name, **options):
-    with wire.Connection(address, timeout=60) as connection:
+    # Before 3.0, only the controller accepts the request.
+    with messages.Connection(address, timeout=60) as connection:
+        metadata = connection.request("Metadata", 4, Topics=[])
+    [controller] = [it for it in metadata["Brokers"] if it["NodeId"] == metadata["ControllerId"]]
+    with wire.Connection(f"{controller['Host']}:{controller['Port']}", timeout=60) as connection:
         assert wire.create_topic(connection, name, **options)[0] == wire.NONE
     wire.wait_for_leaders(address, name, 60)
 

@@ -13,7 +13,7 @@ import signal
 
 import pytest
 
-from ottla_compat.lib import cluster, paths
+from ottla_compat.lib import broker, cluster, paths
 from ottla_compat.zookeeper import contents, scenario, topics
 from ottla_compat.zookeeper.client import TIMEOUT_S
 
@@ -77,7 +77,9 @@ def _recover(steps, original, stage, others_start_first):
         for node in (brokers.nodes[node_id] for node_id in OTHERS):
             length = len(node.output())
             node.launch_as("ottla")
-            seconds = cluster.wait(lambda: re.search("waiting|node started", node.output()[length:]), TIMEOUT_S)
+            seconds = cluster.wait(
+                lambda: re.search("waiting|node started", node.output()[length:]), TIMEOUT_S
+            )
             assert seconds is not None, node.output()[length:]
     for node in brokers.nodes.values():
         if node.pid is None:
@@ -122,6 +124,8 @@ def _kill_after_step(node, count):
                 return next(itertools.islice(_steps(_calls(trace), node.data), count - 1, None), None)
             finally:
                 node.kill()
+                # Only the exit of strace was awaited.
+                cluster.wait(lambda: not broker.port_is_open(node.port), TIMEOUT_S)
     finally:
         node.wrapper = []
         os.remove(fifo)
