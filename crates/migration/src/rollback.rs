@@ -34,7 +34,6 @@ use serde::Serialize;
 
 pub use self::node::{LocalNode, NodeConfig};
 use self::plan::{ExportIncomplete, Plan};
-use self::replicas::Placement;
 use self::writer::{Conflict, Writer};
 use crate::claim::CLAIM_PATH;
 use crate::ensemble::Ensemble;
@@ -169,17 +168,16 @@ impl Rollback {
             writer.commit(&claim, batch).await?;
             written_count += batch.len();
         }
-        let placement = placement(node, &plan)?;
         if let Some(topics) = &plan.topics {
             on_step(Step::Restoring(node.id));
-            directories::restore(node, &plan.cluster_id, &placement, topics)?;
+            directories::restore(node, &plan.cluster_id, &plan.placement, topics)?;
             for dir in node.dirs() {
                 ownership::restore(&dir, &node.set_aside.root(&dir))
                     .with_context(|| format!("cannot restore the owner of the files in {}", dir.display()))?;
                 node.disk.sync_all(&dir)?;
             }
         }
-        report.add(node, &plan, &placement)?;
+        report.add(node, &plan)?;
         for batch in batches(&plan.after_restore).chain([&*plan.release]) {
             writer.commit(&claim, batch).await?;
         }
@@ -214,7 +212,8 @@ impl Rollback {
 
 impl Report {
     /// Adds the run of a node, which may replace an attempt of the same node.
-    fn add(&mut self, node: &LocalNode, plan: &Plan, placement: &Placement) -> anyhow::Result<()> {
+    fn add(&mut self, node: &LocalNode, plan: &Plan) -> anyhow::Result<()> {
+        let placement = &plan.placement;
         let index = self.nodes.iter().position(|report| report.node_id == node.id.0);
         let earlier = index.map(|index| self.nodes.remove(index));
         let (earlier_count, mut set_aside) =
@@ -235,9 +234,6 @@ impl Report {
             plan.remaining.iter().copied().filter(|id| plan.progress.restored.contains_key(id)).collect();
         self.kafka_version = Some(plan.progress.kafka_version.to_string());
         self.problems.extend(plan.problems.iter().cloned().chain(directories::review(node)?));
-        let topics = plan.topics.as_ref();
-        self.problems
-            .extend(topics.and_then(|it| directories::review_missing(node, placement, it, &plan.tree)));
         self.problems.sort();
         self.problems.dedup();
         Ok(())
@@ -269,12 +265,8 @@ fn preview(mut tree: Tree, nodes: &[LocalNode], options: &Options) -> anyhow::Re
             continue;
         };
         let plan = plan::plan(tree, &claim, node, options)?;
-        report.add(node, &plan, &placement(node, &plan)?)?;
+        report.add(node, &plan)?;
         tree = plan.tree;
     }
     Ok(report)
-}
-
-fn placement(node: &LocalNode, plan: &Plan) -> anyhow::Result<Placement> {
-    Ok(plan.topics.as_ref().map(|topics| Placement::plan(node, topics)).transpose()?.unwrap_or_default())
 }

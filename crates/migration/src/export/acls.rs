@@ -67,15 +67,17 @@ fn entries(
         let is_read = acl.resource_type != ResourceType::User as i8;
         let lacked = target.version.lacks(TOKEN_OPERATIONS_SINCE).filter(|_| is_for_tokens && is_read);
         match (AclEntry::of(acl), lacked) {
-            (Some(entry), _) if before.contains(&entry) => drop(entries.insert(entry)),
             (None, _) => left_out.push((acl, "Kafka with ZooKeeper lacks its operation".to_owned())),
-            (_, Some(reason)) => left_out.push((acl, format!("it has an operation on tokens, and {reason}"))),
-            (Some(entry), None) if is_znode_name(&acl.resource_name) => drop(entries.insert(entry)),
-            (Some(_), None) if acl.permission_type == DENY => {
+            (Some(entry), Some(reason)) if !before.contains(&entry) => {
+                left_out.push((acl, format!("it has an operation on tokens, and {reason}")));
+            }
+            (Some(entry), _) if is_znode_name(&acl.resource_name) => drop(entries.insert(entry)),
+            // Kafka stores a name with a slash as nested znodes, and enforces it only until it restarts.
+            _ if acl.permission_type == DENY => {
                 let reason = format!("Kafka cannot load a Deny of {} for this name. {REMEDY}", acl.principal);
                 draft.block(&subject, reason);
             }
-            (Some(_), None) => left_out.push((acl, "Kafka cannot load an ACL for this name".to_owned())),
+            _ => left_out.push((acl, "Kafka cannot load an ACL for this name".to_owned())),
         }
     }
     let is_open_without_acls = target.config.get("allow.everyone.if.no.acl.found").is_some_and(is_true);

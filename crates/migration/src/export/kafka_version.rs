@@ -31,9 +31,7 @@ impl KafkaVersion {
         ];
         let present = introduced.into_iter().filter_map(|(path, version)| tree.get(path).map(|_| version));
         let with_ids = has_topic_ids(tree).then_some(Self(2, 8));
-        let features = tree.get(paths::FEATURE);
-        let features = features.and_then(|it| serde_json::from_slice::<serde_json::Value>(&it.data).ok());
-        let with_features = features.filter(|it| it["version"] == 2).map(|_| Self::NEWEST);
+        let with_features = has_protocol_3_3(tree).then_some(Self::NEWEST);
         let protocol = config.get("inter.broker.protocol.version").and_then(|it| it.parse().ok());
         present.chain(with_ids).chain(with_features).chain(protocol).max().unwrap_or(Self::OLDEST)
     }
@@ -43,6 +41,13 @@ impl KafkaVersion {
         (self < since)
             .then(|| format!("Kafka {self} lacks it (if {since} or later will run, pass --kafka-version)"))
     }
+}
+
+/// Returns `true` if a controller with `inter.broker.protocol.version` 3.3 or later has written `tree`.
+pub(super) fn has_protocol_3_3(tree: &Tree) -> bool {
+    let features = tree.get(paths::FEATURE);
+    let features = features.and_then(|it| serde_json::from_slice::<serde_json::Value>(&it.data).ok());
+    features.is_some_and(|it| it["version"] == 2)
 }
 
 impl FromStr for KafkaVersion {

@@ -442,6 +442,31 @@ fn acl_that_kafka_cannot_load_is_left_out_only_if_that_grants_nothing() {
 }
 
 #[test]
+fn imported_acl_with_a_slash_is_treated_like_a_new_one() {
+    const OPEN: &str = "allow.everyone.if.no.acl.found=true";
+    for (permission, properties, severity) in
+        [("Deny", "", "Blocker"), ("Allow", OPEN, "Blocker"), ("Allow", "", "Warning")]
+    {
+        let mut draft = Draft::new(kafka_tree());
+        let entry = r#""principal":"User:a","operation":"Read","host":"*""#;
+        draft.znode("/kafka-acl/Group/a/b").data =
+            format!(r#"{{"version":1,"acls":[{{{entry},"permissionType":"{permission}"}}]}}"#).into();
+        let image = imported(&draft.tree);
+        let problems = export_into(&mut draft.tree, &image, "3.9", properties);
+        assert_eq!(problems, [format!("{severity} /kafka-acl/Group/a/b")]);
+    }
+}
+
+#[test]
+fn cluster_without_topics_has_topic_ids_if_its_protocol_version_shows_it() {
+    for (version, expected) in [(1, false), (2, true)] {
+        let mut draft = Draft::new(Tree::default());
+        draft.znode(paths::FEATURE).data = format!(r#"{{"version":{version},"features":{{}}}}"#).into();
+        assert_eq!(has_topic_ids(&draft.tree), expected);
+    }
+}
+
+#[test]
 fn quotas_and_tokens_are_written_as_an_old_release_parses_them() {
     let mut tree = kafka_tree();
     let records = [

@@ -10,6 +10,7 @@ use ottla_protocol::types::{BrokerId, TopicId};
 use serde::{Deserialize, Serialize};
 
 use super::Draft;
+use super::kafka_version::has_protocol_3_3;
 use crate::import::derived_topic_id;
 use crate::tree::Tree;
 use crate::znodes::{self, ClusterIdZnode, Content, TopicZnode, paths};
@@ -88,7 +89,7 @@ impl Topics {
 pub fn has_topic_ids(tree: &Tree) -> bool {
     let mut topics =
         tree.children(paths::TOPICS).filter_map(|(_, znode)| TopicZnode::decode(&znode.data).ok());
-    topics.any(|topic| topic.topic_id.is_some())
+    topics.any(|topic| topic.topic_id.is_some()) || has_protocol_3_3(tree)
 }
 
 /// Records that the topic `name` is about to be replaced by the one with `id`, or deleted.

@@ -3,8 +3,6 @@
 //! The states are those of a cluster whose brokers have all stopped. Kafka's controller keeps a leader that
 //! is running, and otherwise elects one from the ISR. An ISR is never widened.
 
-use std::collections::BTreeSet;
-
 use ottla_metadata::config::validate::is_true;
 use ottla_metadata::image::{ConfigResource, MetadataImage, PartitionRegistration, TopicImage};
 use ottla_protocol::types::{BrokerId, DirectoryId};
@@ -45,30 +43,30 @@ pub(super) fn export(draft: &mut Draft, image: &MetadataImage, target: Target<'_
     warn_of_unclean_elections(draft, image, target);
 }
 
-/// Removes brokers that have lost their logs from the ISRs that have other members. Such a broker could
-/// otherwise return empty, and become leader.
-pub fn remove_from_isrs(draft: &mut Draft, lost: &BTreeSet<i32>) {
+/// Removes the replicas that have lost their logs from the ISRs that have other members. Such a replica could
+/// otherwise return empty, and become leader. `is_lost` receives a topic, a partition index and a broker id.
+///
+/// Returns the partitions whose ISR has only such replicas, and is therefore unchanged.
+pub fn remove_from_isrs(draft: &mut Draft, is_lost: impl Fn(&str, i32, i32) -> bool) -> Vec<String> {
     let mut stranded = Vec::new();
     for (name, topic) in Topics::read(&draft.tree).iter() {
-        for index in topic.replicas.keys() {
-            let path = paths::partition_state(name, *index);
+        for &index in topic.replicas.keys() {
+            let path = paths::partition_state(name, index);
             let Some(mut state) = draft.read::<PartitionStateZnode>(&path) else { continue };
-            state.isr.retain(|id| !lost.contains(id));
-            if state.isr.is_empty() {
-                stranded.push(format!("{name}-{index}"));
+            if state.isr.extract_if(.., |id| is_lost(name, index, *id)).count() == 0 {
                 continue;
             }
-            if lost.contains(&state.leader) {
-                state.leader = state.isr[0];
+            let Some(&first) = state.isr.first() else {
+                stranded.push(format!("{name}-{index}"));
+                continue;
+            };
+            if is_lost(name, index, state.leader) {
+                state.leader = first;
             }
             draft.put(&path, &state);
         }
     }
-    if !stranded.is_empty() {
-        let reason = "only skipped nodes are in sync, so these partitions stay offline until an unclean \
-                      election, and lose all records if such a node returns empty before that";
-        draft.warn(paths::TOPICS, format!("{reason}: {}", abbreviated(&stranded)));
-    }
+    stranded
 }
 
 /// Kafka's controller resumes a reassignment from the replicas that it adds and removes.

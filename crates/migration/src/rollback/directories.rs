@@ -10,7 +10,7 @@ use ottla_storage::clean_shutdown;
 use ottla_storage::io::EntryKind;
 use ottla_storage::layout::{
     BOOTSTRAP_CHECKPOINT, CLEAN_SHUTDOWN, CLUSTER_METADATA_DIR, INCARNATION, META_PROPERTIES,
-    REMOTE_LOG_INDEX_CACHE, ReplicaDirName, TopicPartition,
+    REMOTE_LOG_INDEX_CACHE, ReplicaDirName,
 };
 use ottla_storage::log_dir::MetaProperties;
 
@@ -18,11 +18,8 @@ use super::checkpoints;
 use super::node::LocalNode;
 use super::replicas::Placement;
 use crate::export::Topics;
-use crate::import::abbreviated;
 use crate::node_state::{META_PROPERTIES_COPY, NODE_STATE_FILE};
 use crate::problem::Problem;
-use crate::tree::Tree;
-use crate::znodes::{self, PartitionStateZnode, paths};
 
 /// Returns the warnings about the directories of `node`.
 pub(super) fn review(node: &LocalNode) -> Result<Vec<Problem>, StorageError> {
@@ -40,31 +37,6 @@ pub(super) fn review(node: &LocalNode) -> Result<Vec<Problem>, StorageError> {
         }
     }
     Ok(problems)
-}
-
-/// Returns a warning if `node` lacks the directory of a replicated partition whose ISR it is in. Kafka would
-/// create an empty one, and could make it the leader.
-pub(super) fn review_missing(
-    node: &LocalNode,
-    placement: &Placement,
-    topics: &Topics,
-    tree: &Tree,
-) -> Option<Problem> {
-    let mut missing = Vec::new();
-    for (name, topic) in topics.iter() {
-        for (index, _) in topic.replicas.iter().filter(|(_, replicas)| replicas.len() > 1) {
-            let partition = TopicPartition::new(name, *index);
-            let state = znodes::read::<PartitionStateZnode>(tree, &paths::partition_state(name, *index));
-            let is_in_sync = state.ok().flatten().is_some_and(|state| state.isr.contains(&node.id.0));
-            if is_in_sync && !placement.kept.contains_key(&partition) {
-                missing.push(partition.to_string());
-            }
-        }
-    }
-    let reason = "the node counts as in sync for partitions that it does not have, so start it after their \
-                  other replicas";
-    let reason = (!missing.is_empty()).then(|| format!("{reason}: {}", abbreviated(&missing)))?;
-    Some(Problem::warning(format!("node {}", node.id), reason))
 }
 
 /// Returns `true` if Kafka can run on the directories of `node` as they are now.

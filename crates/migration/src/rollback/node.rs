@@ -38,6 +38,7 @@ pub struct NodeConfig {
 pub(super) struct Metadata {
     pub(super) image: MetadataImage,
     pub(super) end: LogEnd,
+    pub(super) voters: Vec<BrokerId>,
 }
 
 /// A stopped node whose directories have been read. It holds the locks that existed.
@@ -194,6 +195,7 @@ impl LocalNode {
              return"
         );
         let end = LogEnd { epoch: stored.end.epoch.0, offset: stored.end.offset.0 };
-        Ok(Some(Metadata { image: stored.image, end }))
+        let voters = stored.voters.iter().flat_map(|voters| voters.ids()).collect();
+        Ok(Some(Metadata { image: stored.image, end, voters }))
     }
 }

@@ -1,16 +1,19 @@
-//! The decisions of one node's run, without I/O.
+//! The decisions of one node's run. They read its directories, and change nothing.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, bail, ensure};
 use ottla_metadata::image::Endpoint;
 use ottla_protocol::types::BrokerId;
+use ottla_storage::layout::CLUSTER_METADATA_DIR;
 
 use super::Options;
 use super::node::{FORMED_BY_OTTLA, LocalNode, Metadata};
 use super::progress::{Export, PROGRESS_PATH, Progress, fingerprint};
+use super::replicas::Placement;
 use crate::claim::{CLAIM_PATH, Claim, NodeRegistration, Origin, ROOT_PATH};
 use crate::export::{self, Draft, KafkaVersion, Operation, TOPIC_IDS_PATH, Target, Topics, operations};
+use crate::import::abbreviated;
 use crate::passwords::PasswordEncoder;
 use crate::problem::Problem;
 use crate::tree::Tree;
@@ -33,6 +36,8 @@ pub(super) struct Plan {
     pub(super) before_restore: Vec<Operation>,
     /// The topics for which the directories are restored; `None` if they are left alone.
     pub(super) topics: Option<Topics>,
+    /// The destinations of the partition directories for `topics`.
+    pub(super) placement: Placement,
     /// The writes that follow.
     pub(super) after_restore: Vec<Operation>,
     /// The last multi, which removes the claim and the fence. It is empty unless the rollback is complete.
@@ -111,21 +116,34 @@ pub(super) fn plan(tree: Tree, claim: &Claim, node: &LocalNode, options: &Option
     let mut stages = Stages { draft: Draft::new(tree.clone()), written: tree };
     let (mut before_restore, mut after_restore, mut release) = (Vec::new(), Vec::new(), Vec::new());
     let (mut topics, mut remaining, mut is_exporting) = (None, Vec::new(), false);
+    let mut placement = Placement::default();
     if progress.is_finishing {
         ensure!(!progress.skipped.contains(&node.id.0), left_behind(node));
     } else {
         add_nodes(&mut progress, &stages.draft.tree, node, options)?;
         let exported = select_export(&mut progress, node, options)?;
         is_exporting = exported.is_some();
+        // The claimant had a metadata log, so the cluster may have changed since the import.
+        let is_claimant = node.state.as_ref().is_some_and(|state| state.directory_id == claim.directory_id);
+        ensure!(
+            is_exporting || progress.export.is_some() || !(is_claimant && claim.has_metadata_log),
+            "the metadata log of node {} is missing, and ZooKeeper has only the state of the takeover\n  Run \
+             the rollback on another node first, or restore {}.",
+            node.id,
+            node.metadata_dir.join(CLUSTER_METADATA_DIR).display()
+        );
         // The rollback must not complete while this run changes the directories.
         progress.restored.remove(&node.id.0);
         before_restore = export(&mut stages, &mut progress, node, exported);
         let current = Topics::read(&stages.draft.tree);
         progress.restored.insert(node.id.0, fingerprint(&current, node.id));
+        placement = Placement::plan(node, &current)?;
+        progress.missing.insert(node.id.0, placement.missing(node, &current));
         remaining = progress.remaining(&current);
         after_restore = stages.end_with(&progress);
         if remaining.is_empty() {
             exclude_skipped(&mut stages.draft, &progress, &current);
+            exclude_missing(&mut stages.draft, &progress);
             after_restore.extend(stages.end());
             progress.is_finishing = true;
             after_restore.extend(stages.end_with(&progress));
@@ -144,6 +162,7 @@ pub(super) fn plan(tree: Tree, claim: &Claim, node: &LocalNode, options: &Option
     Ok(Plan {
         before_restore,
         topics,
+        placement,
         after_restore,
         release,
         cluster_id,
@@ -184,6 +203,7 @@ fn read_progress(tree: &Tree, claim: &Claim, node: &LocalNode) -> anyhow::Result
             export: None,
             nodes: BTreeSet::new(),
             restored: [].into(),
+            missing: [].into(),
             skipped: BTreeSet::new(),
             is_finishing: false,
         });
@@ -202,10 +222,11 @@ fn add_nodes(
     let mut known: BTreeSet<i32> =
         in_tree.iter().flat_map(|(_, topic)| topic.replicas.values().flatten().copied()).collect();
     // Without an import nothing has changed, so a node that never started Ottla has nothing to do.
-    if let Some(Metadata { image, end }) = &node.metadata {
+    if let Some(Metadata { image, end, voters }) = &node.metadata {
         // A shorter log may have nodes that were removed since.
         if progress.export.is_none_or(|export| export.end <= *end) {
-            known.extend(image.cluster.brokers.keys().map(|id| id.0));
+            // A voter without the broker role may have committed records that every broker lacks.
+            known.extend(image.cluster.brokers.keys().chain(voters).map(|id| id.0));
             for partition in image.topics.iter().flat_map(|topic| topic.partitions.values()) {
                 known.extend(partition.replicas.iter().map(|id| id.0));
             }
@@ -295,10 +316,27 @@ fn exclude_skipped(draft: &mut Draft, progress: &Progress, topics: &Topics) {
         draft.warn(format!("node {id}"), reason);
     }
     if !lost.is_empty() {
-        export::remove_from_isrs(draft, &lost);
+        let stranded = export::remove_from_isrs(draft, |_, _, id| lost.contains(&id));
+        if !stranded.is_empty() {
+            let reason = "only skipped nodes are in sync, so these partitions stay offline until an unclean \
+                          election, and lose all records if such a node returns empty before that";
+            draft.warn(paths::TOPICS, format!("{reason}: {}", abbreviated(&stranded)));
+        }
         let last =
             draft.read::<ProducerIdBlockZnode>(paths::PRODUCER_ID_BLOCK).map_or(0, |block| block.block_end);
         export::reserve_producer_ids(draft, last.saturating_add(1 + PRODUCER_ID_GAP));
+    }
+}
+
+/// Keeps Kafka from electing a replica whose directory is missing, and which it would create empty.
+fn exclude_missing(draft: &mut Draft, progress: &Progress) {
+    let stranded = export::remove_from_isrs(draft, |topic, index, id| {
+        progress.missing.get(&id).and_then(|it| it.get(topic)).is_some_and(|it| it.contains(&index))
+    });
+    if !stranded.is_empty() {
+        let reason = "no in-sync replica has a directory, so Kafka will empty the other replicas too. To \
+                      keep their records, start only their brokers, and force an unclean election";
+        draft.warn(paths::TOPICS, format!("{reason}: {}", abbreviated(&stranded)));
     }
 }
 

@@ -12,6 +12,9 @@ use crate::znodes::Content;
 
 pub(super) const PROGRESS_PATH: &str = "/ottla/rollback";
 
+/// Partition indexes by topic name.
+pub(super) type Partitions = BTreeMap<String, BTreeSet<i32>>;
+
 /// The content of [`PROGRESS_PATH`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
@@ -25,6 +28,9 @@ pub(super) struct Progress {
     pub(super) nodes: BTreeSet<i32>,
     /// The nodes whose directories were restored, each with the [`fingerprint`] that it acted on.
     pub(super) restored: BTreeMap<i32, String>,
+    /// The replicated partitions for which a restored node has no directory, by node. A later export rewrites
+    /// the ISRs, so the node leaves them only at the end.
+    pub(super) missing: BTreeMap<i32, Partitions>,
     /// The nodes that the operator has declared lost.
     pub(super) skipped: BTreeSet<i32>,
     /// `true` once no node remains. Ottla's znodes may then be partly deleted, so no node may act on them.

@@ -16,6 +16,7 @@ use ottla_storage::layout::{
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
 use super::node::LocalNode;
+use super::progress::Partitions;
 use super::set_aside;
 use crate::export::Topics;
 
@@ -80,6 +81,21 @@ impl Placement {
             }
         }
         Ok(placement)
+    }
+
+    /// Returns the replicated partitions that are assigned to `node`, but have no directory there.
+    pub(super) fn missing(&self, node: &LocalNode, topics: &Topics) -> Partitions {
+        let mut missing = Partitions::new();
+        for (name, topic) in topics.iter() {
+            for (&index, _) in topic.replicas.iter().filter(|(_, replicas)| replicas.len() > 1) {
+                if topic.is_assigned(index, node.id)
+                    && !self.kept.contains_key(&TopicPartition::new(name, index))
+                {
+                    missing.entry(name.clone()).or_default().insert(index);
+                }
+            }
+        }
+        missing
     }
 
     /// Moves the directories of one log directory, durably.

@@ -162,7 +162,7 @@ impl Node {
             return Ok(None);
         }
         if let Some(topics) = &plan.topics {
-            directories::restore(&node, &plan.cluster_id, &placement(&node, &plan)?, topics)?;
+            directories::restore(&node, &plan.cluster_id, &plan.placement, topics)?;
         }
         if !write(tree, &plan.after_restore) || allowed == 0 {
             return Ok(None);
@@ -392,11 +392,48 @@ fn takeover_without_an_import_is_undone_without_changing_kafkas_znodes() {
 }
 
 #[test]
-fn preview_warns_of_in_sync_replicas_without_a_directory() {
-    let (tree, node) = (claimed_tree(false), Node::of_kafka(2, &[("/a/old-0", None)]));
-    let report = preview(tree.clone(), &[node.read(&tree).unwrap().0], &Options::default()).unwrap();
-    assert_eq!((report.remaining_nodes, report.problems.len()), (vec![1], 1));
-    assert!(report.problems[0].reason.ends_with("other replicas: kept-0, old-1"));
+fn replica_without_a_directory_leaves_the_isr_unless_no_member_has_one() {
+    for order in [[0, 1], [1, 0]] {
+        let mut tree = claimed_tree(false);
+        let nodes = [
+            Node::of_kafka(1, &[("/a/old-0", original("old"))]).taken_over(Vec::new()),
+            Node::of_kafka(2, &[("/a/old-0", original("old")), ("/a/kept-0", original("kept"))])
+                .taken_over(Vec::new()),
+        ];
+        let [first, last] = order.map(|index| &nodes[index]);
+        first.run(&mut tree, &[3]);
+        let report = preview(tree.clone(), &[last.read(&tree).unwrap().0], &Options::default()).unwrap();
+        assert!(
+            report.problems.iter().any(|it| it.reason.ends_with("unclean election: old-1")),
+            "{report:?}"
+        );
+        assert_eq!(last.run(&mut tree, &[]), [0; 0]);
+
+        let draft = Draft::new(tree);
+        let states = [("kept", 0), ("old", 0), ("old", 1)].map(|(topic, index)| {
+            let state = draft.read::<PartitionStateZnode>(&paths::partition_state(topic, index)).unwrap();
+            (state.leader, state.isr)
+        });
+        assert_eq!(states, [(2, vec![2]), (1, vec![1, 2]), (2, vec![1, 2])]);
+    }
+}
+
+#[test]
+fn rollback_waits_for_a_voter_that_is_not_a_broker() {
+    let (tree, node) = (claimed_tree(false), busy_node());
+    let (mut node, claim) = node.read(&tree).unwrap();
+    let voters = &mut node.metadata.as_mut().unwrap().voters;
+    assert_eq!(*voters, [BrokerId(1)]);
+    voters.push(BrokerId(9));
+    assert_eq!(plan::plan(tree, &claim, &node, &Options::default()).unwrap().remaining, [2, 3, 9]);
+}
+
+#[test]
+fn claimant_without_its_metadata_log_waits_for_the_export_of_another_node() {
+    let ([first, second, _], mut tree) = (three_nodes(), claimed_tree(true));
+    first.disk.rename(Path::new("/a/__cluster_metadata-0"), Path::new("/moved")).unwrap();
+    assert!(first.refusal(&tree, &[2, 3]).contains("the metadata log of node 1 is missing"));
+    assert_eq!([&second, &first].map(|node| node.run(&mut tree, &[])), [vec![1, 3], vec![3]]);
 }
 
 #[test]
