@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from ottla_compat.lib import broker, cluster, messages, paths, wire, zookeeper, zookeeper_cluster
+from ottla_compat.lib import acls, broker, cluster, messages, paths, wire, zookeeper, zookeeper_cluster
 from ottla_compat.zookeeper import sample
 
 pytestmark = pytest.mark.ottla_only
@@ -213,3 +213,27 @@ def test_running_cluster_with_kraft(work_dir, version):
         serve = [paths.ottla_binary(), "serve", "--config", properties]
         assert key in subprocess.run(serve, capture_output=True, text=True, timeout=180).stderr
         assert key in json.dumps(check("--config", properties)["blockers"])
+
+
+@pytest.mark.full
+def test_acl_for_a_network_blocks_a_roll_and_kafka_is_not_finalized(work_dir):
+    configs = {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:ANONYMOUS",
+    }
+    directory = os.path.join(work_dir, "kafka")
+    with broker.Broker("kafka", directory, broker.free_port(), configs, version="3.9.1") as kafka:
+        check_until("partial", "-b", kafka.address)
+        acl = acls.Acl("alice", acls.READ, acls.TOPIC, "orders", host="10.0.0.0/8")
+        with messages.Connection(kafka.address, timeout=60) as connection:
+            response = connection.request("CreateAcls", 1, Creations=[acl.creation()])
+        assert not response["Results"][0]["ErrorCode"], response
+        [blocker] = check_until("unsafe", "-b", kafka.address)["blockers"]
+        assert blocker["reason"].endswith("User:alice at 10.0.0.0/8")
+        for arguments, expected in [
+            (["roll", "--to", "ottla", "--accept-downtime", "--dry-run"], blocker["reason"]),
+            (["finalize", "--release-version", "3.9"], "Apache Kafka runs on: 1"),
+        ]:
+            command = [paths.ottla_binary(), "migrate", *arguments, "-b", kafka.address]
+            done = subprocess.run(command, capture_output=True, text=True, timeout=180)
+            assert done.returncode == 1 and expected in done.stderr, done.stderr

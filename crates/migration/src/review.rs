@@ -8,11 +8,18 @@ use ottla_metadata::features::{METADATA_VERSION, MetadataVersion, supported_feat
 use crate::import::topic_configs;
 use crate::problem::Problem;
 
-/// Returns the problem of a value that is set on a topic, with the key as its subject.
+/// Returns the problem of a value that is set on a topic, with the key as its subject. Only the import
+/// of a cluster that `has_zookeeper` translates old keys.
 #[must_use]
-pub fn topic_config(key: &str, value: &str) -> Option<Problem> {
+pub fn topic_config(key: &str, value: &str, has_zookeeper: bool) -> Option<Problem> {
+    let is_timestamp_limit =
+        key == "message.timestamp.difference.max.ms" && value.trim().parse() != Ok(i64::MAX);
     match topic_configs::check(key, value) {
         Err(reason) => Some(Problem::blocker(key, reason)),
+        Ok(()) if is_timestamp_limit && !has_zookeeper => {
+            let reason = "no effect: set message.timestamp.before.max.ms and message.timestamp.after.max.ms";
+            Some(Problem::warning(key, reason))
+        }
         Ok(()) => {
             Some(Problem::warning(key, format!("no effect: {}", topic_configs::why_ignored(key, value)?)))
         }
@@ -81,7 +88,16 @@ mod tests {
             ("message.format.version", "2.8", None),
             ("segment.bytes", "1000", None),
         ] {
-            assert_eq!(topic_config(key, value).map(|it| it.is_blocker()), is_blocker, "{key}={value}");
+            assert_eq!(topic_config(key, value, true).map(|it| it.is_blocker()), is_blocker, "{key}={value}");
         }
+    }
+
+    #[test]
+    fn old_timestamp_limit_is_reported_unless_the_import_translates_it() {
+        let key = "message.timestamp.difference.max.ms";
+        assert_eq!(
+            [true, false].map(|has_zookeeper| topic_config(key, "5", has_zookeeper).is_some()),
+            [false, true]
+        );
     }
 }

@@ -66,7 +66,7 @@ fn every_setting_that_prevents_a_start_is_reported_at_once() {
                  controller.quorum.voters=2@127.0.0.1:1";
     let zookeeper = "broker.id=1\nzookeeper.connect=127.0.0.1:1\nzookeeper.connection.timeout.ms=100";
     for (kind, mode, failure) in
-        [("kraft", kraft, "not formatted"), ("zookeeper", zookeeper, "connect to ZooKeeper")]
+        [("kraft", kraft, "not formatted"), ("zookeeper", zookeeper, "credentials for ZooKeeper")]
     {
         fs::write(&file, format!("{base}{mode}\n{}", lines.join("\n"))).unwrap();
         let arguments = format!("--config {} --set ssl.key.password={SECRET}", file.display());

@@ -11,6 +11,8 @@ use ottla_client::{Admin, ConfigChange, ConfigResource, QuorumReplica, UpgradeTy
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
 
+use super::program::Program;
+use super::survey::{Survey, Surveyor};
 use crate::cli::FeatureOptions;
 use crate::cli::migrate::finalize::FinalizeOptions;
 use crate::commands::cluster::features::{add_remedy, changes, level_name, level_of};
@@ -27,15 +29,28 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Runs `ottla migrate finalize`.
 pub async fn run(options: FinalizeOptions) -> anyhow::Result<ExitCode> {
     let client = connect(&options.cluster, BRIEF_WAIT).await?;
+    check_programs(&Surveyor::new(&client).survey().await)?;
     let cluster = ClusterAdmin { admin: client.admin(), is_json: options.output.json };
     finalize(&cluster, &options).await.map_err(cluster::add_remedy)
+}
+
+/// Errors: a node runs Kafka. Its controller would accept the levels, which then rule out older releases.
+fn check_programs(survey: &Survey) -> anyhow::Result<()> {
+    let kafka = survey.ids(|node| matches!(node.program, Some(Program::Kafka(_))));
+    ensure!(
+        kafka.is_empty(),
+        "not every node runs Ottla; Apache Kafka runs on: {}. Nothing was changed\n  `ottla migrate status` \
+         shows the next step.",
+        ids(&kafka)
+    );
+    Ok(())
 }
 
 async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::Result<ExitCode> {
     let (admin, mode) = (&cluster.admin, options.confirmation.mode);
     let features = admin.describe_features().await?;
     let current = MetadataVersion::from_level(level_of(&features, METADATA_VERSION))
-        .context("the cluster does not run Ottla\n  `ottla migrate check` prints the plan for the move.")?;
+        .context("the cluster has no metadata.version that this Ottla knows")?;
     let release = options.release_version.unwrap_or(current.max(MetadataVersion::DEFAULT));
     ensure!(
         release >= current,
@@ -52,8 +67,8 @@ async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::
             let is_supported = features.iter().any(|it| it.name == name && it.supported.contains(&level));
             ensure!(
                 is_supported,
-                "the cluster does not support {name} {}\n  Move every node to Ottla first, or select an \
-                 older --release-version.",
+                "the cluster does not support {name} {}\n  Upgrade every node first, or select an older \
+                 --release-version.",
                 level_name(name, level)
             );
         }
@@ -155,5 +170,17 @@ async fn nodes_behind(admin: &Admin) -> anyhow::Result<Vec<BrokerId>> {
             return Ok(nodes.into_iter().collect());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::survey::example::cluster;
+    use super::*;
+
+    #[test]
+    fn cluster_with_a_kafka_node_is_not_finalized() {
+        assert!(check_programs(&cluster("ooo")).is_ok());
+        assert!(check_programs(&cluster("kok")).unwrap_err().to_string().contains("Kafka runs on: 1,3."));
     }
 }

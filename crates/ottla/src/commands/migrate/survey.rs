@@ -110,13 +110,13 @@ impl Surveyor {
         survey
     }
 
-    /// Sends `request` to the broker listener of `node`, once.
+    /// Sends `request` to the broker listener of `node`, once. The request has the timeout of `--timeout`,
+    /// because a large broker needs more than [`PROBE_TIMEOUT`] to describe its topics or log directories.
     ///
     /// Errors: the node has no such listener, or does not respond.
     pub async fn send<R: Request>(&self, node: &Node, request: &R) -> anyhow::Result<R::Response> {
         let address = node.address.as_ref().context("the address of the broker is unknown")?;
-        let connection =
-            probe::connect(address, self.connections.get(address).cloned(), &self.options).await?;
+        let connection = Connection::connect(address, self.client.options().connection.clone()).await?;
         Ok(connection.send(request).await?)
     }
 

@@ -1,11 +1,13 @@
-//! The configs and the reassignments of a running cluster, as Kafka's APIs report them.
+//! The configs, the reassignments and the ACLs of a running cluster, as Kafka's APIs report them.
 //!
 //! No request changes anything. A request that fails becomes a blocker, because it may hide one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, anyhow, ensure};
-use ottla_client::{ApiError, Client, ConfigSource, Connection, ConnectionOptions, TopicPartition};
+use ottla_client::{
+    Acl, AclFilter, ApiError, Client, ConfigSource, Connection, ConnectionOptions, TopicPartition,
+};
 use ottla_migration::problem::Problem;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -21,6 +23,7 @@ use ottla_server::preflight::ReportedValues;
 
 use super::abbreviated;
 use crate::commands::cluster::MIN_ISR;
+use crate::commands::migrate::program::{Program, Release};
 use crate::commands::migrate::survey::{BROKER_RESOURCE, Node, Survey, Surveyor, TOPIC_RESOURCE};
 
 /// Maximum number of topics in one DescribeConfigs request.
@@ -35,6 +38,8 @@ pub struct Inventory {
     pub topics: BTreeMap<String, TopicConfigs>,
     /// The partitions that are being reassigned.
     pub reassigning: Vec<TopicPartition>,
+    /// The principals and hosts of the ACLs that Ottla would read as CIDR blocks, unlike one of the nodes.
+    pub network_acls: BTreeSet<String>,
     /// The failed requests, and the offline log directories.
     pub failures: Vec<Problem>,
 }
@@ -93,6 +98,11 @@ impl Inventory {
         if let Some(broker) = survey.nodes.values().find(|node| node.is_serving) {
             let added = inventory.add_topics(surveyor, broker, &Vec::from_iter(topics)).await;
             inventory.record("the configs of the topics", added);
+            // With ZooKeeper, the import checks the ACLs.
+            if !survey.is_zookeeper_mode && survey.nodes.values().any(lacks_cidr_acls) {
+                let added = inventory.add_acls(client).await;
+                inventory.record("the ACLs", added);
+            }
             // With ZooKeeper, only the broker that is the controller lists the reassignments.
             let controller = client.cluster().controller.filter(|_| survey.is_zookeeper_mode);
             let broker = controller.and_then(|id| survey.nodes.get(&id)).unwrap_or(broker);
@@ -180,6 +190,17 @@ impl Inventory {
         failed.pop().map_or(Ok(()), |(_, error)| Err(anyhow!(error).context(names)))
     }
 
+    async fn add_acls(&mut self, client: &Client) -> anyhow::Result<()> {
+        let acls = match client.admin().describe_acls(&AclFilter::default()).await {
+            Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Vec::new(),
+            result => result?,
+        };
+        let with_slash = acls.iter().filter(|acl| acl.host.contains('/'));
+        let name = |acl: &Acl| format!("{} at {}", acl.principal.escape_debug(), acl.host.escape_debug());
+        self.network_acls = with_slash.map(name).collect();
+        Ok(())
+    }
+
     fn add_reassignments(&mut self, response: ListPartitionReassignmentsResponse) -> anyhow::Result<()> {
         ApiError::check(response.error_code, None)?;
         for topic in response.topics {
@@ -238,6 +259,11 @@ impl TopicConfigs {
         }
         configs
     }
+}
+
+/// Returns `true` if `node` compares the host of an ACL only as text.
+fn lacks_cidr_acls(node: &Node) -> bool {
+    matches!(node.program, Some(Program::Kafka(Some(release))) if release < Release(4, 4))
 }
 
 async fn connect_to_controller(node: &Node, options: &ConnectionOptions) -> Option<Connection> {

@@ -10,7 +10,7 @@ use ottla_server::preflight::{self, ReportedValues};
 
 use super::abbreviated;
 use super::inventory::{Inventory, NodeConfigs};
-use crate::commands::migrate::program::Program;
+use crate::commands::migrate::program::{Program, Release};
 use crate::commands::migrate::survey::Survey;
 
 /// The parts of the cluster that were checked at their source, which shows more than DescribeConfigs.
@@ -28,22 +28,64 @@ pub fn problems(survey: &Survey, inventory: &Inventory, known: Known<'_>) -> Vec
     let mut of_nodes: BTreeMap<Problem, Vec<BrokerId>> = BTreeMap::new();
     for (&id, configs) in &inventory.nodes {
         // A node that runs Ottla has passed these checks.
-        if survey.nodes.get(&id).and_then(|node| node.program.as_ref()).is_some_and(Program::is_ottla) {
+        let program = survey.nodes.get(&id).and_then(|node| node.program.as_ref());
+        if program.is_some_and(Program::is_ottla) {
             continue;
         }
-        for problem in node_problems(id, configs, survey.is_zookeeper_mode, known) {
+        let mut found = node_problems(id, configs, survey.is_zookeeper_mode, known);
+        if let Some(Program::Kafka(release)) = program {
+            found.extend(release_problems(*release, configs, survey.is_zookeeper_mode));
+        }
+        for problem in found {
             of_nodes.entry(problem).or_default().push(id);
         }
     }
     let mut of_topics: BTreeMap<Problem, Vec<&str>> = BTreeMap::new();
     for (name, configs) in inventory.topics.iter().filter(|_| !known.has_znodes) {
-        for problem in configs.overrides.iter().filter_map(|(key, value)| review::topic_config(key, value)) {
+        let review =
+            |(key, value): (&String, &String)| review::topic_config(key, value, survey.is_zookeeper_mode);
+        for problem in configs.overrides.iter().filter_map(review) {
             of_topics.entry(problem).or_default().push(name);
         }
     }
     let mut problems = if survey.is_zookeeper_mode { Vec::new() } else { review::features(&survey.features) };
     problems.extend(of_nodes.into_iter().map(|(problem, ids)| located(problem, "node", &ids)));
     problems.extend(of_topics.into_iter().map(|(problem, names)| located(problem, "topic", &names)));
+    if !inventory.network_acls.is_empty() {
+        let reason = "a host with a slash matches no client before Kafka 4.4, but would match a whole \
+                      network in Ottla. Remove the ACLs of";
+        problems.push(Problem::blocker("ACLs", format!("{reason} {}", abbreviated(&inventory.network_acls))));
+    }
+    problems
+}
+
+/// Returns the problems that follow from the `release` of Kafka that a node runs.
+fn release_problems(
+    release: Option<Release>,
+    configs: &NodeConfigs,
+    is_zookeeper_mode: bool,
+) -> Vec<Problem> {
+    const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
+    let is_before = |other| release.is_some_and(|release| release < other);
+    let mut problems = Vec::new();
+    if is_zookeeper_mode {
+        let reason = "the release is older than 2.4: upgrade Kafka first";
+        problems.extend(release.is_none().then(|| Problem::blocker("Kafka", reason)));
+        return problems;
+    }
+    if is_before(Release(3, 9)) {
+        problems.push(Problem::warning(
+            "Kafka",
+            "a roll from a release before 3.9 is untested: upgrade Kafka first",
+        ));
+    }
+    if is_before(Release(4, 0))
+        && configs.value(PROTOCOLS).is_some_and(|it| it.to_lowercase().contains("consumer"))
+    {
+        let reason = "the preview of the consumer protocol is enabled, but Ottla serves that protocol only \
+                      from group.version 1: move its clients to group.protocol=classic, and remove the key";
+        problems.push(Problem::blocker(PROTOCOLS, reason));
+    }
     problems
 }
 
@@ -94,7 +136,7 @@ fn located(problem: Problem, noun: &str, places: &[impl std::fmt::Display]) -> P
 mod tests {
     use super::super::inventory::TopicConfigs;
     use super::*;
-    use crate::commands::migrate::survey::example::cluster;
+    use crate::commands::migrate::survey::example::{cluster, node};
 
     fn values(text: &str) -> ReportedValues {
         let pairs = text.split_whitespace().map(|item| item.split_once('=').unwrap());
@@ -142,6 +184,28 @@ mod tests {
             subjects(&cluster("kk"), &inventory(&[node.clone(), node]), known),
             ["! authorizer.class.name (node 2)", "? log.message.timestamp.after.max.ms (node 2)"]
         );
+    }
+
+    #[test]
+    fn old_release_and_its_preview_of_the_consumer_protocol_are_reported() {
+        let file = values("group.coordinator.rebalance.protocols=classic,consumer");
+        let configs = NodeConfigs { file, ..NodeConfigs::default() };
+        for (release, is_zookeeper_mode, expected) in [
+            (None, true, &["! Kafka (node 1)"][..]),
+            (Some(Release(2, 4)), true, &[]),
+            (
+                Some(Release(3, 8)),
+                false,
+                &["! group.coordinator.rebalance.protocols (node 1)", "? Kafka (node 1)"],
+            ),
+            (Some(Release(4, 0)), false, &[]),
+            (None, false, &[]),
+        ] {
+            let mut survey = Survey { is_zookeeper_mode, ..cluster("k") };
+            node(&mut survey, 1).program = Some(Program::Kafka(release));
+            let inventory = inventory(std::slice::from_ref(&configs));
+            assert_eq!(subjects(&survey, &inventory, Known::default()), expected, "{release:?}");
+        }
     }
 
     #[test]

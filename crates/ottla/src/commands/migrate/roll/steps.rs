@@ -99,8 +99,15 @@ impl Roll<'_> {
                 Ok(limits) => limits,
                 Err(error) => return Ok(Poll::Pending(format!("{error:#}"))),
             };
+            // The limits of a large cluster take long to read, and a replica may have failed meanwhile.
+            let (id, program) = (node.id, node.program.clone());
+            *survey = surveyor.survey().await;
+            let next = plan.remaining(survey).first().copied();
+            let Some(node) = next.filter(|it| it.id == id && it.program == program && it.is_running()) else {
+                return Ok(Poll::Pending(format!("the state of node {id} has changed")));
+            };
             plan.check_downtime(survey, &limits)?;
-            let obstacle = baseline.obstacle(plan, survey, &limits, node.id);
+            let obstacle = baseline.obstacle(plan, survey, &limits, id);
             Ok(obstacle.map_or_else(|| Poll::Ready(Some(node.clone())), Poll::Pending))
         })
         .await
@@ -209,7 +216,7 @@ impl Roll<'_> {
         &mut self,
         condition: &str,
         on_trouble: OnTrouble,
-        check: impl AsyncFn(&Self) -> anyhow::Result<Poll<T>>,
+        check: impl AsyncFn(&mut Self) -> anyhow::Result<Poll<T>>,
     ) -> anyhow::Result<T> {
         let (started, timeout) = (Instant::now(), self.options.step_timeout.0);
         let (mut reported_at, mut trouble_since) = (started, None);

@@ -102,7 +102,7 @@ pub async fn controller(address: &Address, mut options: ConnectionOptions) -> Re
 }
 
 /// Returns `open` if that still works, and otherwise a new connection.
-pub async fn connect(
+async fn connect(
     address: &Address,
     open: Option<Arc<Connection>>,
     options: &ConnectionOptions,
