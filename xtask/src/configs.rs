@@ -19,6 +19,7 @@ const READERS: &[&str] = &[
     "crates/metadata/src/config/support.rs",
     "crates/metadata/src/controller",
     "crates/metadata/src/controller.rs",
+    "crates/metadata/src/image.rs",
     "crates/coordinator/src",
     "crates/broker/src",
     "crates/security/src",

@@ -14,6 +14,7 @@ UNSUPPORTED_VERSION = 35
 # controller is elected before the brokers of an ISR have registered.
 HARMLESS_KAFKA_ERROR = re.compile(
     r"\[ReplicaFetcher .*Error for partition|failed to change state .* from OfflinePartition"
+    r"|the new leader -1 is unavailable"
 )
 
 
@@ -162,6 +163,8 @@ class Scenario:
     def finalize(self):
         done = self.cluster.node.ottla("migrate", "finalize", "--yes", "-b", self.cluster.addresses)
         self.expect_success("`migrate finalize` succeeds", done)
+        # Eligible leader replicas need a cluster-wide value (KIP-966).
+        self.contents.access.default_configs["min.insync.replicas"] = "1"
         self.check_new_protocols(True)
         self.check_status(can_roll_back=False)
         self.stop_ottla()

@@ -20,7 +20,7 @@ SET_ASIDE = "__ottla_rollback-0"
 MARKER = "ottla.zookeeper.rollback.enable"
 BROKER_RESOURCE = 4
 COMPLETE = "the rollback is complete: start Kafka on all nodes"
-NOBODY = 65534
+OTHER_USER_ID = 65534
 
 
 def succeed(done):
@@ -184,7 +184,7 @@ def test_passwords_are_encrypted_and_files_keep_their_owner(sample_cluster):
     expect_refusal(brokers, node, "password.encoder.secret is not set")
 
     node.configure({"password.encoder.secret": "encoder-2449"})
-    owner = NOBODY if os.geteuid() == 0 else os.geteuid()
+    owner = OTHER_USER_ID if os.geteuid() == 0 else os.geteuid()
     os.chown(node.data, owner, -1)
     done = node.migrate("rollback")
     assert "ack.durability" in done.stderr and password not in succeed(done) + done.stderr

@@ -15,8 +15,8 @@ pub struct Znode {
     pub is_ephemeral: bool,
 }
 
-/// Znodes by their absolute path below the chroot, such as `/brokers/topics/orders`. Every parent of a znode is
-/// in the tree too, except for `/`.
+/// Znodes by their absolute path below the chroot, such as `/brokers/topics/orders`. Every parent of a znode
+/// is in the tree too, except for `/`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tree {
     /// The znodes.

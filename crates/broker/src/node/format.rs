@@ -368,7 +368,8 @@ fn initial_voters(options: &FormatOptions, directory_id: DirectoryId) -> Option<
 }
 
 /// Writes the first snapshot of a dynamic quorum whose only voter is `key`, durably. When that voter first
-/// leads, it appends `bootstrap` in one metadata transaction (KIP-1170). `meta.properties` is left to the caller.
+/// leads, it appends `bootstrap` in one metadata transaction (KIP-1170). `meta.properties` is left to the
+/// caller.
 ///
 /// Errors: the disk failed.
 pub fn write_standalone_bootstrap(

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// The position of a cluster on its way to Ottla.
+/// The position of a cluster in its migration to Ottla.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// Neither a configuration nor a node has revealed the kind of cluster.
