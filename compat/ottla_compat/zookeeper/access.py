@@ -133,7 +133,7 @@ class Access:
                 assert not response["ErrorCode"], response
 
     def _change_broker_configs(self, client, number):
-        self.default_configs = {"log.retention.ms": str(10**10 + number)}
+        self.default_configs |= {"log.retention.ms": str(10**10 + number)}
         topics.alter_configs(client, client.any_node(), BROKER_RESOURCE, "", self.default_configs)
         key_store = {key: pki.path(value) if "location" in key else value for key, value in KEY_STORE.items()}
         for position, node in enumerate(client.cluster.running):
