@@ -159,6 +159,13 @@ fn inconsistent_records_are_rejected() {
 }
 
 #[test]
+fn config_whose_type_kafka_did_not_know_is_skipped() {
+    let mut delta = MetadataDelta::default();
+    delta.replay(Provenance::default(), &config(0, "group", "key", Some("1"))).unwrap();
+    assert_eq!(delta.apply().configs, MetadataImage::default().configs);
+}
+
+#[test]
 fn change_record_replaces_present_fields_and_bumps_epochs() {
     let change = |record: PartitionChangeRecord| PartitionChangeRecord {
         topic_id: Uuid::from_u128(1),

@@ -346,6 +346,10 @@ impl MetadataImage {
         record: &ConfigRecord,
         changes: &mut MetadataChanges,
     ) -> Result<(), ReplayError> {
+        // Kafka 3.9 lacks the type of group configs, and writes them into its snapshots as UNKNOWN.
+        if record.resource_type == 0 {
+            return Ok(());
+        }
         let kind = ConfigResourceType::from_id(record.resource_type).ok_or(ReplayError::InvalidField {
             record: "ConfigRecord",
             field: "resourceType",
