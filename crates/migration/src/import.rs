@@ -18,7 +18,7 @@ mod verify;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-pub use broker_configs::is_imported_broker_config;
+pub use broker_configs::{is_imported_broker_config, is_listener_config};
 pub(crate) use old_configs::is_old_format;
 pub use old_configs::remove_derived_configs;
 use ottla_metadata::bootstrap::BootstrapMetadata;

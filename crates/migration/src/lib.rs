@@ -5,6 +5,7 @@ pub mod directories;
 pub mod ensemble;
 pub mod export;
 pub mod import;
+pub mod listener_configs;
 pub mod node_state;
 pub mod passwords;
 pub mod problem;

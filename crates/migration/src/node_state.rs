@@ -9,6 +9,7 @@ use ottla_storage::io::{Disk, read_file, replace_file};
 use serde::{Deserialize, Serialize};
 
 use crate::claim::Origin;
+use crate::listener_configs::ListenerConfigs;
 
 /// Name of the node state file.
 pub const NODE_STATE_FILE: &str = ".ottla_zookeeper";
@@ -34,6 +35,9 @@ pub struct NodeState {
     pub controller_port: u16,
     /// The node's place in the quorum; `None` until the node no longer needs ZooKeeper to start.
     pub membership: Option<Membership>,
+    /// The broker's dynamic configs that it needs before it has metadata. They are set with `membership`.
+    #[serde(default)]
+    pub listener_configs: ListenerConfigs,
 }
 
 /// The settings with which a node finds the metadata quorum.

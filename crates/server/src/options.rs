@@ -8,6 +8,7 @@
 //! | `KAFKA_*`, then the variables of flags | `variables`, `confluent`, `bitnami`, `flags` |
 //! | flags | `flags`, `listeners` |
 //! | `--set` | `configuration` |
+//! | the listeners' dynamic configs from ZooKeeper | `imported` |
 //!
 //! A configuration whose file or environment sets `process.roles` is a *Kafka configuration*: it gets Kafka's
 //! defaults, and its directories are formatted only with a cluster id. Any other is *partial*: it keeps the
@@ -36,6 +37,7 @@ mod discovery;
 mod environment;
 mod flags;
 mod formatting;
+mod imported;
 mod listeners;
 mod node_state;
 pub mod preflight;

@@ -42,6 +42,7 @@ pub(crate) const CLIENT_LISTENER: &str = "CLIENT";
 pub(crate) const INTERNAL_LISTENER: &str = "INTERNAL";
 
 /// The secure mode of one node.
+#[derive(Clone)]
 pub(crate) struct SecureMode {
     /// The directory of the files.
     dir: PathBuf,

@@ -1,7 +1,8 @@
 //! The import of dynamic broker configs and their passwords.
 //!
 //! Ottla reads some keys only from the configuration file. They are not imported, and the broker to which
-//! they apply refuses the takeover until its file has the same values.
+//! they apply refuses the takeover until its file has the same values. SASL configs are not imported either,
+//! but each broker keeps its own ([`crate::listener_configs`]).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,10 +26,22 @@ const SEGMENT_SIZE: &str = "log.segment.bytes";
 const SEGMENT_SIZE_MIN: i32 = 1 << 20;
 
 /// Returns `false` for a dynamic broker config that the import omits whatever its value, because it has no
-/// effect in Kafka or must be in the configuration file. A rollback should leave it in ZooKeeper.
+/// effect in Kafka or cannot be a dynamic config in Ottla. A rollback should leave it in ZooKeeper.
 #[must_use]
 pub fn is_imported_broker_config(key: &str, is_per_broker: bool) -> bool {
     !is_file_only(key) && !is_ignored_by_kafka(key, is_per_broker)
+}
+
+/// Returns `true` for a per-broker config that a broker with this `file` needs to open its listeners: a key
+/// of a key store or a trust store, or a SASL config.
+#[must_use]
+pub fn is_listener_config(key: &str, file: &StaticConfig) -> bool {
+    let name = without_listener(key).unwrap_or_default();
+    let is_store = ["ssl.keystore.", "ssl.key.", "ssl.truststore."].iter().any(|it| name.starts_with(it));
+    (is_store || support::why_static_only(key).is_some())
+        && !is_ignored_by_kafka(key, true)
+        && listener_of(key).is_none_or(|listener| is_bound(file, &listener))
+        && !is_unused_sasl_config(file, key)
 }
 
 /// Dynamic listeners would replace the static ones, and so remove the controller listener.
@@ -82,6 +95,7 @@ impl Importer<'_> {
         let has_placeholder = value.as_ref().is_ok_and(|value| placeholders(value).next().is_some());
         let mut value = match (value, id) {
             (Err(error), _) if is_own => return self.block(path, format!("cannot decrypt {key}: {error}")),
+            (_, Some(_)) if support::why_static_only(&key).is_some() && !has_placeholder => return,
             (value, _) if is_file_only(&key) || has_placeholder => {
                 let is_local = is_own || id.is_none() && self.node.id.is_some();
                 return self.check_file_only(path, &key, value.ok().filter(|_| is_local).as_deref());
@@ -112,13 +126,6 @@ impl Importer<'_> {
             && !old_configs::is_harmless(&key, &value)
         {
             self.warn(path, format!("{key} has no effect: {reason}"));
-        }
-        if is_own
-            && is_store_of_inter_broker_listener(self.node.config, &key)
-            && !is_in_file(self.node.config, &key, &value)
-        {
-            let reason = "the controller listener uses the store in the file, which must still be valid";
-            self.warn(path, format!("{key} differs from the file: {reason}"));
         }
         if is_own && is_password {
             self.result.own_passwords.insert(key.clone(), value.clone());
@@ -214,24 +221,15 @@ fn is_unused_sasl_config(config: &StaticConfig, key: &str) -> bool {
     let Some(name) = listener_of(key).filter(|_| support::why_static_only(key).is_some()) else {
         return false;
     };
-    let is_bound =
-        items(config.get(LISTENERS).unwrap_or_default()).iter().any(|it| it.starts_with(&format!("{name}:")));
     let protocols = support::listener_protocols(&ConfigLayers::of_static(Arc::new(config.clone())));
     let is_without_sasl = |protocol: &SecurityProtocol| !protocol.name().starts_with("SASL");
-    !is_bound || protocols.is_ok_and(|protocols| protocols.get(&name).is_some_and(is_without_sasl))
+    !is_bound(config, &name)
+        || protocols.is_ok_and(|protocols| protocols.get(&name).is_some_and(is_without_sasl))
 }
 
-/// Returns `true` for a key that selects a key store or a trust store of the inter-broker listener.
-fn is_store_of_inter_broker_listener(config: &StaticConfig, key: &str) -> bool {
-    let stores = [
-        "ssl.keystore.location",
-        "ssl.keystore.key",
-        "ssl.truststore.location",
-        "ssl.truststore.certificates",
-    ];
-    let name = config.get("inter.broker.listener.name").or(config.get("security.inter.broker.protocol"));
-    without_listener(key).is_some_and(|key| stores.contains(&key))
-        && listener_of(key) == name.map(|name| name.trim().to_uppercase())
+/// Returns `true` if `listeners` has a listener with this upper-case name.
+fn is_bound(config: &StaticConfig, name: &str) -> bool {
+    items(config.get(LISTENERS).unwrap_or_default()).iter().any(|it| it.starts_with(&format!("{name}:")))
 }
 
 /// Returns the `<listener>` in `listener.name.<listener>.<key>`, in upper case.

@@ -106,6 +106,7 @@ impl Node {
             origin: Origin::Takeover,
             controller_port: 1,
             membership: None,
+            listener_configs: crate::listener_configs::ListenerConfigs::default(),
         };
         state.write(&self.disk, Path::new("/a")).unwrap();
         // The directory `/b` was added later, so it has no copy.

@@ -20,6 +20,7 @@ use crate::claim::{
 };
 use crate::directories::{Conversion, Directories, FirstSnapshot};
 use crate::import::{Import, abbreviated};
+use crate::listener_configs::ListenerConfigs;
 use crate::node_state::{Membership, NodeState};
 use crate::tree::Tree;
 use crate::znodes::{self, ClusterIdZnode, Content, ControllerEpochZnode, ControllerZnode, paths};
@@ -155,9 +156,13 @@ impl Actor<'_> {
     /// Records that the node no longer needs ZooKeeper, and returns its state.
     ///
     /// Errors: the disk failed.
-    pub fn complete(&self, membership: Membership) -> Result<NodeState, StorageError> {
+    pub fn complete(
+        &self,
+        membership: Membership,
+        listener_configs: ListenerConfigs,
+    ) -> Result<NodeState, StorageError> {
         let (controller_port, membership) = (self.node.controller_port, Some(membership));
-        let state = NodeState { controller_port, membership, ..self.state().clone() };
+        let state = NodeState { controller_port, membership, listener_configs, ..self.state().clone() };
         state.write(self.disk, &self.dirs.metadata().path)?;
         Ok(state)
     }
@@ -180,6 +185,7 @@ impl Actor<'_> {
             origin,
             controller_port: self.node.controller_port,
             membership: None,
+            listener_configs: ListenerConfigs::default(),
         };
         state.write(self.disk, &self.dirs.metadata().path)?;
         tracing::info!(%node_id, directory_id = %state.directory_id, "wrote the node state file");

@@ -137,7 +137,7 @@ impl Node {
             Step::Register(admission) => Ok(actor.register(admission)?),
             Step::Complete(claim, membership) => {
                 actor.convert(&claim)?;
-                actor.complete(membership)?;
+                actor.complete(membership, crate::listener_configs::ListenerConfigs::default())?;
                 Ok(Vec::new())
             }
             Step::Wait(_) | Step::WaitForKafka(_) | Step::Format(_) => unreachable!(),

@@ -69,6 +69,7 @@ fn layer_name(source: &Source) -> &'static str {
         Source::Variable(_) => "environment",
         Source::Flag(_) => "flag",
         Source::Set => "set",
+        Source::Imported => "zookeeper",
         Source::Translated(_, source) => layer_name(source),
     }
 }

@@ -16,6 +16,7 @@ use ottla_migration::claim::{Claim, NodeRegistration, Origin};
 use ottla_migration::directories::{Directories, DirectoryPaths, Locks};
 use ottla_migration::ensemble::{Ensemble, EnsembleConfig, EnsembleError};
 use ottla_migration::import::{self, Import};
+use ottla_migration::listener_configs::ListenerConfigs;
 use ottla_migration::node_state::{Membership, NODE_STATE_FILE};
 use ottla_migration::passwords::PasswordEncoder;
 use ottla_migration::problem::Problem;
@@ -37,15 +38,17 @@ pub(crate) struct FirstStart {
     ensemble: EnsembleConfig,
     paths: DirectoryPaths,
     waiter: Waiter,
+    listener_configs: ListenerConfigs,
 }
 
 impl FirstStart {
     /// Returns `None` if the node starts without ZooKeeper. Otherwise waits until this node's own Kafka has
-    /// released the directories, and with them its ports. Nothing is written.
+    /// released the directories, and with them its ports, and adds its listeners' dynamic configs to
+    /// `configuration`. Nothing is written.
     ///
-    /// Errors: the directories are inconsistent, or stay locked.
+    /// Errors: the directories are inconsistent or stay locked, or those configs cannot be read.
     pub(crate) fn prepare(
-        configuration: &Configuration,
+        configuration: &mut Configuration,
         config: &BrokerConfig,
         disk: &dyn Disk,
     ) -> anyhow::Result<Option<Self>> {
@@ -63,7 +66,10 @@ impl FirstStart {
         while let Some(dir) = paths.find_locked(disk).map_err(refusal)? {
             waiter.wait_for_kafka(&format!("another broker has locked {}", dir.display()))?;
         }
-        Ok(Some(Self { ensemble, paths, waiter }))
+        // A refusal that does not depend on ZooKeeper should not wait for it.
+        Directories::read(disk, &paths).map_err(refusal)?;
+        let listener_configs = configuration.import_listener_configs(config.node.id)?;
+        Ok(Some(Self { ensemble, paths, waiter, listener_configs }))
     }
 
     /// Runs the steps until the node can boot.
@@ -76,7 +82,7 @@ impl FirstStart {
         config: &BrokerConfig,
         local: &LocalNode<'_>,
     ) -> anyhow::Result<()> {
-        let Self { ensemble, paths, mut waiter } = self;
+        let Self { ensemble, paths, mut waiter, listener_configs } = self;
         waiter.report_to(local.wait_reason.clone());
         let dirs = Directories::read(&**local.disk, &paths).map_err(refusal)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -96,6 +102,7 @@ impl FirstStart {
             local,
             config,
             static_config: &static_config,
+            listener_configs,
             node: candidate(config, local)?,
             new_cluster: NewCluster {
                 metadata_version: configuration.release_version.unwrap_or(MetadataVersion::DEFAULT),
@@ -132,6 +139,7 @@ struct Driver<'a> {
     local: &'a LocalNode<'a>,
     config: &'a BrokerConfig,
     static_config: &'a StaticConfig,
+    listener_configs: ListenerConfigs,
     node: Candidate,
     new_cluster: NewCluster,
     random: Random,
@@ -273,7 +281,7 @@ impl Driver<'_> {
             Some(Vacancy::Contested) | None => {}
         }
         let is_voter = membership.auto_join;
-        let state = actor.complete(membership)?;
+        let state = actor.complete(membership, self.listener_configs.clone())?;
         if claim.origin == Origin::Takeover && state.directory_id == claim.directory_id {
             log_import(import, claim);
         }

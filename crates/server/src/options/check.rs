@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use ottla_broker::config::{BrokerConfig, ConfigDef, ConfigLayers, broker_defs, check_startup};
 use ottla_broker::node::{BootError, format};
 use ottla_migration::ensemble::{EnsembleConfig, EnsembleError};
@@ -77,18 +77,24 @@ impl Configuration {
     }
 
     /// Runs the checks of a start, without listening, locking or writing, so a node may be running. With
-    /// GSSAPI, the process may execute itself again, as in [`run`](crate::run).
+    /// GSSAPI, the process may execute itself again, as in [`run`](crate::run). Before a takeover, it reads
+    /// ZooKeeper if the listeners cannot be loaded without their dynamic configs.
     ///
     /// Errors: the first reason for which `ottla serve` would not start.
     pub fn check(&self) -> anyhow::Result<()> {
         check_startup(&self.layers())?;
         let config = self.resolve()?;
-        let layers = self.layers_at_start()?;
-        if let Err(error) = NodeSecurity::new(&config, &layers, &self.jvm_properties) {
-            return Err(match error.downcast_ref() {
-                Some(EnvironmentError::Missing(missing)) => missing.restart_process().into(),
-                _ => error,
-            });
+        if let Err(error) = self.check_security() {
+            let Some(ensemble) = self.zookeeper() else { return Err(error) };
+            if !self.check_first_start(&config)? {
+                return Err(error);
+            }
+            check_credentials(ensemble)?;
+            let mut imported = self.clone();
+            imported.import_listener_configs(config.node.id).map_err(|cause| {
+                anyhow!("{error:#}. The dynamic configs in ZooKeeper cannot be used instead: {cause:#}")
+            })?;
+            imported.check_security()?;
         }
         check_addresses(&config)?;
         self.check_storage(&config)?;
@@ -96,6 +102,15 @@ impl Configuration {
             Some(ensemble) if self.check_first_start(&config)? => check_credentials(ensemble),
             _ => Ok(()),
         }
+    }
+
+    fn check_security(&self) -> anyhow::Result<()> {
+        let (config, layers) = (self.resolve()?, self.layers_at_start()?);
+        let Err(error) = NodeSecurity::new(&config, &layers, &self.jvm_properties) else { return Ok(()) };
+        Err(match error.downcast_ref() {
+            Some(EnvironmentError::Missing(missing)) => missing.restart_process().into(),
+            _ => self.explain_security_error(error),
+        })
     }
 
     /// Returns the configs from which a start loads the security.

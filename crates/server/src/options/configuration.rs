@@ -44,6 +44,7 @@ const EPHEMERAL: Source = Source::Default("default of --ephemeral");
 const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
 
 /// The static configuration of a node with the source of each value, and the options that are not keys.
+#[derive(Clone)]
 pub struct Configuration {
     pub(super) settings: Settings,
     pub(super) warnings: Vec<Warning>,
@@ -59,6 +60,8 @@ pub struct Configuration {
     /// The connection settings of a ZooKeeper configuration.
     pub(crate) zookeeper: Option<EnsembleConfig>,
     pub(super) has_default_controller_port: bool,
+    /// The listener whose security the added controller listener of a ZooKeeper configuration has.
+    pub(super) controller_model: Option<String>,
     pub(crate) secure_mode: Option<SecureMode>,
     pub(crate) release_version: Option<MetadataVersion>,
     /// The topics of an ephemeral broker.
@@ -135,9 +138,10 @@ impl Configuration {
         confluent::apply(environment, &mut settings, &mut warnings)?;
         let has_jaas_file = jvm_properties.contains_key(JAAS_FILE_PROPERTY);
         let scram_users = bitnami::apply(environment, &mut settings, has_jaas_file, &mut warnings)?;
-        if defaults == Defaults::ZooKeeper {
-            controller_listener::complete(&mut settings, &flags, &mut jvm_properties)?;
-        }
+        let controller_model = match defaults {
+            Defaults::ZooKeeper => controller_listener::complete(&mut settings, &flags, &mut jvm_properties)?,
+            _ => None,
+        };
         let zookeeper = has_zookeeper.then(|| zookeeper::ensemble(environment, &settings, &jvm_properties));
         review::review(&mut settings, has_zookeeper, &mut warnings, rejected);
 
@@ -155,12 +159,14 @@ impl Configuration {
             seeds: flags.seeds,
             zookeeper: zookeeper.transpose()?,
             has_default_controller_port: has_zookeeper && !names_controller_port,
+            controller_model,
             secure_mode,
             release_version: flags.release_version,
             topics,
             jvm_properties,
         };
         configuration.adopt_node_state();
+        configuration.adopt_listener_configs()?;
         Ok(configuration)
     }
 
@@ -216,7 +222,7 @@ impl Configuration {
         self.settings.is_explicit("node.id") || self.settings.is_explicit("broker.id")
     }
 
-    pub(super) fn layers(&self) -> ConfigLayers {
+    pub(crate) fn layers(&self) -> ConfigLayers {
         ConfigLayers::of_static(Arc::new(self.static_config()))
     }
 }

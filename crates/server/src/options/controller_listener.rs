@@ -16,17 +16,19 @@ use crate::security::jaas_section_property;
 /// Distance of the default port from that of the inter-broker listener. The next ports often belong to TLS
 /// listeners, or to other brokers on the same machine.
 const PORT_DISTANCE: u16 = 1000;
+const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 const DEFAULT: Source = Source::Default("default with zookeeper.connect");
 
 /// Adds the controller listener, or completes the one that the settings name. The other listeners and their
-/// security must be complete.
+/// security must be complete. Returns the name of the listener on which an added one is modeled.
 ///
 /// Errors: a list is malformed, or the inter-broker listener does not exist.
 pub(super) fn complete(
     settings: &mut Settings,
     flags: &Flags,
     jvm_properties: &mut BTreeMap<String, String>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<String>> {
     let (mut listeners, mut advertised) = (bound(settings)?, entries(settings, ADVERTISED)?);
     let model = inter_broker_listener(settings, &listeners)?;
     let named = settings.list(CONTROLLER_NAMES).next().map(str::to_owned);
@@ -38,8 +40,7 @@ pub(super) fn complete(
         copy_security(settings, &model.name, &name);
         jvm_properties.insert(jaas_section_property(&name), model.name.to_lowercase());
     }
-    let (old, new) = ("sasl.mechanism.inter.broker.protocol", "sasl.mechanism.controller.protocol");
-    copy(settings, old, new);
+    copy(settings, INTER_BROKER_MECHANISM, CONTROLLER_MECHANISM);
 
     let index = existing.unwrap_or(listeners.len() - 1);
     let before = listeners[index].clone();
@@ -55,7 +56,21 @@ pub(super) fn complete(
     }
     extend(settings, LISTENERS, joined(&listeners));
     settings.amend(ADVERTISED, joined(&advertised));
-    Ok(())
+    Ok(existing.is_none().then_some(model.name))
+}
+
+/// Applies a new value of `key` to the controller listener, if that takes the key from the listener `model`.
+pub(super) fn inherit(settings: &mut Settings, model: Option<&str>, key: &str) {
+    let prefix = |name: &str| format!("listener.name.{}.", name.to_lowercase());
+    let own = match model.and_then(|model| key.strip_prefix(&prefix(model))) {
+        Some(name) => prefix(settings.list(CONTROLLER_NAMES).next().unwrap_or_default()) + name,
+        None if key == INTER_BROKER_MECHANISM => CONTROLLER_MECHANISM.to_owned(),
+        None => return,
+    };
+    if matches!(settings.source(&own), Some(Source::Translated(origin, _)) if origin == key) {
+        settings.remove(&own);
+    }
+    copy(settings, key, &own);
 }
 
 /// Sets the port of the controller listener in both lists.

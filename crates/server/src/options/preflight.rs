@@ -84,11 +84,12 @@ impl Configuration {
     }
 
     /// Errors: a required key is missing, or the listeners contradict each other.
-    fn inspect(&self, problems: &mut Vec<Problem>) -> anyhow::Result<LocalNode> {
+    fn inspect(mut self, problems: &mut Vec<Problem>) -> anyhow::Result<LocalNode> {
         problems.extend(self.warnings.iter().map(warning));
         problems.extend(reported::unsupported_elsewhere(self.static_config().iter()));
         let conflicts = validate::broker_errors(&self.layers());
         problems.extend(conflicts.into_iter().map(reported::conflict));
+        let tree = takeover::read_znodes(&mut self, problems)?;
         let config = self.resolve()?;
         let security = self.inspect_security(&config, problems)?;
         problems.extend(check_addresses(&config).err().map(|error| blocker("listeners", &error)));
@@ -111,7 +112,7 @@ impl Configuration {
                 .controller_listener_names
                 .first()
                 .and_then(|it| connection(&security, it)),
-            zookeeper: takeover::inspect(self, &config, inter_broker.as_ref(), problems),
+            zookeeper: takeover::inspect(&self, &config, tree, inter_broker.as_ref(), problems),
             inter_broker,
         })
     }
@@ -131,7 +132,7 @@ impl Configuration {
                 if let Some(EnvironmentError::Missing(missing)) = error.downcast_ref() {
                     error = missing.restart_process().into();
                 }
-                let problem = blocker("security", &error);
+                let problem = blocker("security", &self.explain_security_error(error));
                 let keys = layers.static_config().iter().map(|(key, _)| key);
                 classes.extend(keys.filter(|key| key.ends_with(".class") && problem.reason.contains(key)));
                 problems.push(problem);

@@ -34,6 +34,8 @@ pub enum Source {
     Flag(&'static str),
     /// `--set`.
     Set,
+    /// A dynamic config of this broker in ZooKeeper, or its copy in the node state file.
+    Imported,
     /// The translation of this key of a ZooKeeper configuration, with the key's own source.
     Translated(String, Box<Source>),
 }
@@ -58,6 +60,7 @@ impl Source {
             Self::Variable(_) => 3,
             Self::Flag(_) => 4,
             Self::Set => 5,
+            Self::Imported => 6,
             Self::Translated(_, source) => source.layer(),
         }
     }
@@ -70,6 +73,7 @@ impl fmt::Display for Source {
             Self::DefaultsFile(path, line) | Self::File(path, line) => write!(f, "{}:{line}", path.display()),
             Self::Variable(name) => f.write_str(name),
             Self::Set => f.write_str("--set"),
+            Self::Imported => f.write_str("imported from ZooKeeper"),
             Self::Translated(key, source) => write!(f, "translated from {key} ({source})"),
         }
     }

@@ -80,17 +80,19 @@ impl Supervisor {
         let mut configuration = Configuration::load(options)?;
         let directory = options.ephemeral.then(|| configuration.create_temporary_directory()).transpose()?;
         configuration.log_warnings();
-        let mut static_config = configuration.static_config();
-        let layers = ConfigLayers::of_static(Arc::new(static_config.clone()));
-        check_startup(&layers)?;
-        let mut config = BrokerConfig::resolve(&layers)?;
+        check_startup(&configuration.layers())?;
+        let config = configuration.resolve()?;
         configuration.check_directories(&config)?;
         crate::doctor::check_metadata_log(&configuration, &config)?;
-        let first_start = FirstStart::prepare(&configuration, &config, &*disk)?;
+        let first_start = FirstStart::prepare(&mut configuration, &config, &*disk)?;
+        // A first start has added the listeners' configs from ZooKeeper.
+        let (mut static_config, layers) = (configuration.static_config(), configuration.layers());
+        let mut config = configuration.resolve()?;
         if let Some(mode) = &configuration.secure_mode {
             mode.prepare_files(&config)?;
         }
-        let security = NodeSecurity::new(&config, &layers, &configuration.jvm_properties)?;
+        let security = NodeSecurity::new(&config, &layers, &configuration.jvm_properties)
+            .map_err(|error| configuration.explain_security_error(error))?;
         let listeners = Listeners::bind(&config)?;
         listeners.warn_if_exposed(&security.tls);
         let http_listener = match default_http {

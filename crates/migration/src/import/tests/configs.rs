@@ -3,6 +3,7 @@
 use ottla_metadata::config::{ConfigLayers, TopicConfig, check_startup};
 
 use super::*;
+use crate::listener_configs::ListenerConfigs;
 
 const OWN: &str = "/config/brokers/1";
 const OTHER: &str = "/config/brokers/2";
@@ -125,22 +126,41 @@ fn configs_that_only_file_can_hold_must_equal_it() {
 }
 
 #[test]
-fn dynamic_jaas_config_and_placeholder_must_be_in_file() {
+fn listener_configs_override_file_until_it_changes() {
     let (key, jaas) = ("listener.name.a.plain.sasl.jaas.config", r#"Module required user_a="hunter2";"#);
-    let cluster = Cluster::new().with_configs(OWN, &[(key, &encrypted("encoder-secret", jaas))]);
-    cluster.warned("has no such SASL listener");
-    let with_protocol = |protocol: &str| {
-        let map = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,A:{protocol}");
-        (cluster.clone().with_setting("listener.security.protocol.map", &map))
-            .with_setting("listeners", "PLAINTEXT://a:9092,A://a:9093,CONTROLLER://a:10092")
-            .with_setting("sasl.enabled.mechanisms", "PLAIN")
-    };
-    with_protocol("SSL").warned("has no such SASL listener");
-    let (cluster, mechanisms) = (with_protocol("SASL_PLAINTEXT"), "listener.name.a.sasl.enabled.mechanisms");
-    cluster.clone().with_configs(OWN, &[(mechanisms, "PLAIN")]).accepted();
-    cluster.clone().with_configs(OWN, &[(mechanisms, "GSSAPI")]).blocked("=GSSAPI there");
-    assert!(!format!("{:?}", cluster.blocked("copy the value")).contains("hunter2"));
-    assert!(cluster.with_setting(key, jaas).accepted().own_passwords.is_empty());
+    let store = "listener.name.b.ssl.keystore.location";
+    let stored = encrypted("encoder-secret", jaas);
+    let cluster = Cluster::new()
+        .with_setting("listener.security.protocol.map", "CONTROLLER:SSL,PLAINTEXT:PLAINTEXT,A:SASL_SSL,B:SSL")
+        .with_setting("listeners", "PLAINTEXT://a:9092,A://a:9093,B://a:9094,CONTROLLER://a:10092")
+        .with_setting(store, "/old")
+        .with_configs(
+            OWN,
+            &[
+                (key, &stored),
+                (store, "/new"),
+                ("listener.name.b.ssl.truststore.location", "${env:A}"),
+                ("listener.name.b.plain.sasl.jaas.config", &stored),
+                ("listener.name.unbound.ssl.keystore.location", "/new"),
+                ("ssl.keystore.location", "/ignored"),
+                ("max.connections", "5"),
+            ],
+        )
+        .with_setting("listener.name.b.ssl.truststore.location", "/resolved");
+    assert!(cluster.warned("Kafka ignores it").own_passwords.is_empty());
+    let configs = ListenerConfigs::read(&cluster.tree, BrokerId(1), &cluster.config).unwrap();
+    assert!(!serde_json::to_string(&configs).unwrap().contains("hunter2"));
+    let with = |key, value| configs.overrides(BrokerId(1), &cluster.clone().with_setting(key, value).config);
+    assert_eq!(with(store, "/old").unwrap(), [(key, jaas.to_owned()), (store, "/new".to_owned())]);
+    assert_eq!(with(store, "/newer").unwrap(), [(key, jaas.to_owned())]);
+    assert_eq!(with(key, "Module required;").unwrap(), [(store, "/new".to_owned())]);
+    assert!(with("password.encoder.secret", "other").unwrap_err().reason.contains("cannot decrypt"));
+}
+
+#[test]
+fn value_with_placeholder_must_be_in_file() {
+    let unused = ("listener.name.a.plain.sasl.jaas.config", &*encrypted("encoder-secret", "${env:A}"));
+    Cluster::new().with_configs(OWN, &[unused]).warned("has no such SASL listener");
     let cluster =
         Cluster::new().with_configs(OWN, &[(PASSWORD_KEY, &encrypted("encoder-secret", "${env:A}"))]);
     cluster.blocked("copy the value");
@@ -173,16 +193,6 @@ fn dynamic_configs_that_prevent_startup_block() {
     Cluster::new().with_configs(DEFAULT, &[("log.retention.ms", "0")]).blocked("log.retention.ms");
     let import = Cluster::new().with_configs(OWN, &[("log.segment.bytes", "1000")]).warned("is raised");
     assert_eq!(configs_of(&import, &ConfigResource::broker(BrokerId(1))), ["log.segment.bytes=1048576"]);
-}
-
-#[test]
-fn dynamic_store_of_inter_broker_listener_warns_unless_file_has_it() {
-    let key = "listener.name.plaintext.ssl.keystore.location";
-    let cluster = Cluster::new().with_configs(OWN, &[(key, "/new.p12")]);
-    cluster.accepted();
-    let cluster = cluster.with_setting("inter.broker.listener.name", "PLAINTEXT");
-    cluster.warned("the controller listener uses the store in the file");
-    cluster.with_setting("ssl.keystore.location", "/new.p12").accepted();
 }
 
 #[test]

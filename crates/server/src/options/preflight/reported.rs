@@ -68,6 +68,10 @@ pub fn review_dynamic(
     let ignore = file.get(IGNORE_DYNAMIC).cloned().flatten().map(|value| (IGNORE_DYNAMIC, value));
     let base = ConfigLayers::of_static(Arc::new(ignore.into_iter().collect()));
     let review = |(key, value): (&String, &Option<String>)| {
+        // A node takes its own SASL configs from ZooKeeper.
+        if has_zookeeper && is_per_broker && support::why_static_only(key).is_some() {
+            return None;
+        }
         if has_zookeeper && !is_imported_broker_config(key, is_per_broker) {
             let reason = "the dynamic config is not imported, so the file must have the same value";
             return Some(Problem::warning(key, reason));
@@ -82,7 +86,7 @@ pub fn review_dynamic(
     values.iter().filter_map(review).collect()
 }
 
-/// Returns a blocker for each of a broker's dynamic configs without which it cannot load a key store. Kafka
+/// Returns a blocker for each dynamic config without which a KRaft broker cannot load a key store. Kafka
 /// reads them before it opens its listeners, but Ottla needs the listeners to learn them.
 pub fn missing_at_start<'a>(file: &ReportedValues, dynamic: impl Iterator<Item = &'a str>) -> Vec<Problem> {
     let dynamic: Vec<_> = dynamic.collect();
@@ -205,7 +209,7 @@ mod tests {
         let dynamic = values(&format!("{key}=hidden leader.replication.throttled.rate=5 log.retention.ms=5"));
         let review =
             |file, has_zookeeper| subjects(&review_dynamic(&values(file), &dynamic, true, has_zookeeper));
-        assert_eq!([review("", false), review("", true)], [format!("!{key}"), format!("?{key}")]);
+        assert_eq!([review("", false), review("", true)], [format!("!{key}"), String::new()]);
         assert_eq!(review("ottla.ignore.unsupported.dynamic.configs=true", false), "");
     }
 

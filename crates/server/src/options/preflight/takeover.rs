@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use ottla_broker::config::BrokerConfig;
-use ottla_broker::image::ConfigResource;
 use ottla_client::Address;
 use ottla_migration::claim::{Claim, ClaimState, Origin};
 use ottla_migration::directories::Directories;
@@ -19,7 +18,7 @@ use ottla_migration::znodes::{self, BrokerZnode, paths};
 use ottla_security::kerberos::EnvironmentError;
 use ottla_storage::io::posix::PosixDisk;
 
-use super::{blocker, missing_at_start};
+use super::blocker;
 use crate::options::{Configuration, Source, directory_paths};
 
 /// Maximum time to wait for the result of a connection to a port of this machine.
@@ -55,10 +54,33 @@ pub struct ZooKeeperState {
     pub summary: Option<Summary>,
 }
 
-/// Returns `None` unless this is a ZooKeeper configuration.
+/// Returns the znodes if the next start needs them and they are readable, and applies the node's listener
+/// configs from them.
+///
+/// Errors: the configuration is invalid.
+pub(super) fn read_znodes(
+    configuration: &mut Configuration,
+    problems: &mut Vec<Problem>,
+) -> anyhow::Result<Option<Tree>> {
+    let config = configuration.resolve()?;
+    let ensemble = configuration.zookeeper().filter(|_| !is_complete(&config));
+    let tree = ensemble
+        .and_then(|it| read_tree(it).map_err(|error| problems.push(blocker("ZooKeeper", &error))).ok());
+    if let Some(tree) = tree.as_ref().filter(|_| configuration.is_node_id_known()) {
+        problems.extend(configuration.adopt_znodes(tree, config.node.id).err());
+    }
+    Ok(tree)
+}
+
+fn is_complete(config: &BrokerConfig) -> bool {
+    directory_paths(config).completed_state(&PosixDisk).is_ok_and(|state| state.is_some())
+}
+
+/// Returns `None` unless this is a ZooKeeper configuration. `tree` is the result of [`read_znodes`].
 pub(super) fn inspect(
     configuration: &Configuration,
     config: &BrokerConfig,
+    tree: Option<Tree>,
     inter_broker: Option<&Address>,
     problems: &mut Vec<Problem>,
 ) -> Option<ZooKeeperState> {
@@ -70,19 +92,15 @@ pub(super) fn inspect(
         kafka_brokers: Vec::new(),
         summary: None,
     };
-    let paths = directory_paths(config);
-    if paths.completed_state(&PosixDisk).is_ok_and(|state| state.is_some()) {
+    if is_complete(config) {
         return Some(ZooKeeperState { progress: Progress::Complete, ..state });
     }
     // `Configuration::check_storage` has reported an error.
-    let dirs = Directories::read(&PosixDisk, &paths).ok();
+    let dirs = Directories::read(&PosixDisk, &directory_paths(config)).ok();
     if dirs.as_ref().is_none_or(|dirs| dirs.state.is_none()) {
         problems.extend(check_controller_port(configuration, config));
     }
-    let Ok(mut tree) = read_tree(ensemble).map_err(|error| problems.push(blocker("ZooKeeper", &error)))
-    else {
-        return Some(state);
-    };
+    let Some(mut tree) = tree else { return Some(state) };
     state.kafka_brokers = remove_running_kafka(&mut tree, &config.node.inter_broker_listener, problems);
     let file = configuration.static_config();
     let id = configuration.is_node_id_known().then_some(config.node.id);
@@ -97,9 +115,6 @@ pub(super) fn inspect(
         problems.extend(import.problems.iter().cloned());
         state.summary = Some(import.summary.clone());
     }
-    let values = file.iter().map(|(key, value)| (key.to_owned(), Some(value.to_owned()))).collect();
-    let own_configs = import.image.configs.get_or_empty(&ConfigResource::broker(config.node.id));
-    problems.extend(missing_at_start(&values, own_configs.keys().map(|key| &**key)));
     if let (Some(dirs), Some(controller), Some(inter_broker)) = (dirs, controller, inter_broker) {
         let candidate = Candidate {
             id: configuration.is_node_id_set().then_some(config.node.id),

@@ -105,7 +105,7 @@ fn node_problems(
             problems.extend(preflight::review_dynamic(&file, values, is_per_broker, is_zookeeper_mode));
         }
     }
-    if local.is_none() || !known.has_znodes {
+    if !is_zookeeper_mode {
         problems.extend(preflight::missing_at_start(&file, configs.per_broker.keys().map(String::as_str)));
     }
     // A configuration with ZooKeeper keeps the defaults of Kafka 3.9.
