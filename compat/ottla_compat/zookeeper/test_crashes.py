@@ -78,7 +78,8 @@ def _recover(steps, original, stage, others_start_first):
             length = len(node.output())
             node.launch_as("ottla")
             seconds = cluster.wait(
-                lambda: re.search("waiting|node started", node.output()[length:]), TIMEOUT_S
+                lambda: re.search("waiting|no active controller|node started", node.output()[length:]),
+                TIMEOUT_S,
             )
             assert seconds is not None, node.output()[length:]
     for node in brokers.nodes.values():

@@ -24,7 +24,7 @@ use ottla_security::jaas::SCRAM_MODULE;
 use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
 
 use crate::http::configured_hosts;
-use crate::network::endpoints::host_name;
+use crate::network::endpoints::{advertised_host, host_name};
 use authority::{Authority, NODE_NAME};
 
 /// The CA's certificate, for trust stores.
@@ -171,10 +171,7 @@ impl SecureMode {
         let Some(authority) = self.authority()? else { return Ok(()) };
         let node = &config.node;
         let listeners = [&node.listeners, &node.advertised_listeners, &node.advertised_controller_listeners];
-        let hosts = listeners
-            .into_iter()
-            .flatten()
-            .map(|it| if it.is_wildcard() { host_name() } else { it.host.clone() });
+        let hosts = listeners.into_iter().flatten().map(advertised_host);
         // The seeds of `--join` may name this machine differently than its listeners do.
         let local = [host_name(), "localhost".into(), "127.0.0.1".into(), "::1".into()];
         let console = configured_hosts(config).filter(|host| !matches!(&**host, "" | "*" | "0.0.0.0" | "::"));

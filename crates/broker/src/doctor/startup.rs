@@ -90,9 +90,7 @@ fn path_and_remedy(error: &BootError, metadata_dir: &Path) -> (PathBuf, &'static
             (path.clone(), "mount its disk; or, if it is new, format it with `ottla storage format`")
         }
         BootError::DataWithoutIdentity(path) => (path.join(META_PROPERTIES), RESTORE_IDENTITY),
-        BootError::BeforeKraft(path) => {
-            (path.clone(), "complete the migration to KRaft with Apache Kafka 3.9")
-        }
+        BootError::BeforeKraft(path) => (path.clone(), "pass that file with --config"),
         BootError::TieredReplica(path) => (path.clone(), UNTIER),
         BootError::MetadataDirectoryMissing { metadata, .. } => {
             (metadata.clone(), "mount its disk, or restore its meta.properties, or correct metadata.log.dir")

@@ -101,7 +101,12 @@ async fn open_until(
     let mut login_count = 1;
     while Instant::now() < deadline {
         match timeout_at(deadline, attempt(server, config, credentials)).await {
-            Ok(Err(Failure::Unreachable(latest))) => reason = latest,
+            Ok(Err(Failure::Unreachable(latest))) => {
+                if latest != reason {
+                    tracing::warn!(%server, cause = latest, "cannot connect to ZooKeeper; retrying");
+                }
+                reason = latest;
+            }
             Ok(Err(Failure::Login(latest))) if login_count < LOGIN_COUNT_MAX => {
                 (reason, login_count) = (latest, login_count + 1);
                 continue;

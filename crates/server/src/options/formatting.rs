@@ -23,7 +23,7 @@ use rustix::fs::Access;
 
 use super::flags::Given;
 use super::{Configuration, Environment};
-use crate::network::endpoints::host_name;
+use crate::network::endpoints::{advertised_host, host_name};
 use crate::seed::random_seed;
 
 const INITIAL_CONTROLLERS: &str = "KAFKA_INITIAL_CONTROLLERS";
@@ -87,7 +87,7 @@ impl Configuration {
     pub fn controller_endpoint(config: &BrokerConfig) -> Option<VoterEndpoint> {
         let name = config.node.controller_listener_names.first()?;
         let listener = config.node.advertised_controller_listeners.iter().find(|it| it.name == *name)?;
-        let host = if listener.is_wildcard() { host_name() } else { listener.host.clone() };
+        let host = advertised_host(listener);
         Some(VoterEndpoint { listener: name.clone(), host, port: listener.port })
     }
 

@@ -25,7 +25,7 @@ use super::formatting::{directories, is_writable};
 use super::review::Rejected;
 use super::{Configuration, Environment, Options, Source, Warning};
 use crate::doctor::permissions;
-use crate::network::endpoints::host_name;
+use crate::network::endpoints::advertised_host;
 use crate::security::{NodeSecurity, uses_sasl, uses_tls};
 
 /// The variables in which Kafka's scripts and images accept options of the JVM.
@@ -96,12 +96,9 @@ impl Configuration {
         self.inspect_directories(&config, problems);
         let node = &config.node;
         let inter_broker = node.advertised_listeners.iter().find(|it| it.name == node.inter_broker_listener);
-        let inter_broker = inter_broker.filter(|_| node.roles.broker).map(|listener| {
-            Address::new(
-                if listener.is_wildcard() { host_name() } else { listener.host.clone() },
-                listener.port,
-            )
-        });
+        let inter_broker = inter_broker
+            .filter(|_| node.roles.broker)
+            .map(|listener| Address::new(advertised_host(listener), listener.port));
         let stored = directories(&config).find_map(|dir| format::stored_identity(&PosixDisk, dir).ok()?);
         Ok(LocalNode {
             id: node.id,
