@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from ottla_compat.lib.cluster import wait
 from ottla_compat.tiers import both_tiers, full_tier
 
 
@@ -26,6 +27,9 @@ def test_status_shows_the_way_back_and_roll_refuses_the_cluster(version, sample_
     found = [(it["state"], it["program"], it["version"]) for it in status["nodes"]]
     assert (status["mode"], found) == ("zookeeper", [("up", "kafka", version[:3])])
     assert "this cluster uses ZooKeeper" in refusal("ottla")
+    assert "cannot be rolled" in migrate("roll", "--to", "ottla").stderr
+    problems = json.loads(node.ottla("cluster", "--json", "-b", node.address).stdout)["problems"]
+    assert "quorum_unknown" not in [it["kind"] for it in problems]
 
     cluster.stop()
     assignment = {"version": 1, "partitions": {"0": [node.node_id, 7]}}
@@ -35,3 +39,17 @@ def test_status_shows_the_way_back_and_roll_refuses_the_cluster(version, sample_
     assert status["back_to_zookeeper"] == {"is_possible": True, "brokers_not_started": [7]}
     assert not status["back_to_kraft"]["is_possible"]
     assert "is not finalized" in refusal("kafka")
+
+
+@pytest.mark.ottla_only
+@pytest.mark.full
+def test_kafka_that_starts_after_the_takeover_is_explained(sample_cluster):
+    cluster = sample_cluster()
+    cluster.start_as("ottla")
+    late = cluster.add_node(9).launch_as("kafka")
+
+    def is_explained():
+        done = late.ottla("migrate", "status", "-b", late.address)
+        return done.returncode == 1 and "started after Ottla took the cluster over" in done.stderr
+
+    assert wait(is_explained, 180) is not None

@@ -11,11 +11,12 @@ use clap::{Args, Subcommand};
 /// Arguments of `ottla migrate`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Ottla runs on Kafka's own directories and configuration files, so no data is copied. Start with `check`,
+Ottla runs on Kafka's own directories and configuration files, so no data is copied. Start with `check`, \
 which prints the plan for the cluster.
 
-With ZooKeeper, all brokers are stopped once, and `ottla serve` takes the cluster over. `rollback` returns it
-to Kafka, until `finalize` gives that up. With KRaft, `roll` replaces one node at a time, in either direction.
+With ZooKeeper, all brokers are stopped once, and `ottla serve` takes the cluster over. `rollback` returns \
+it to Kafka, until `finalize` gives that up. With KRaft, `roll` replaces one node at a time, in either \
+direction.
 
 Examples:
   ottla migrate check --config server.properties
@@ -34,8 +35,8 @@ pub struct MigrateArgs {
 pub enum MigrateCommand {
     /// Report whether a Kafka cluster can move to Ottla, and print the plan. Nothing is changed.
     #[command(after_help = "\
-Run it on each node, as Kafka's user, with the options and the environment (such as KAFKA_OPTS) that `ottla
-serve` will have. Kafka may be running. The address and the credentials are those of the inter-broker
+Run it on each node, as Kafka's user, with the options and the environment (such as KAFKA_OPTS) that `ottla \
+serve` will have. Kafka may be running. The address and the credentials are those of the inter-broker \
 listener, unless connection options are given. With only those, it checks what Kafka's APIs show.
 
 Exits with 1 if there is a blocker, or if a node or a permission is missing. Secrets are hidden.

@@ -29,6 +29,17 @@ const JOIN_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Connects to the cluster of `options`. The client waits up to `unknown_topic_wait` for an unknown topic to
 /// appear.
 pub async fn connect(options: &ClusterOptions, unknown_topic_wait: Duration) -> anyhow::Result<Client> {
+    let hint = "Is a broker running there? `ottla serve` starts one; --bootstrap-server (-b) or \
+                OTTLA_BOOTSTRAP selects another.";
+    connect_with_hint(options, unknown_topic_wait, hint).await
+}
+
+/// Connects as [`connect`] does, and adds `no_broker_hint` to the error if no socket can be opened.
+pub async fn connect_with_hint(
+    options: &ClusterOptions,
+    unknown_topic_wait: Duration,
+    no_broker_hint: &str,
+) -> anyhow::Result<Client> {
     let (settings, profile) = settings::resolve(options)?;
     let api_timeout = options.timeout.0;
     ensure!(!api_timeout.is_zero(), "--timeout must be greater than 0");
@@ -38,7 +49,7 @@ pub async fn connect(options: &ClusterOptions, unknown_topic_wait: Duration) -> 
         on_slow_call: Some(print_slow_call),
         ..ClientOptions::default()
     };
-    connect_with(settings, client).await.map_err(|error| match profile {
+    connect_with(settings, client, no_broker_hint).await.map_err(|error| match profile {
         Some(name) => {
             anyhow!("{error:#}\n  The profile `{name}` is in use; see `ottla profile show {name}`.")
         }
@@ -64,7 +75,11 @@ pub async fn close(client: &Client) {
     let _ = timeout(CLOSE_TIMEOUT, client.close()).await;
 }
 
-async fn connect_with(mut settings: ConnectionSettings, mut client: ClientOptions) -> anyhow::Result<Client> {
+async fn connect_with(
+    mut settings: ConnectionSettings,
+    mut client: ClientOptions,
+    no_broker_hint: &str,
+) -> anyhow::Result<Client> {
     let properties = Properties::of(&settings)?;
     let list = settings::bootstrap(&settings, &properties);
     let list = list.as_deref().unwrap_or(settings::DEFAULT_BOOTSTRAP);
@@ -95,7 +110,7 @@ async fn connect_with(mut settings: ConnectionSettings, mut client: ClientOption
              A new cluster needs all of its seeds. `ottla health` and the node's log show what is missing."
         );
     }
-    Err(explain_failure(&error))
+    Err(explain_failure(&error, no_broker_hint))
 }
 
 /// Returns the failure at the last bootstrap address.
@@ -139,7 +154,7 @@ fn configure(
 }
 
 /// Adds the likely cause to the failure of the first connection.
-fn explain_failure(error: &Error) -> anyhow::Error {
+fn explain_failure(error: &Error, no_broker_hint: &str) -> anyhow::Error {
     const TLS_MISSING: &str = "The node may still be starting. If the port requires TLS, use --tls-ca, or \
          --command-config client.properties.";
     let hint = match last_cause(error) {
@@ -171,10 +186,7 @@ fn explain_failure(error: &Error) -> anyhow::Error {
             ConnectFailure::TimedOut(_) => {
                 "The broker is frozen or overloaded, or a firewall drops the packets."
             }
-            ConnectFailure::Socket(_) => {
-                "Is a broker running there? `ottla serve` starts one; --bootstrap-server (-b) or \
-                 OTTLA_BOOTSTRAP selects another."
-            }
+            ConnectFailure::Socket(_) => no_broker_hint,
             _ => return anyhow!("{error}"),
         },
         _ => return anyhow!("{error}"),

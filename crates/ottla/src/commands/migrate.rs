@@ -1,6 +1,7 @@
 //! `ottla migrate`: the move of a cluster from Apache Kafka to Ottla, and back (docs/decisions/0050).
 
 mod check;
+mod connection;
 mod finalize;
 mod program;
 mod roll;

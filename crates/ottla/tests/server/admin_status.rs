@@ -20,6 +20,16 @@ async fn wait_for_problems(cluster: &Cluster, kinds: Value) {
 }
 
 #[tokio::test]
+async fn topic_of_share_groups_matters_only_once_they_are_enabled() {
+    let mut node = node().set("share.coordinator.state.topic.replication.factor", "3");
+    node.arguments.extend(["--release-version".into(), "3.9".into()]);
+    let cluster = Cluster::start([node]).await;
+    wait_for_problems(&cluster, json!([])).await;
+    cluster.run("cluster upgrade --release-version 4.3");
+    wait_for_problems(&cluster, json!(["cannot_create_topic"])).await;
+}
+
+#[tokio::test]
 async fn status_fails_while_internal_topic_cannot_be_created_or_has_too_few_replicas() {
     let configured = || node().set("offsets.topic.replication.factor", "2");
     let mut cluster = Cluster::start([configured()]).await;

@@ -92,6 +92,24 @@ fn unreadable_file_and_unreachable_broker_are_blockers() {
     assert!(has(&report, "blockers", "cannot be checked") && report["kind"].is_null(), "{report:#}");
 }
 
+#[test]
+fn file_of_another_program_is_rejected_and_no_command_suggests_a_new_node() {
+    let (dir, shell) = (TempDir::new().unwrap(), Shell::default());
+    let path = dir.path().join("zookeeper.properties");
+    fs::write(&path, "dataDir=/tmp/zookeeper\nclientPort=2181\n").unwrap();
+    let (file, data) = (path.display(), dir.path().join("data"));
+    let report = check(&shell, &format!("{file} --data-dir {}", data.display()));
+    assert!(has(&report, "blockers", "neither zookeeper.connect nor process.roles"), "{report:#}");
+    assert!(!has(&report, "plan", "ottla serve"), "{report:#}");
+
+    shell.fails(&format!("migrate rollback {file}"), "zookeeper.properties is not the configuration of");
+    shell.fails("migrate rollback", "--config is missing");
+    for command in ["check", "status", "finalize", "roll --to ottla"] {
+        let text = shell.run(&format!("migrate {command} -b 127.0.0.1:{}", free_ports()), "").unwrap_err();
+        assert!(text.contains("start it by hand") && !text.contains("ottla serve"), "{text}");
+    }
+}
+
 #[tokio::test]
 async fn credentials_come_from_the_node_and_missing_permissions_are_blockers() {
     let (mut node, _) = secure_node();

@@ -10,7 +10,8 @@ mod takeover;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_broker::config::{BrokerConfig, ConfigLayers, StaticConfig, validate};
+use anyhow::ensure;
+use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, validate};
 use ottla_broker::node::format;
 use ottla_client::{Address, ConnectionOptions};
 use ottla_migration::problem::Problem;
@@ -48,6 +49,8 @@ pub struct LocalNode {
     pub cluster_id: Option<String>,
     /// The accepted settings. They include secrets.
     pub static_config: StaticConfig,
+    /// The addresses that Ottla would advertise to clients and to other brokers.
+    pub advertised: Vec<Address>,
     /// The advertised inter-broker listener, if the node is a broker.
     pub inter_broker: Option<Address>,
     /// The TLS settings and the login for the inter-broker listener, if they can be loaded.
@@ -83,7 +86,7 @@ impl Configuration {
         is_from_file || keys.into_iter().any(|key| self.settings.is_explicit(key))
     }
 
-    /// Errors: a required key is missing, or the listeners contradict each other.
+    /// Errors: a required key is missing, the listeners contradict each other, or the node would be new.
     fn inspect(mut self, problems: &mut Vec<Problem>) -> anyhow::Result<LocalNode> {
         problems.extend(self.warnings.iter().map(warning));
         problems.extend(reported::unsupported_elsewhere(self.static_config().iter()));
@@ -91,19 +94,24 @@ impl Configuration {
         problems.extend(conflicts.into_iter().map(reported::conflict));
         let tree = takeover::read_znodes(&mut self, problems)?;
         let config = self.resolve()?;
+        let stored = directories(&config).find_map(|dir| format::stored_identity(&PosixDisk, dir).ok()?);
+        // Only a node that Ottla has created has neither key.
+        ensure!(
+            self.zookeeper().is_some() || self.settings.is_explicit("process.roles") || stored.is_some(),
+            "it sets neither zookeeper.connect nor process.roles, so Ottla would start a new, empty node: \
+             pass the server.properties of a Kafka node, and its overrides with --set"
+        );
         let security = self.inspect_security(&config, problems)?;
         problems.extend(check_addresses(&config).err().map(|error| blocker("listeners", &error)));
         self.inspect_directories(&config, problems);
         let node = &config.node;
         let inter_broker = node.advertised_listeners.iter().find(|it| it.name == node.inter_broker_listener);
-        let inter_broker = inter_broker
-            .filter(|_| node.roles.broker)
-            .map(|listener| Address::new(advertised_host(listener), listener.port));
-        let stored = directories(&config).find_map(|dir| format::stored_identity(&PosixDisk, dir).ok()?);
+        let inter_broker = inter_broker.filter(|_| node.roles.broker).map(advertised_address);
         Ok(LocalNode {
             id: node.id,
             cluster_id: stored.map(|stored| stored.cluster_id),
             static_config: self.static_config(),
+            advertised: node.advertised_listeners.iter().map(advertised_address).collect(),
             broker_connection: connection(&security, &node.inter_broker_listener),
             controller_connection: node
                 .controller_listener_names
@@ -161,6 +169,10 @@ impl Configuration {
             problems.extend(self.check_storage(config).err().map(|error| blocker("directories", &error)));
         }
     }
+}
+
+fn advertised_address(listener: &Listener) -> Address {
+    Address::new(advertised_host(listener), listener.port)
 }
 
 /// Returns the options for a connection to `listener`, or `None` if they would lack its TLS or its login.

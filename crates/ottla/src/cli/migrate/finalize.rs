@@ -8,8 +8,8 @@ use crate::cli::{ClusterOptions, Confirmation, OutputOptions};
 /// Options of `ottla migrate finalize`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-All nodes must be running. Afterwards the cluster cannot return to ZooKeeper, or to a Kafka release before the
-selected one. If the command is interrupted, run it again.
+All nodes must be running. Afterwards the cluster cannot return to ZooKeeper, or to a Kafka release before \
+the selected one. If the command is interrupted, run it again.
 
 Examples:
   ottla migrate finalize --dry-run

@@ -8,11 +8,11 @@ use crate::cli::{ClusterOptions, Mode, OutputOptions, Seconds};
 /// Options of `ottla migrate roll`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-For each node, the command waits until it is safe to stop, runs --stop and --start, waits until the node is in
-sync again, and restores the preferred leaders. Without --stop and --start it prompts instead. It can be
+For each node, the command waits until it is safe to stop, runs --stop and --start, waits until the node is \
+in sync again, and restores the preferred leaders. Without --stop and --start it prompts instead. It can be \
 interrupted, and continues where the cluster is when it is run again.
 
-Both commands run in `sh -c`, without a terminal, and must be safe to repeat. {id} and {host} in them stand
+Both commands run in `sh -c`, without a terminal, and must be safe to repeat. {id} and {host} in them stand \
 for the node, as do the variables ROLL_NODE_ID, ROLL_NODE_HOST and ROLL_NODE_ROLES.
 
 Examples:

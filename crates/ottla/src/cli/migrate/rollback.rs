@@ -10,9 +10,9 @@ use crate::cli::{Confirmation, OutputOptions};
 /// Options of `ottla migrate rollback`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Stop all nodes, and keep ZooKeeper running. Run the command on every node, in any order, with the file and the
-environment with which the node runs. The last line of the output states what remains; start Kafka only when
-it reports that the rollback is complete. If the command is interrupted, run it again.
+Stop all nodes, and keep ZooKeeper running. Run the command on every node, in any order, with the file and \
+the environment with which the node runs. The last line of the output states what remains; start Kafka only \
+when it reports that the rollback is complete. If the command is interrupted, run it again.
 
 Examples:
   ottla migrate rollback --config server.properties --dry-run
@@ -23,6 +23,9 @@ pub struct RollbackOptions {
     /// The server.properties file with which the node runs; repeatable for several nodes on this host
     #[arg(long = "config", short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub configs: Vec<PathBuf>,
+    /// The same as --config, in the form of kafka-server-start.sh
+    #[arg(hide = true, value_name = "FILE")]
+    pub config_files: Vec<PathBuf>,
     /// The ZooKeeper ensemble, if the node runs with --zookeeper
     #[arg(long, value_name = "HOST:PORT,...[/CHROOT]")]
     pub zookeeper: Option<String>,

@@ -1,10 +1,11 @@
 //! The rules with which `ottla cluster` finds problems, without I/O. They use only Kafka's APIs, unlike those
 //! of `ottla diagnose`.
 
-use ottla_client::{Error, TopicPartition};
+use ottla_client::{Error, RequestError, TopicPartition};
 use ottla_console::view::format::plural;
 use ottla_protocol::error::ErrorCode;
 
+use super::features::level_of;
 use super::status::{Snapshot, loads};
 use super::{MIN_ISR, elections, ids, list_partitions, voters};
 use crate::commands::broker::optional_bytes;
@@ -16,6 +17,8 @@ struct ImplicitTopic {
     name: Option<&'static str>,
     /// The feature that fails without the topic.
     users: &'static str,
+    /// The feature without which the topic is never created.
+    feature: Option<&'static str>,
     factor_key: &'static str,
     min_isr_key: &'static str,
 }
@@ -24,24 +27,28 @@ const IMPLICIT_TOPICS: [ImplicitTopic; 4] = [
     ImplicitTopic {
         name: Some("__consumer_offsets"),
         users: "groups",
+        feature: None,
         factor_key: "offsets.topic.replication.factor",
         min_isr_key: MIN_ISR,
     },
     ImplicitTopic {
         name: Some("__transaction_state"),
         users: "transactions",
+        feature: None,
         factor_key: "transaction.state.log.replication.factor",
         min_isr_key: "transaction.state.log.min.isr",
     },
     ImplicitTopic {
         name: Some("__share_group_state"),
         users: "share groups",
+        feature: Some("share.version"),
         factor_key: "share.coordinator.state.topic.replication.factor",
         min_isr_key: "share.coordinator.state.topic.min.isr",
     },
     ImplicitTopic {
         name: None,
         users: "their clients",
+        feature: None,
         factor_key: "default.replication.factor",
         min_isr_key: MIN_ISR,
     },
@@ -95,6 +102,8 @@ pub fn find(cluster: &Snapshot) -> Vec<Problem> {
 fn of_quorum(cluster: &Snapshot) -> Option<Problem> {
     let quorum = match &cluster.quorum {
         Ok(quorum) => quorum,
+        // Kafka with ZooKeeper has no quorum.
+        Err(Error::Request(RequestError::UnsupportedVersion { .. })) => return None,
         Err(error @ Error::TimedOut { .. }) => {
             let remedy = "Start the stopped controllers. If a majority runs, check the network between them.";
             return Some(Problem::new(
@@ -265,8 +274,9 @@ fn of_implicit_topic(
     topic: &ImplicitTopic,
     open: usize,
 ) -> Option<Problem> {
-    let ImplicitTopic { name, users, factor_key, min_isr_key } = *topic;
-    if cluster.topics.iter().any(|topic| Some(&*topic.name) == name) {
+    let ImplicitTopic { name, users, feature, factor_key, min_isr_key } = *topic;
+    let is_disabled = cluster.features.as_ref().zip(feature).is_some_and(|(all, it)| level_of(all, it) == 0);
+    if is_disabled || cluster.topics.iter().any(|topic| Some(&*topic.name) == name) {
         return None;
     }
     let automatic = broker.automatic_factor(factor_key, &cluster.brokers);

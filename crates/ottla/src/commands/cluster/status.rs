@@ -6,7 +6,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::bail;
-use ottla_client::{Error, Partition, QuorumDescription, QuorumReplica, Topic, TopicPartition};
+use ottla_client::{
+    Error, FeatureDescription, Partition, QuorumDescription, QuorumReplica, Topic, TopicPartition,
+};
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
@@ -30,6 +32,8 @@ pub struct Snapshot {
     pub adding: BTreeMap<TopicPartition, Vec<BrokerId>>,
     /// `min.insync.replicas` of each topic.
     pub min_isrs: BTreeMap<String, usize>,
+    /// The features, if a broker has reported them.
+    pub features: Option<Vec<FeatureDescription>>,
 }
 
 /// The leader and replica counts of one broker.
@@ -64,15 +68,16 @@ impl ClusterAdmin {
         // The requests run concurrently, so that unresponsive nodes cost only one timeout in total. Those
         // that need no controller use other connections.
         let local = Self { admin: self.admin.client().with_own_connections().admin(), is_json: self.is_json };
-        let (quorum, moves, brokers, min_isrs) = tokio::join!(
+        let (quorum, moves, brokers, min_isrs, features) = tokio::join!(
             self.admin.describe_quorum(),
             self.admin.list_reassignments(),
             status::of_brokers(&self.admin, cluster.brokers),
             local.min_isrs(&topics),
+            local.admin.describe_features(),
         );
         let adding = moves.into_iter().flatten().map(|it| (it.partition, it.adding)).collect();
-        let min_isrs = min_isrs.unwrap_or_default();
-        Ok(Snapshot { cluster_id: cluster.cluster_id, brokers, topics, quorum, adding, min_isrs })
+        let (min_isrs, features) = (min_isrs.unwrap_or_default(), features.ok());
+        Ok(Snapshot { cluster_id: cluster.cluster_id, brokers, topics, quorum, adding, min_isrs, features })
     }
 }
 

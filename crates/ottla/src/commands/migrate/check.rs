@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! files and znodes ─► ottla_server::preflight ─┐
-//!                                              ├─► assessment (health, settings, plan) ─► report
+//!                                              ├─► assessment (health, identity, settings, plan) ─► report
 //! Kafka's APIs ─────► survey, inventory ───────┘
 //! ```
 
 mod assessment;
 mod health;
+mod identity;
 mod inventory;
 mod plan;
 mod report;
@@ -29,12 +30,13 @@ use self::assessment::{Facts, LiveCluster};
 use self::inventory::Inventory;
 use self::plan::NodeOptions;
 use self::report::Verdict;
+use super::connection::{check_membership, connect};
 use super::survey::{Survey, Surveyor};
 use crate::cli::migrate::check::CheckOptions;
 use crate::cli::{ClusterOptions, ServeOptions};
-use crate::commands::connection::{close, connect, has_credentials, names_brokers};
+use crate::commands::block_on;
+use crate::commands::connection::{close, has_credentials, names_brokers};
 use crate::commands::output::{or_broken_pipe, print, print_json};
-use crate::commands::{BRIEF_WAIT, block_on};
 
 /// Maximum number of names in one problem.
 const LISTED_MAX: usize = 8;
@@ -49,7 +51,7 @@ pub fn run(options: CheckOptions) -> anyhow::Result<ExitCode> {
     let node = local.as_ref().and_then(|local| local.node.as_ref());
     let live = block_on(async {
         let connected = match node {
-            _ if names_brokers(&cluster)? || local.is_none() => Some(connect(&cluster, BRIEF_WAIT).await),
+            _ if names_brokers(&cluster)? || local.is_none() => Some(connect(&cluster).await),
             Some(node) => connect_as(node, &cluster).await,
             None => None,
         };
@@ -106,7 +108,7 @@ async fn connect_as(node: &LocalNode, options: &ClusterOptions) -> Option<anyhow
     if has_credentials(options) {
         let mut options = options.clone();
         options.settings.bootstrap_server = Some(list);
-        return Some(connect(&options, BRIEF_WAIT).await);
+        return Some(connect(&options).await);
     }
     let connect = async {
         let connection = node.broker_connection.clone();
@@ -119,7 +121,7 @@ async fn connect_as(node: &LocalNode, options: &ClusterOptions) -> Option<anyhow
         anyhow::Ok(Client::builder(list).options(client).connect().await?)
     };
     let remedy = "Start the node, or name a running broker with --bootstrap-server and its credentials.";
-    Some(connect.await.map_err(|error| anyhow!("{error:#}\n  {remedy}")))
+    Some(connect.await.map_err(|error| anyhow!("{error:#}\n  {remedy}")).and_then(check_membership))
 }
 
 async fn examine(client: &Client, node: Option<&LocalNode>) -> LiveCluster {

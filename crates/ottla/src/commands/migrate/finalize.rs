@@ -1,6 +1,6 @@
 //! `ottla migrate finalize`: gives up the way back to Kafka, and raises the feature levels.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use ottla_client::{Admin, ConfigChange, ConfigResource, QuorumReplica, UpgradeTy
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
 
+use super::connection::connect;
 use super::program::Program;
 use super::survey::{Survey, Surveyor};
 use crate::cli::FeatureOptions;
@@ -18,7 +19,6 @@ use crate::cli::migrate::finalize::FinalizeOptions;
 use crate::commands::cluster::features::{add_remedy, changes, level_name, level_of};
 use crate::commands::cluster::{self, ClusterAdmin, ids};
 use crate::commands::output::print_json;
-use crate::commands::{BRIEF_WAIT, connect};
 
 /// Maximum time for all nodes to fetch the committed metadata.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,10 +28,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs `ottla migrate finalize`.
 pub async fn run(options: FinalizeOptions) -> anyhow::Result<ExitCode> {
-    let client = connect(&options.cluster, BRIEF_WAIT).await?;
+    let client = connect(&options.cluster).await?;
     check_programs(&Surveyor::new(&client).survey().await)?;
     let cluster = ClusterAdmin { admin: client.admin(), is_json: options.output.json };
     finalize(&cluster, &options).await.map_err(cluster::add_remedy)
+}
+
+/// Returns `true` if the command, without `--release-version`, would raise one of the feature `levels`.
+pub fn raises_levels(levels: &BTreeMap<String, i16>) -> bool {
+    let level_of = |name: &str| levels.get(name).copied().unwrap_or(0);
+    MetadataVersion::from_level(level_of(METADATA_VERSION)).is_some_and(|current| {
+        current.max(MetadataVersion::DEFAULT).default_levels().any(|(name, level)| level > level_of(name))
+    })
 }
 
 /// Errors: a node runs Kafka. Its controller would accept the levels, which then rule out older releases.

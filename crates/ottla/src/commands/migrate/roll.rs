@@ -24,6 +24,7 @@ use self::limits::Limits;
 use self::plan::Plan;
 use self::safety::Baseline;
 use self::steps::Roll;
+use super::connection::connect;
 use super::status::{node_json, nodes_table};
 use super::survey::{Node, Survey, Surveyor};
 use super::way_back::{WayBack, oldest_release};
@@ -31,7 +32,6 @@ use crate::cli::migrate::roll::{RollOptions, Target};
 use crate::commands::cluster::{add_remedy, ids, raw_ids};
 use crate::commands::consume::signals::Signals;
 use crate::commands::output::{counted, print_json};
-use crate::commands::{BRIEF_WAIT, connect};
 
 /// Time between two surveys. A survey that takes longer is followed by a pause of its own duration.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -43,12 +43,7 @@ const START_WAIT: Duration = Duration::from_secs(5);
 /// Runs `ottla migrate roll`.
 pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
     ensure!(!options.step_timeout.0.is_zero(), "--step-timeout must be greater than 0");
-    ensure!(
-        options.stop.is_some() || options.mode.is_dry_run || operator::can_prompt(),
-        "there is no terminal to prompt on\n  Pass the commands that stop and start a node with --stop and \
-         --start."
-    );
-    let client = connect(&options.cluster, BRIEF_WAIT).await?;
+    let client = connect(&options.cluster).await?;
     let plan = Plan {
         target: options.to,
         selected: options.node.iter().copied().map(BrokerId).collect(),
@@ -120,6 +115,11 @@ async fn prepare(
         Target::Ottla => WayBack::default(),
     };
     plan.check_cluster(&survey, &way_back)?;
+    ensure!(
+        options.stop.is_some() || options.mode.is_dry_run || operator::can_prompt(),
+        "there is no terminal to prompt on\n  Pass the commands that stop and start a node with --stop and \
+         --start."
+    );
     if plan.target == Target::Ottla {
         super::check::check_roll(client, surveyor, &survey, |id| plan.includes(id)).await?;
     }
@@ -177,13 +177,24 @@ fn way_out(plan: &Plan, survey: &Survey) -> String {
     let mut lines: Vec<String> = nodes_table(survey).lines().map(|line| line.trim_end().to_owned()).collect();
     lines.push(String::new());
     let down = survey.ids(|node| !node.is_running());
-    if !down.is_empty() {
-        lines.push(format!("Down: {}. The next run starts a single node that is down first.", ids(&down)));
+    let has_broker = survey.nodes.values().any(|node| node.is_serving);
+    match down.len() {
+        0 => {}
+        1 if has_broker => lines.push(format!("Down: {}. The next run starts that node first.", ids(&down))),
+        1 => lines.push(format!("Down: {}.", ids(&down))),
+        _ => lines.push(format!("Down: {}. The next run starts at most one node that is down.", ids(&down))),
     }
-    lines.push(format!(
-        "To continue, run this command again, with `-b {}` if its bootstrap server is down.",
-        survey.bootstrap_servers().escape_debug()
-    ));
+    lines.push(match has_broker {
+        true => format!(
+            "To continue, run this command again, with `-b {}` if its bootstrap server is down.",
+            survey.bootstrap_servers().escape_debug()
+        ),
+        false => {
+            "To continue, start a broker by hand, with Kafka's configuration file, because this command \
+                  needs one. Then run it again."
+                .to_owned()
+        }
+    });
     let opposite = plan.target.opposite().name();
     lines.push(format!("To go back, run it with `--to {opposite}` and the commands for that direction."));
     lines.join("\n")

@@ -58,13 +58,20 @@ pub async fn run(options: RollbackOptions) -> anyhow::Result<ExitCode> {
 
 /// Reads the configurations as `ottla serve` does, and the directories that they name.
 fn read_nodes(options: &RollbackOptions) -> anyhow::Result<(EnsembleConfig, Vec<LocalNode>)> {
-    let mut files: Vec<Option<PathBuf>> = options.configs.iter().cloned().map(Some).collect();
+    let mut files: Vec<Option<PathBuf>> =
+        options.configs.iter().chain(&options.config_files).cloned().map(Some).collect();
     if files.is_empty() {
         files.push(None);
     }
     let (mut ensemble, mut nodes) = (None, Vec::<LocalNode>::new());
     let mut metadata_dirs = Vec::new();
     for config in files {
+        let mistake = match &config {
+            Some(path) => {
+                format!("{} is not the configuration of a broker in ZooKeeper mode", path.display())
+            }
+            None => "--config is missing".to_owned(),
+        };
         let configuration = Configuration::load(&Options {
             config,
             zookeeper: options.zookeeper.clone(),
@@ -74,11 +81,12 @@ fn read_nodes(options: &RollbackOptions) -> anyhow::Result<(EnsembleConfig, Vec<
             environment: Environment::of_process(),
             ..Options::default()
         })?;
-        let zookeeper = configuration.zookeeper().context(
-            "the configuration is not that of a broker in ZooKeeper mode\n  Pass the --config with which \
-             Kafka will run: it sets zookeeper.connect, and not process.roles. A KRaft cluster returns with \
-             `ottla migrate roll --to kafka`.",
-        )?;
+        let zookeeper = configuration.zookeeper().with_context(|| {
+            format!(
+                "{mistake}\n  Pass the --config with which Kafka will run: it sets zookeeper.connect, and \
+                 not process.roles. A KRaft cluster returns with `ottla migrate roll --to kafka`."
+            )
+        })?;
         ensemble.get_or_insert_with(|| zookeeper.clone());
         let resolved = configuration.resolve()?;
         let metadata_dir = PathBuf::from(&resolved.node.metadata_log_dir);
@@ -103,7 +111,9 @@ fn read_nodes(options: &RollbackOptions) -> anyhow::Result<(EnsembleConfig, Vec<
 
 fn print_step(step: Step) {
     match step {
-        Step::Writing(done, total) => eprintln!("writing to ZooKeeper: {done} of {total} changes are done"),
+        // The total includes the records of the rollback's own progress, which the report does not count.
+        Step::Writing(0, _) => eprintln!("writing to ZooKeeper"),
+        Step::Writing(done, total) => eprintln!("writing to ZooKeeper: {}% done", done * 100 / total),
         Step::Restoring(id) => eprintln!("restoring the directories of node {id}"),
     }
 }

@@ -2,10 +2,13 @@
 
 use std::process::ExitCode;
 
+use anyhow::bail;
 use comfy_table::Table;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
+use super::connection::connect;
+use super::finalize::raises_levels;
 use super::program::Program;
 use super::survey::{Node, Survey, Surveyor};
 use super::way_back::{WayBack, oldest_release};
@@ -13,13 +16,13 @@ use crate::cli::migrate::status::StatusOptions;
 use crate::commands::cluster::features::level_name;
 use crate::commands::cluster::{ids, raw_ids};
 use crate::commands::output::{print, print_json, print_table, table};
-use crate::commands::{BRIEF_WAIT, connect};
 
 /// Runs `ottla migrate status`.
 pub async fn run(options: StatusOptions) -> anyhow::Result<ExitCode> {
-    let client = connect(&options.cluster, BRIEF_WAIT).await?;
+    let client = connect(&options.cluster).await?;
     let mut surveyor = Surveyor::new(&client);
     let mut survey = surveyor.survey().await;
+    check_response(&survey)?;
     let way_back = WayBack::fetch(&surveyor, &survey).await?;
     survey.features.retain(|_, level| *level > 0);
     if options.output.json {
@@ -29,6 +32,18 @@ pub async fn run(options: StatusOptions) -> anyhow::Result<ExitCode> {
         print(&format!("\n{}\n", summary(&survey, &way_back).join("\n")))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Errors: no broker has responded at its advertised address, so even the mode of the cluster is unknown.
+fn check_response(survey: &Survey) -> anyhow::Result<()> {
+    if survey.nodes.values().any(|node| node.is_serving) {
+        return Ok(());
+    }
+    let cause = survey.nodes.values().find_map(|node| node.error.as_deref());
+    bail!(
+        "no broker responds at its advertised address{}\n  Run this command where the brokers are reachable.",
+        cause.map(|cause| format!(": {cause}")).unwrap_or_default()
+    )
 }
 
 /// Returns the table with one row for each node.
@@ -126,6 +141,10 @@ fn next_step(survey: &Survey, way_back: &WayBack) -> String {
         () if !not_started.is_empty() => {
             format!("start Ottla on the imported brokers that have not started yet: {}", ids(&not_started))
         }
+        () if !down.is_empty() && way_back.is_zookeeper_rollback_enabled => format!(
+            "start the nodes that are down ({}); if a rollback has begun, complete it on every node instead",
+            ids(&down)
+        ),
         () if !down.is_empty() => format!(
             "start the nodes that are down ({}); if a roll was interrupted, run it again instead",
             ids(&down)
@@ -143,15 +162,16 @@ fn next_step(survey: &Survey, way_back: &WayBack) -> String {
         () if !unknown.is_empty() => {
             format!("run this command where the nodes {} are reachable, to see their program", ids(&unknown))
         }
-        () => "none: every node runs Ottla. Raising the feature levels (`ottla cluster upgrade`) limits the \
-               way back"
-            .to_owned(),
+        () if raises_levels(&survey.features) => {
+            "run `ottla migrate finalize` to raise the feature levels, which limits the way back".to_owned()
+        }
+        () => "none: every node runs Ottla, and the migration is final".to_owned(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::survey::example::{cluster, stop};
+    use super::super::survey::example::{cluster, finalized, stop};
     use super::*;
 
     #[test]
@@ -160,12 +180,23 @@ mod tests {
             (WayBack::default(), WayBack { is_zookeeper_rollback_enabled: true, warnings: Vec::new() });
         assert!(next_step(&cluster("kkk"), &kraft).contains("migrate check"));
         assert!(next_step(&cluster("okk"), &kraft).starts_with("continue"));
-        assert!(next_step(&cluster("ooo"), &kraft).starts_with("none"));
+        assert!(next_step(&cluster("ooo"), &kraft).contains("migrate finalize"));
+        assert!(next_step(&finalized(), &kraft).starts_with("none"));
         assert!(next_step(&cluster("ooo"), &zookeeper).contains("finalize"));
         let mut survey = cluster("ooo");
         stop(&mut survey, 3);
-        assert!(next_step(&survey, &zookeeper).contains("down (3)"));
+        assert!(next_step(&survey, &zookeeper).contains("down (3); if a rollback has begun"));
+        assert!(next_step(&survey, &kraft).contains("down (3); if a roll was interrupted"));
         survey.nodes.get_mut(&BrokerId(3)).unwrap().is_registered = false;
         assert!(next_step(&survey, &zookeeper).ends_with("not started yet: 3"));
+    }
+
+    #[test]
+    fn cluster_without_a_responding_broker_is_an_error() {
+        let mut survey = cluster("ok");
+        stop(&mut survey, 1);
+        assert!(check_response(&survey).is_ok());
+        stop(&mut survey, 2);
+        assert!(check_response(&survey).is_err());
     }
 }

@@ -50,6 +50,10 @@ pub struct ZooKeeperState {
     pub progress: Progress,
     /// The inter-broker listeners of the Kafka brokers in `/brokers/ids`.
     pub kafka_brokers: Vec<Address>,
+    /// The addresses that this node's Kafka has registered there, for the listeners that Ottla advertises.
+    pub registered: Vec<Address>,
+    /// The cluster id in ZooKeeper.
+    pub cluster_id: Option<String>,
     /// The objects that would be imported, if the cluster is unclaimed.
     pub summary: Option<Summary>,
 }
@@ -90,6 +94,8 @@ pub(super) fn inspect(
         controller: controller.as_ref().map(|it| Address::new(it.host.clone(), it.port)),
         progress: Progress::Unknown,
         kafka_brokers: Vec::new(),
+        registered: Vec::new(),
+        cluster_id: None,
         summary: None,
     };
     if is_complete(config) {
@@ -101,11 +107,13 @@ pub(super) fn inspect(
         problems.extend(check_controller_port(configuration, config));
     }
     let Some(mut tree) = tree else { return Some(state) };
+    state.registered = registered_addresses(&tree, config);
     state.kafka_brokers = remove_running_kafka(&mut tree, &config.node.inter_broker_listener, problems);
     let file = configuration.static_config();
     let id = configuration.is_node_id_known().then_some(config.node.id);
     let encoder = PasswordEncoder::from_config(&file);
     let import = import::import(&tree, import::LocalNode { id, config: &file, encoder: &encoder });
+    state.cluster_id = Some(import.cluster_id.clone()).filter(|id| !id.is_empty());
     state.progress = match Claim::read(&tree).ok().flatten() {
         None => Progress::Unclaimed,
         Some(claim) if claim.state == ClaimState::Running => Progress::Claimed,
@@ -157,6 +165,16 @@ fn read_tree(config: &EnsembleConfig) -> anyhow::Result<Tree> {
         }
         result => Ok(result?),
     }
+}
+
+/// Returns the addresses in the local broker's znode. [`remove_running_kafka`] reports a malformed one.
+fn registered_addresses(tree: &Tree, config: &BrokerConfig) -> Vec<Address> {
+    let path = format!("{}/{}", paths::BROKER_IDS, config.node.id);
+    let broker = znodes::read::<BrokerZnode>(tree, &path).ok().flatten().unwrap_or_default();
+    let is_advertised =
+        |name: &str| config.node.advertised_listeners.iter().any(|it| it.name.eq_ignore_ascii_case(name));
+    let endpoints = broker.endpoints.iter().filter_map(|endpoint| endpoint.split_once("://"));
+    endpoints.filter(|(name, _)| is_advertised(name)).filter_map(|(_, it)| it.parse().ok()).collect()
 }
 
 /// Removes the znodes that disappear when Kafka stops. Returns the address of `listener` on each of its

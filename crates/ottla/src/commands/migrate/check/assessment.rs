@@ -13,7 +13,8 @@ use super::inventory::Inventory;
 use super::plan::{self, NodeOptions, Situation, Stage};
 use super::report::{NodeRow, Report, Verdict};
 use super::settings::{self, Known};
-use super::{abbreviated, health};
+use super::{abbreviated, health, identity};
+use crate::commands::migrate::finalize::raises_levels;
 use crate::commands::migrate::program::Program;
 use crate::commands::migrate::survey::{Node, Survey};
 use crate::commands::output::counted;
@@ -68,6 +69,8 @@ pub fn assess(facts: &Facts) -> Report {
         || live?.inventory.nodes.values().find_map(|it| it.value("zookeeper.connect")).map(str::to_owned);
     let is_dynamic =
         |live: &LiveCluster| live.survey.features.get("kraft.version").is_some_and(|level| *level > 0);
+    // The plan must not start Ottla with a file that is not of this cluster.
+    let is_member = node.is_some_and(|node| live.is_none_or(|live| identity::mismatch(node, live).is_none()));
     let quorum = live.filter(|it| !it.survey.is_zookeeper_mode);
     Report {
         verdict: match (blockers.is_empty(), is_partial) {
@@ -95,11 +98,12 @@ pub fn assess(facts: &Facts) -> Report {
         not_checked,
         plan: plan::steps(&Situation {
             stage,
-            node_options: facts.local.is_some().then(|| facts.node_options.clone()),
+            node_options: is_member.then(|| facts.node_options.clone()),
             connection_options: facts.connection_options.clone(),
             has_blockers: !blockers.is_empty(),
             has_other_nodes: !others.is_empty() || live.is_none() && facts.summary().is_none(),
             has_downtime,
+            has_old_levels: live.is_some_and(|it| raises_levels(&it.survey.features)),
         }),
         blockers,
         warnings,
@@ -160,7 +164,12 @@ impl Facts {
                 problems.extend(
                     health::reassignments(inventory).filter(|_| !known.has_znodes && !stage.is_complete()),
                 );
-                problems.extend(self.node().and_then(|node| mismatch(node, live)));
+                if let Some(node) = self.node() {
+                    match identity::mismatch(node, live) {
+                        Some(blocker) => problems.push(blocker),
+                        None => problems.extend(identity::changed_addresses(node, survey)),
+                    }
+                }
             }
             Some(Err(error)) => {
                 problems.push(Problem::blocker("cluster", format!("cannot be checked: {error}")))
@@ -211,24 +220,6 @@ impl Facts {
     }
 }
 
-/// Returns a blocker if Ottla would not start as the node that the running cluster has.
-fn mismatch(node: &LocalNode, live: &LiveCluster) -> Option<Problem> {
-    let is_member = live.survey.nodes.contains_key(&node.id);
-    let reason = match (&node.cluster_id, &live.cluster_id) {
-        (Some(stored), Some(running)) if stored != running => {
-            format!("meta.properties has the cluster id {stored}, but the running cluster has {running}")
-        }
-        // The takeover's own checks cover the directories.
-        _ if node.zookeeper.is_some() => return None,
-        (None, _) if is_member => {
-            "the directories are empty, but the cluster has this node: check log.dirs".to_owned()
-        }
-        (Some(_), _) if !is_member => "the cluster does not list this node: start it".to_owned(),
-        _ => return None,
-    };
-    Some(Problem::blocker(format!("node {}", node.id), reason))
-}
-
 /// Returns the warnings about a stopped cluster whose brokers stopped one after the other.
 fn shrunk_isrs(summary: &Summary) -> impl Iterator<Item = Problem> {
     summary.brokers.iter().filter(|(_, broker)| broker.only_in_sync_count > 0).map(|(id, broker)| {
@@ -259,10 +250,11 @@ fn nodes(ids: &[impl std::fmt::Display]) -> String {
 #[cfg(test)]
 mod tests {
     use ottla_broker::config::StaticConfig;
+    use ottla_client::Address;
 
     use super::super::inventory::NodeConfigs;
     use super::*;
-    use crate::commands::migrate::survey::example::cluster;
+    use crate::commands::migrate::survey::example::{cluster, finalized};
 
     /// Returns the facts on node 1 of a healthy cluster. `stored_id` is `None` for a check without a file.
     fn facts(programs: &str, stored_id: Option<&str>) -> Facts {
@@ -273,6 +265,7 @@ mod tests {
             id: BrokerId(1),
             cluster_id: Some(id.to_owned()),
             static_config: StaticConfig::default(),
+            advertised: vec![Address::new("node-1", 9092)],
             inter_broker: None,
             broker_connection: None,
             controller_connection: None,
@@ -308,9 +301,60 @@ mod tests {
         assert_eq!(assess(&facts).verdict, Verdict::Unsafe);
     }
 
+    fn local(facts: &mut Facts) -> &mut LocalNode {
+        facts.local.as_mut().unwrap().node.as_mut().unwrap()
+    }
+
+    fn zookeeper(cluster_id: &str, registered: &[Address]) -> Option<ZooKeeperState> {
+        Some(ZooKeeperState {
+            connect: "zk:2181".into(),
+            controller: None,
+            progress: Progress::Unclaimed,
+            kafka_brokers: vec![Address::new("node-1", 9092)],
+            registered: registered.to_vec(),
+            cluster_id: Some(cluster_id.into()),
+            summary: None,
+        })
+    }
+
     #[test]
-    fn cluster_of_ottla_has_no_plan() {
-        let report = assess(&facts("ooo", None));
+    fn file_of_another_node_or_cluster_is_a_blocker_and_is_not_in_the_plan() {
+        for (id, ensemble, is_member) in
+            [(1, Some("ours"), true), (1, Some("theirs"), false), (7, Some("ours"), false), (7, None, false)]
+        {
+            let mut facts = facts("kkk", Some("ours"));
+            facts.node_options.serve = " --config given".into();
+            let node = local(&mut facts);
+            (node.id, node.cluster_id) = (BrokerId(id), None);
+            node.zookeeper = ensemble.and_then(|id| zookeeper(id, &[]));
+            let report = assess(&facts);
+            let is_planned = report.to_string().contains("--config given");
+            assert_eq!((report.blockers.is_empty(), is_planned), (is_member, is_member), "{report}");
+        }
+    }
+
+    #[test]
+    fn registered_address_that_ottla_would_not_advertise_is_a_warning() {
+        let warnings = |programs, host: &str, registered: &[Address]| {
+            let mut facts = facts(programs, Some("ours"));
+            let node = local(&mut facts);
+            (node.advertised, node.zookeeper) =
+                (vec![Address::new(host, 9092)], zookeeper("ours", registered));
+            assess(&facts).warnings.into_iter().map(|it| it.reason).collect::<Vec<_>>()
+        };
+        assert!(warnings("kkk", "NODE-1", &[]).is_empty() && warnings("okk", "other", &[]).is_empty());
+        let found = warnings("kkk", "other", &[Address::new("node-1", 9092)]);
+        let expected = "Kafka has registered node-1:9092, but Ottla would advertise other:9092";
+        assert!(found.len() == 1 && found[0].starts_with(expected), "{found:?}");
+        assert!(warnings("kkk", "node-1", &[Address::new("outside", 9094)])[0].contains("outside:9094"));
+    }
+
+    #[test]
+    fn cluster_of_ottla_has_no_plan_once_it_is_finalized() {
+        let mut facts = facts("ooo", None);
+        assert_eq!(assess(&facts).plan[0].command.as_deref(), Some("ottla migrate finalize"));
+        facts.live.as_mut().unwrap().as_mut().unwrap().survey = finalized();
+        let report = assess(&facts);
         assert_eq!((report.verdict, report.plan, report.not_checked), (Verdict::Safe, vec![], vec![]));
     }
 }

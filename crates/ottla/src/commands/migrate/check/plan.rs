@@ -73,6 +73,8 @@ pub struct Situation {
     pub has_other_nodes: bool,
     /// Whether a roll makes something unavailable.
     pub has_downtime: bool,
+    /// Whether `ottla migrate finalize` would raise a feature level of the running cluster.
+    pub has_old_levels: bool,
 }
 
 /// One step of the plan.
@@ -110,7 +112,13 @@ pub fn steps(situation: &Situation) -> Vec<Step> {
     }
     let (serve, status) = (format!("ottla serve{node}"), format!("ottla migrate status{cluster}"));
     let rollback = format!("ottla migrate rollback{}", own.map_or(example, |it| &it.rollback));
+    let finalize = format!("ottla migrate finalize{cluster}");
+    let raise = "Raise the feature levels. Older releases of Kafka can then no longer return.";
     match stage {
+        Stage::Done if situation.has_old_levels => {
+            add(raise, &finalize);
+            return steps;
+        }
         Stage::Unknown | Stage::Done => return steps,
         Stage::ZooKeeperRunning | Stage::ZooKeeperStopped => {
             add("Start Ottla on all brokers, in any order.", &serve)
@@ -133,12 +141,13 @@ pub fn steps(situation: &Situation) -> Vec<Step> {
                 "Only to go back: roll in the other direction, before any feature level is raised.",
                 &roll("kafka"),
             );
+            add(raise, &finalize);
             return steps;
         }
     }
     add("Confirm that every node runs Ottla, and test the applications.", &status);
     add("Only to go back: stop all nodes, run this on each, and start Kafka.", &rollback);
-    add("Give up the way back. ZooKeeper can then be retired.", &format!("ottla migrate finalize{cluster}"));
+    add("Give up the way back. ZooKeeper can then be retired.", &finalize);
     steps
 }
 
@@ -154,6 +163,7 @@ mod tests {
             has_blockers: false,
             has_other_nodes: has_others,
             has_downtime: !has_others,
+            has_old_levels: false,
         });
         let commands: Vec<_> = steps.into_iter().filter_map(|step| step.command).collect();
         commands.join("; ").replace("ottla migrate ", "")
@@ -169,6 +179,7 @@ mod tests {
         assert_eq!(commands(Stage::TakingOver, true), start);
         assert_eq!(commands(Stage::TakenOver, true), end);
         assert_eq!(commands(Stage::RollingBack, true), "rollback -c f");
+        assert!(commands(Stage::Kraft, true).ends_with("roll --to kafka -b h:1; finalize -b h:1"));
         assert_eq!(commands(Stage::Done, true), "");
     }
 

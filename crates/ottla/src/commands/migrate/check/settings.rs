@@ -13,6 +13,14 @@ use super::inventory::{Inventory, NodeConfigs};
 use crate::commands::migrate::program::{Program, Release};
 use crate::commands::migrate::survey::Survey;
 
+/// The prefixes of the keys that have no effect while a feature is at level 0.
+const FEATURE_PREFIXES: [(&str, &str); 4] = [
+    ("group.consumer.", "group.version"),
+    ("group.share.", "share.version"),
+    ("group.streams.", "streams.version"),
+    ("share.", "share.version"),
+];
+
 /// The parts of the cluster that were checked at their source, which shows more than DescribeConfigs.
 #[derive(Clone, Copy, Default)]
 pub struct Known<'a> {
@@ -32,7 +40,7 @@ pub fn problems(survey: &Survey, inventory: &Inventory, known: Known<'_>) -> Vec
         if program.is_some_and(Program::is_ottla) {
             continue;
         }
-        let mut found = node_problems(id, configs, survey.is_zookeeper_mode, known);
+        let mut found = node_problems(id, configs, survey, known);
         if let Some(Program::Kafka(release)) = program {
             found.extend(release_problems(*release, configs, survey.is_zookeeper_mode));
         }
@@ -89,12 +97,8 @@ fn release_problems(
     problems
 }
 
-fn node_problems(
-    id: BrokerId,
-    configs: &NodeConfigs,
-    is_zookeeper_mode: bool,
-    known: Known<'_>,
-) -> Vec<Problem> {
+fn node_problems(id: BrokerId, configs: &NodeConfigs, survey: &Survey, known: Known<'_>) -> Vec<Problem> {
+    let is_zookeeper_mode = survey.is_zookeeper_mode;
     let local = known.file.filter(|(local, _)| *local == id).map(|(_, file)| file);
     let values =
         |file: &StaticConfig| file.iter().map(|(key, value)| (key.into(), Some(value.into()))).collect();
@@ -110,12 +114,19 @@ fn node_problems(
     }
     // A configuration with ZooKeeper keeps the defaults of Kafka 3.9.
     if !is_zookeeper_mode {
-        let unset = configs.defaults.iter().filter(|(key, _)| !file.contains_key(*key));
+        let unset =
+            configs.defaults.iter().filter(|(key, _)| !file.contains_key(*key) && is_in_use(key, survey));
         problems.extend(unset.filter_map(|(key, value)| changed_default(key, value)));
     }
     problems.sort();
     problems.dedup();
     problems
+}
+
+/// Returns `false` if `key` belongs to a feature that is disabled.
+fn is_in_use(key: &str, survey: &Survey) -> bool {
+    let feature = FEATURE_PREFIXES.iter().find(|(prefix, _)| key.starts_with(prefix));
+    feature.is_none_or(|(_, name)| survey.features.get(*name).is_some_and(|level| *level > 0))
 }
 
 /// Returns a warning if Ottla has another default than the node's `value` for a number or a switch.
@@ -184,6 +195,16 @@ mod tests {
             subjects(&cluster("kk"), &inventory(&[node.clone(), node]), known),
             ["! authorizer.class.name (node 2)", "? log.message.timestamp.after.max.ms (node 2)"]
         );
+    }
+
+    #[test]
+    fn changed_default_of_a_disabled_feature_is_not_reported() {
+        let key = "group.share.partition.max.record.locks";
+        let node = NodeConfigs { defaults: [(key.into(), "200".into())].into(), ..NodeConfigs::default() };
+        let (mut survey, inventory) = (cluster("k"), inventory(&[node]));
+        assert!(subjects(&survey, &inventory, Known::default()).is_empty());
+        survey.features.insert("share.version".into(), 1);
+        assert!(subjects(&survey, &inventory, Known::default()).contains(&format!("? {key} (node 1)")));
     }
 
     #[test]

@@ -47,6 +47,17 @@ fn order_is_unhealthy_nodes_then_brokers_then_controllers_then_the_active_one() 
 }
 
 #[test]
+fn only_broker_must_be_started_by_hand_after_a_failure() {
+    for (programs, expected, wrong) in [("kkk", "starts that node", "by hand"), ("k", "by hand", "next run")]
+    {
+        let mut survey = cluster(programs);
+        stop(&mut survey, 1);
+        let text = way_out(&plan(Target::Ottla, &[]), &survey);
+        assert!(text.contains(expected) && !text.contains(wrong), "{text}");
+    }
+}
+
+#[test]
 fn node_is_safe_to_stop_only_if_all_others_are_in_sync() {
     let (mut survey, plan) = (cluster("okk"), plan(Target::Ottla, &[]));
     assert_eq!(obstacle(&plan, &survey, 2, 2), "");

@@ -1,5 +1,6 @@
 //! Surveys for the tests of the decisions that are made on them.
 
+use ottla_broker::node::format::MetadataVersion;
 use ottla_client::{Address, TopicPartition};
 use ottla_protocol::types::BrokerId;
 
@@ -33,6 +34,12 @@ pub fn cluster(programs: &str) -> Survey {
     let all: Vec<i32> = survey.nodes.keys().map(|id| id.0).collect();
     set_partition(&mut survey, "t", &all, &all);
     survey
+}
+
+/// Returns a cluster of Ottla with the feature levels of a new one.
+pub fn finalized() -> Survey {
+    let levels = MetadataVersion::DEFAULT.default_levels().map(|(name, level)| (name.to_owned(), level));
+    Survey { features: levels.collect(), ..cluster("ooo") }
 }
 
 /// Sets partition 0 of `topic`. The first replica in `isr` leads it.
