@@ -208,9 +208,9 @@ async fn wildcard_listener_recognizes_itself_as_seed_and_advertises_host_name() 
         join(&mut node, &seed);
         node.start().await;
         let advertised = describe(host, &node).await.brokers.remove(0).host;
-        // `/etc/hosts` may give the machine a canonical name.
+        // DNS or `/etc/hosts` may give the machine a canonical name.
         let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
-        let is_name = advertised == host_name || hosts.contains(&advertised);
+        let is_name = advertised.starts_with(&host_name) || hosts.contains(&advertised);
         assert!(is_name && advertised.parse::<std::net::IpAddr>().is_err(), "{wildcard}: {advertised}");
     }
 }
