@@ -44,6 +44,11 @@ impl ListenerConfigs {
         Ok(Self(entries.collect()))
     }
 
+    /// Removes all but the SASL configs.
+    pub fn remove_stores(&mut self) {
+        self.0.retain(|key, _| key.starts_with("sasl.") || key.contains(".sasl."));
+    }
+
     /// Returns the decrypted values that override the `file` of broker `id`.
     ///
     /// A key that has been added to the file or changed there since [`Self::read`] is left out, because

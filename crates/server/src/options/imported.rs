@@ -16,6 +16,7 @@ use ottla_storage::io::posix::PosixDisk;
 
 use super::settings::Source;
 use super::{Configuration, controller_listener, directory_paths};
+use crate::security::NodeTls;
 
 impl Configuration {
     /// Reads this broker's listener configs from ZooKeeper, and applies them. Returns them for the state
@@ -38,7 +39,11 @@ impl Configuration {
 
     /// Like [`Self::import_listener_configs`], for znodes that have been read.
     pub(super) fn adopt_znodes(&mut self, tree: &Tree, id: BrokerId) -> Result<ListenerConfigs, Problem> {
-        let configs = ListenerConfigs::read(tree, id, &self.static_config())?;
+        let mut configs = ListenerConfigs::read(tree, id, &self.static_config())?;
+        if NodeTls::is_loadable(&self.layers()) {
+            // The stores then stay purely dynamic, so that deleting one restores the file's, as in Kafka.
+            configs.remove_stores();
+        }
         let was_valid = check_startup(&self.layers()).is_ok();
         self.apply(&configs, id)?;
         match check_startup(&self.layers()) {

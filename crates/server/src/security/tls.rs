@@ -67,6 +67,12 @@ impl NodeTls {
         Ok(tls)
     }
 
+    /// Returns `true` if [`Self::load`] would report no error.
+    pub(crate) fn is_loadable(layers: &ConfigLayers) -> bool {
+        let is_loadable = |configs| ListenerTls::load(Source::new(configs), None).is_ok();
+        ListenerConfigs::of_node(layers).is_ok_and(|listeners| listeners.into_values().all(is_loadable))
+    }
+
     /// Returns the settings for a connection that `listener` has accepted.
     pub(crate) fn server(&self, listener: &str) -> Option<ServerTls> {
         self.get(listener)?.server.clone()
