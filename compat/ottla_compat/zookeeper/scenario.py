@@ -14,7 +14,7 @@ UNSUPPORTED_VERSION = 35
 # controller is elected before the brokers of an ISR have registered.
 HARMLESS_KAFKA_ERROR = re.compile(
     r"\[ReplicaFetcher .*Error for partition|failed to change state .* from OfflinePartition"
-    r"|the new leader -1 is unavailable"
+    r"|the new leader -?\d+ is unavailable"
 )
 
 
