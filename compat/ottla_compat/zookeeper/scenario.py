@@ -11,10 +11,11 @@ from ottla_compat.zookeeper.client import TIMEOUT_S, Client
 
 UNSUPPORTED_VERSION = 35
 # Kafka logs these at any start of a cluster: a follower fetches before its leader has the assignment, or the
-# controller is elected before the brokers of an ISR have registered.
+# controller is elected before the brokers of an ISR have registered, or a producer's earlier batch was
+# rejected just before the broker became the leader.
 HARMLESS_KAFKA_ERROR = re.compile(
     r"\[ReplicaFetcher .*Error for partition|failed to change state .* from OfflinePartition"
-    r"|the new leader -?\d+ is unavailable"
+    r"|the new leader -?\d+ is unavailable|append operation on partition live.*OutOfOrderSequenceException"
 )
 
 
@@ -151,11 +152,15 @@ class Scenario:
         self._check_zookeeper_epochs("after the rollback")
         lengths = {node: len(node.kafka_log()) for node in self.cluster.nodes.values()}
         self.cluster.start_as("kafka")
+        if not self.client.supports("AlterClientQuotas"):
+            # Kafka 2.4 lacks this quota, so the rollback has left it out.
+            self.contents.access.quotas.pop((("ip", "10.0.0.1"),), None)
         self.verify("Kafka after the rollback")
         errors = [
             f"node {node.node_id}: {line}"
             for node, length in lengths.items()
-            for line in node.kafka_log()[length:].splitlines()
+            # The line after a message has its exception.
+            for line in node.kafka_log()[length:].replace("\norg.", " org.").splitlines()
             if re.match(r"\[.{23}\] (ERROR|FATAL)", line) and not HARMLESS_KAFKA_ERROR.search(line)
         ]
         self.checks.expect_no_problem("Kafka logs no error", errors[:5])

@@ -483,6 +483,17 @@ fn quotas_and_tokens_are_written_as_an_old_release_parses_them() {
 }
 
 #[test]
+fn changed_quota_is_kept_if_kafka_had_written_its_key() {
+    let mut draft = Draft::new(kafka_tree());
+    let path = "/config/ips/10.0.0.1";
+    draft.znode(path).data = r#"{"version":1,"config":{"connection_creation_rate":"1"}}"#.into();
+    let (mut tree, entity) = (draft.tree, [("ip", Some("10.0.0.1"))]);
+    let image = changed(&imported(&tree), [quota(&entity, "connection_creation_rate", Some(3.0))]);
+    assert_eq!(export_into(&mut tree, &image, "2.7", ""), [""; 0]);
+    assert!(content(&tree, path).contains(r#""connection_creation_rate":"3""#));
+}
+
+#[test]
 fn generated_broker_ids_skip_those_of_added_nodes() {
     let mut tree = kafka_tree();
     let image = changed(&imported(&tree), [register(1003), register(2_000_000)]);

@@ -1,6 +1,6 @@
 //! The export of client quotas, SCRAM credentials and delegation tokens.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::image::{ClientQuotaEntity, MetadataImage};
 
@@ -38,6 +38,9 @@ pub(super) fn export_quotas_and_credentials(draft: &mut Draft, image: &MetadataI
         exported.for_each(|key| drop(config.remove(*key)));
         configs.insert(path.clone(), config);
     }
+    // The release may be newer than it appears to be, and knows the keys that it has written.
+    let keys_in_use: BTreeSet<_> =
+        existing.iter().flat_map(|(_, path)| stored(draft, path).into_keys()).collect();
     let existing: BTreeMap<_, _> = existing.into_iter().collect();
     let path_of = |draft: &mut Draft, entity: &ClientQuotaEntity| {
         let path = existing.get(entity).cloned().or_else(|| new_path(entity));
@@ -54,7 +57,7 @@ pub(super) fn export_quotas_and_credentials(draft: &mut Draft, image: &MetadataI
             let unchanged = before.get(&**key).filter(|text| text.trim().parse() == Ok(*value));
             let since = QUOTAS.iter().find(|(name, _)| *name == &**key).map(|(_, since)| *since);
             if let Some(reason) =
-                since.and_then(|it| target.version.lacks(it)).filter(|_| unchanged.is_none())
+                since.and_then(|it| target.version.lacks(it)).filter(|_| !keys_in_use.contains(&**key))
             {
                 draft.warn(&path, format!("{key} is left out: {reason}"));
                 continue;
