@@ -12,10 +12,11 @@ from ottla_compat.zookeeper.client import TIMEOUT_S, Client
 UNSUPPORTED_VERSION = 35
 # Kafka logs these at any start of a cluster: a follower fetches before its leader has the assignment, or the
 # controller is elected before the brokers of an ISR have registered, or a producer's earlier batch was
-# rejected just before the broker became the leader.
+# rejected just before the broker became the leader, or a preferred leader is not in sync yet.
 HARMLESS_KAFKA_ERROR = re.compile(
     r"\[ReplicaFetcher .*Error for partition|failed to change state .* from OfflinePartition"
     r"|the new leader -?\d+ is unavailable|append operation on partition live.*OutOfOrderSequenceException"
+    r"|under strategy PreferredReplicaPartitionLeaderElectionStrategy"
 )
 
 
@@ -160,7 +161,7 @@ class Scenario:
             f"node {node.node_id}: {line}"
             for node, length in lengths.items()
             # The line after a message has its exception.
-            for line in node.kafka_log()[length:].replace("\norg.", " org.").splitlines()
+            for line in re.sub(r"\n(?=org\.|kafka\.)", " ", node.kafka_log()[length:]).splitlines()
             if re.match(r"\[.{23}\] (ERROR|FATAL)", line) and not HARMLESS_KAFKA_ERROR.search(line)
         ]
         self.checks.expect_no_problem("Kafka logs no error", errors[:5])
