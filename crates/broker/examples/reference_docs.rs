@@ -60,6 +60,21 @@ compared. `cargo xtask compat` runs all suites, and `cargo xtask compat SUITE` r
 | clusters and quorums with both Ottla and Kafka nodes | `mixed`, `quorum` |
 | ACLs | `acls` |
 
+## Taking over from ZooKeeper
+
+The suite `zookeeper` [takes over](docs/guide/migration-zookeeper.md) these clusters of three brokers, writes
+to them, and rolls them back. They hold transactions, compacted topics, group offsets, configs, users and
+ACLs, which are verified on every broker after each step.
+
+| Apache Kafka | `inter.broker.protocol.version` | also |
+|---|---|---|
+| 2.4.1 | 2.4 | |
+| 2.8.2 | 2.8 | runs in CI |
+| 2.8.2 | 2.8 | SCRAM over TLS between the brokers; SASL to ZooKeeper |
+| 2.8.2 | 2.4 | no topic ids; in a second run, without a rollback, a node is killed after each step |
+| 3.9.1 | 3.9 | the node that imports has lagging replicas |
+| 3.9.1 | 3.9 | secured in the same way; both programs are killed instead of stopped |
+
 ## Rolling a KRaft cluster
 
 The suite `roll` moves these clusters to Ottla and back with
