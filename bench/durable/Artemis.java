@@ -19,9 +19,7 @@ public final class Artemis {
       serve(new File(arguments[1]), arguments[2]);
     } else {
       String address = "tcp://" + arguments[1] + "?blockOnDurableSend=true&confirmationWindowSize=-1";
-      int producers = Integer.parseInt(arguments[2]);
-      int rounds = Integer.parseInt(arguments[4]);
-      Senders.run(producers, Double.parseDouble(arguments[3]), rounds, Integer.parseInt(arguments[5]), at -> sender(address));
+      Senders.run(() -> sender(address));
     }
   }
 

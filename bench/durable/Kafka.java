@@ -12,10 +12,8 @@ public final class Kafka {
     properties.put("linger.ms", "0");
     properties.put("key.serializer", ByteArraySerializer.class.getName());
     properties.put("value.serializer", ByteArraySerializer.class.getName());
-    String topic = arguments[5];
-    int producers = Integer.parseInt(arguments[1]);
-    int rounds = Integer.parseInt(arguments[3]);
-    Senders.run(producers, Double.parseDouble(arguments[2]), rounds, Integer.parseInt(arguments[4]), at -> {
+    String topic = arguments[1];
+    Senders.run(() -> {
       KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(properties);
       return message -> producer.send(new ProducerRecord<>(topic, message)).get();
     });

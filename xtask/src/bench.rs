@@ -1,205 +1,185 @@
-//! `cargo xtask bench`: measures Ottla and Apache Kafka side by side, with the same load generator
-//! (`bench/load`) and the same Java tools, and compares both with the machine's limits.
+//! `cargo xtask bench`: measures Ottla next to Apache Kafka and the machine's limits, and measures how its
+//! costs grow with scale. bench/README.md describes the method.
 //!
-//! Single brokers run one at a time. Every case runs once as a warm-up and then `--repetitions` times; the
-//! figures are medians. CPU time is the broker's user and system time from /proc. The report is written to
-//! `bench/.cache/runs/`.
+//! A suite is a row of [`SUITES`]. Its function starts brokers and runs the load generator (`bench/load`)
+//! through a [`Bench`], and writes tables to a [`Report`]. A [`Run`] collects the reports into one page.
 
+mod artemis;
 mod broker;
-mod cluster;
-mod durability;
-mod java;
+mod compare;
+mod failover;
+mod figures;
+mod generator;
 mod machine;
 mod partitions;
-mod results;
-mod wire;
+mod report;
+mod run;
+mod start;
+mod throughput;
+mod workload;
 
 use std::path::PathBuf;
-use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU16;
+use std::time::Instant;
+use std::{env, fs};
 
 use anyhow::{Context, ensure};
-use clap::ValueEnum;
-use serde_json::Value;
 
-use broker::{Broker, Kind};
-use results::Results;
+use broker::{Kind, LongestStep};
+use report::Report;
+use run::Run;
+
+/// A group of cases, and its section of the results.
+struct Suite {
+    /// The name on the command line.
+    name: &'static str,
+    /// The heading of the section.
+    title: &'static str,
+    run: fn(&Bench<'_>, &mut Report) -> anyhow::Result<()>,
+}
+
+/// All suites, in the order of the results: first the comparisons, then the suites that measure only Ottla.
+const SUITES: &[Suite] = &[
+    Suite { name: "acks-all", title: "One node, acks=all", run: throughput::acks_all },
+    Suite { name: "plaintext", title: "One node, other loads", run: throughput::plaintext },
+    Suite { name: "tls", title: "One node with TLS", run: throughput::tls },
+    Suite { name: "cluster", title: "Three nodes", run: throughput::cluster },
+    Suite { name: "failover", title: "Failover", run: failover::run },
+    Suite { name: "start", title: "Start-up and idle memory", run: start::run },
+    Suite { name: "artemis", title: "Comparison with ActiveMQ Artemis", run: artemis::run },
+    // Ottla alone.
+    Suite { name: "partitions", title: "Many partitions", run: partitions::run },
+];
+
+const REPETITIONS: u32 = 3;
 
 /// Options of `cargo xtask bench`.
 #[derive(clap::Args)]
 pub struct Options {
     /// Suites to run (default: all).
-    suites: Vec<Suite>,
-    /// Brokers to measure, comma-separated.
+    #[arg(value_parser = SUITES.iter().map(|suite| suite.name).collect::<Vec<_>>())]
+    suites: Vec<String>,
+    /// Brokers to compare, comma-separated.
     #[arg(long, value_delimiter = ',', default_value = "ottla,kafka")]
     kinds: Vec<Kind>,
-    /// Number of measured runs of each case.
-    #[arg(long, default_value_t = 3)]
+    /// Number of measured rounds of each case.
+    #[arg(long, default_value_t = REPETITIONS, value_parser = clap::value_parser!(u32).range(1..))]
     repetitions: u32,
-    /// Fraction of each case's size, for a quick check: 0.05 takes minutes instead of an hour.
+    /// Factor for each case's size or duration: 0.05 gives a quick check.
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
     /// Run only the cases whose name contains this text.
     #[arg(long, default_value = "")]
     only: String,
-    /// Name of the run. The report is written to bench/.cache/runs/DATE-NAME.md and .json.
-    #[arg(long, default_value = "run")]
-    name: String,
-    /// Resume today's run of this name, keeping its results of other suites.
+    /// Name of the run's directory in bench/.cache/runs (default: `results`, or `experiment` if an option or
+    /// $OTTLA_BIN changes the measurements).
+    #[arg(long)]
+    name: Option<String>,
+    /// Add to the run of this name. Without suites, run those that it has not completed.
     #[arg(long)]
     resume: bool,
-    /// First port to use. A single broker takes up to three ports, and the cluster suite twelve.
-    #[arg(long, default_value_t = 25292)]
+    /// First of the 200 ports that the brokers may use.
+    #[arg(long, default_value_t = 24_000)]
     port: u16,
-    /// Skip the build, and use $OTTLA_BIN or target/release/ottla.
-    #[arg(long)]
-    no_build: bool,
 }
 
-/// A group of cases.
-#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
-enum Suite {
-    /// Time from process start to the first Metadata response; idle memory.
-    Start,
-    /// Produce with several batch sizes, acks=1 and acks=all.
-    Produce,
-    /// Fetch of the produced data.
-    Fetch,
-    /// Produce and fetch over TLS 1.3.
-    Tls,
-    /// One record per request over 1 to 1,000 connections; ApiVersions.
-    Requests,
-    /// Latency at a constant rate.
-    Rate,
-    /// Kafka's EndToEndLatency.
-    Latency,
-    /// Kafka's ProducerPerformance and ConsumerPerformance.
-    Perf,
-    /// 1,000 to 20,000 partitions: creation, memory, restart.
-    Partitions,
-    /// Synced writes: all modes of ack.durability, Kafka with and without flush.messages=1, ActiveMQ Artemis.
-    Durability,
-    /// Three nodes with three replicas and acks=all: CPU time, throughput, latency, memory.
-    Cluster,
+impl Options {
+    /// Returns `true` if the figures are not those of the standard cases with this checkout's release build.
+    fn is_experiment(&self) -> bool {
+        env::var_os("OTTLA_BIN").is_some()
+            || self.kinds != [Kind::Ottla, Kind::Kafka]
+            || self.repetitions != REPETITIONS
+            || self.scale != 1.0
+            || !self.only.is_empty()
+    }
 }
 
-/// Runs the selected suites, prints the report and saves it. Errors: a build, broker or tool failed.
+/// Runs the selected suites, and writes the run's page and chart.
+///
+/// Errors: a build failed, the run cannot be resumed, or a case failed. The other cases still run.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    if options.kinds.contains(&Kind::Ottla) && !options.no_build {
-        crate::optimized::build_release()?;
+    let run = Run::open(options)?;
+    let bench = Bench::new(options)?;
+    let is_selected = |suite: &&Suite| match &options.suites[..] {
+        [] => !run.has_completed(suite),
+        names => names.iter().any(|name| name == suite.name),
+    };
+    let mut failed = Vec::new();
+    for suite in SUITES.iter().filter(is_selected) {
+        println!("\n== {}", suite.name);
+        let (mut report, started) = (run.begin(suite)?, Instant::now());
+        if let Err(error) = (suite.run)(&bench, &mut report) {
+            report.fail("The suite", &error);
+        }
+        if let Some(seconds) = bench.longest_step.take() {
+            report.text(&format!("Longest step of an Ottla shard: {} ms.", report::short(seconds * 1000.0)));
+        }
+        println!("\n{}\n{} took {:.0} s", report.markdown(), suite.name, started.elapsed().as_secs_f64());
+        if report.has_failed() {
+            failed.push(suite.name);
+        } else if !options.is_experiment() {
+            run.complete(suite)?;
+        }
     }
-    let bench = Bench { options, load: build_load()?, dir: crate::root().join("bench/.cache/run") };
-    std::fs::create_dir_all(&bench.dir)?;
-    let suites = if options.suites.is_empty() { Suite::value_variants() } else { &options.suites };
-    let mut results = if options.resume { Results::of_today(&options.name)? } else { Results::default() };
-    results.forget(&suites.iter().map(|suite| format!("{suite:?}").to_lowercase()).collect::<Vec<_>>());
-    for suite in suites {
-        bench.suite(*suite, &mut results)?;
-    }
-    results.write(&options.name, options.repetitions, options.scale)
+    run.write_page()?;
+    ensure!(failed.is_empty(), "cases failed in {}; repeat these suites with --resume", failed.join(", "));
+    Ok(())
 }
 
-/// Builds the load generator, which has its own workspace, and returns its path.
-fn build_load() -> anyhow::Result<PathBuf> {
-    let dir = crate::root().join("bench/load");
-    let target = crate::root().join("bench/.cache/target");
-    let status = Command::new(env!("CARGO"))
-        .args(["build", "--release", "--locked", "--quiet", "--target-dir"])
-        .arg(&target)
-        .current_dir(&dir)
-        .status()?;
-    ensure!(status.success(), "failed to build the load generator");
-    Ok(target.join("release/ottla-load"))
-}
-
-/// State shared by all suites.
+/// The programs, directory and ports that all suites share. `broker.rs` and `generator.rs` add methods.
 struct Bench<'a> {
     options: &'a Options,
-    load: PathBuf,
+    /// The Ottla binary.
+    ottla: PathBuf,
+    /// The load generator's binary.
+    generator: PathBuf,
+    /// The directory for the brokers' data, and the working directory of the load generator.
     dir: PathBuf,
+    /// Number of port ranges tried so far.
+    port_range_count: AtomicU16,
+    longest_step: Arc<LongestStep>,
 }
 
-impl Bench<'_> {
-    fn suite(&self, suite: Suite, results: &mut Results) -> anyhow::Result<()> {
-        let mut each_kind = |run: fn(&Self, Kind, &mut Results) -> anyhow::Result<()>| {
-            self.options.kinds.iter().try_for_each(|&kind| {
-                println!("\n== {suite:?}, {kind}");
-                run(self, kind, results)
-            })
-        };
-        match suite {
-            Suite::Start => each_kind(Self::start),
-            Suite::Produce => each_kind(wire::produce),
-            Suite::Fetch => each_kind(wire::fetch),
-            Suite::Tls => each_kind(wire::tls),
-            Suite::Requests => each_kind(wire::requests),
-            Suite::Rate => each_kind(wire::rate),
-            Suite::Latency => each_kind(java::latency),
-            Suite::Perf => each_kind(java::perf),
-            Suite::Partitions => each_kind(partitions::run),
-            Suite::Durability => {
-                each_kind(durability::run).and_then(|()| durability::one_at_a_time(self, results))
+impl<'a> Bench<'a> {
+    /// Builds the load generator, and Ottla unless `$OTTLA_BIN` names a binary.
+    fn new(options: &'a Options) -> anyhow::Result<Self> {
+        let ottla = match env::var_os("OTTLA_BIN") {
+            Some(path) => fs::canonicalize(path).context("cannot find $OTTLA_BIN")?,
+            None => {
+                crate::optimized::build_release()?;
+                crate::optimized::target_dir().join("release/ottla")
             }
-            Suite::Cluster => cluster::run(self, results),
+        };
+        let dir = crate::root().join(format!("bench/.cache/data-{}", options.port));
+        if dir.exists() {
+            fs::remove_dir_all(&dir)?;
         }
+        fs::create_dir_all(&dir)?;
+        let (port_range_count, longest_step) = Default::default();
+        Ok(Self { options, ottla, generator: generator::build()?, dir, port_range_count, longest_step })
     }
 
-    /// Measures a fresh start, the memory two seconds later, and a restart with little data.
-    fn start(&self, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
-        for _ in 0..self.options.repetitions {
-            let mut broker = self.broker(kind)?;
-            results.add("start", "fresh start", kind, &[("ready_ms", broker.ready_seconds * 1000.0)]);
-            std::thread::sleep(std::time::Duration::from_secs(2));
-            results.add("start", "idle", kind, &[("rss_mb", broker.rss_mb()?)]);
-            self.load(&["create", "--broker", &broker.address, "--topic", "one", "--partitions", "1"])?;
-            broker.restart()?;
-            results.add("start", "restart", kind, &[("ready_ms", broker.ready_seconds * 1000.0)]);
+    /// Runs one case, unless `--only` excludes it. A failure goes into the report, and the suite continues.
+    fn case(&self, report: &mut Report, name: &str, run: impl FnOnce(&mut Report) -> anyhow::Result<()>) {
+        if self.is_selected(name)
+            && let Err(error) = run(report)
+        {
+            report.fail(&format!("The case \"{name}\""), &error);
         }
-        Ok(())
-    }
-
-    /// Starts a broker on an empty directory. Dropping it stops it and deletes its data.
-    fn broker(&self, kind: Kind) -> anyhow::Result<Broker> {
-        self.broker_with(kind, &[])
-    }
-
-    /// Like [`Self::broker`], with extra `key=value` configs.
-    fn broker_with(&self, kind: Kind, configs: &[&str]) -> anyhow::Result<Broker> {
-        Broker::start(kind, &self.dir.join(kind.to_string()), self.options.port, configs)
-    }
-
-    /// Like [`Self::broker_with`], with a TLS listener that carries the load.
-    fn broker_with_tls(&self, kind: Kind, configs: &[&str]) -> anyhow::Result<Broker> {
-        Broker::start_with_tls(kind, &self.dir.join(kind.to_string()), self.options.port, configs)
-    }
-
-    /// Runs the load generator and returns its JSON output.
-    fn load(&self, arguments: &[&str]) -> anyhow::Result<Value> {
-        let output = Command::new(&self.load).args(arguments).output()?;
-        ensure!(
-            output.status.success(),
-            "ottla-load {}: {}{}",
-            arguments.join(" "),
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
-        );
-        serde_json::from_slice(&output.stdout).context("ottla-load did not print JSON")
-    }
-
-    /// Writes back dirty pages and, when running as root, drops the page cache. A run then neither shares the
-    /// disk with the previous one nor pays for reclaiming memory.
-    fn quiesce(&self) -> anyhow::Result<()> {
-        Command::new("sync").status().context("sync")?;
-        let _ = std::fs::write("/proc/sys/vm/drop_caches", "1");
-        machine::touch_memory();
-        Ok(())
-    }
-
-    /// Scales a case's number of requests or records by `--scale`.
-    fn scaled(&self, count: u64) -> u64 {
-        ((count as f64 * self.options.scale) as u64).max(1)
     }
 
     fn is_selected(&self, case: &str) -> bool {
         case.contains(&self.options.only)
+    }
+
+    /// Scales a number of requests, records or partitions by `--scale`. The result is at least 1.
+    fn scaled(&self, count: u64) -> u64 {
+        ((count as f64 * self.options.scale) as u64).max(1)
+    }
+
+    /// Scales a duration by `--scale`. The result is at least a tenth of a second.
+    fn scaled_seconds(&self, seconds: f64) -> f64 {
+        (seconds * self.options.scale).max(0.1)
     }
 }

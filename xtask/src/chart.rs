@@ -1,92 +1,18 @@
-//! The README's chart, drawn from the tables of `bench/RESULTS.md` so that the two cannot disagree.
+//! The README's chart. It is drawn from the summary of `bench/RESULTS.md`, so that the two cannot disagree.
 
 use std::fmt::Write as _;
 use std::fs;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 
 use crate::root;
 
 const RESULTS: &str = "bench/RESULTS.md";
 const CHART: &str = "bench/chart.svg";
 
-/// One pair of bars.
-struct Row {
-    label: &'static str,
-    /// The heading of the table in the results.
-    section: &'static str,
-    /// The table's rows for Ottla and for Kafka. They differ where the brokers' defaults do.
-    cases: [&'static str; 2],
-    column: &'static str,
-    unit: &'static str,
-}
-
-/// A titled group of rows.
-struct Panel {
-    title: &'static str,
-    is_larger_better: bool,
-    rows: &'static [Row],
-}
-
-const fn throughput(label: &'static str, section: &'static str, cases: [&'static str; 2]) -> Row {
-    Row { label, section, cases, column: "MB/s", unit: "MB/s" }
-}
-
-const PANELS: [Panel; 2] = [
-    Panel {
-        title: "Throughput: longer is better",
-        is_larger_better: true,
-        rows: &[
-            throughput("Produce 16 KB batches, acks=1", "Produce", ["16 KB batches of 100 B, acks 1"; 2]),
-            throughput("Produce 1 MB batches, acks=1", "Produce", ["1 MB batches of 1 KiB, acks 1"; 2]),
-            throughput("Fetch 64 KB batches", "Fetch", ["1 MiB per fetch, of 64 KB batches of 100 B"; 2]),
-            throughput(
-                "Java producer, 3 nodes, acks=all",
-                "Three nodes",
-                ["Java producer, 64 KiB batches"; 2],
-            ),
-            throughput(
-                "Produce 16 KB batches, acks=all *",
-                "Produce",
-                ["16 KB batches of 100 B, acks all, synced", "16 KB batches of 100 B, acks all, page cache"],
-            ),
-            throughput(
-                "Produce 1 MB batches, acks=all *",
-                "Produce",
-                ["1 MB batches of 1 KiB, acks all, synced", "1 MB batches of 1 KiB, acks all, page cache"],
-            ),
-        ],
-    },
-    Panel {
-        title: "Cost: shorter is better",
-        is_larger_better: false,
-        rows: &[
-            Row {
-                label: "CPU time per GB, 3 nodes",
-                section: "Three nodes",
-                cases: ["Java producer, 64 KiB batches"; 2],
-                column: "CPU s/GB",
-                unit: "s",
-            },
-            Row {
-                label: "Memory, idle",
-                section: "Start",
-                cases: ["idle"; 2],
-                column: "RSS, MB",
-                unit: "MB",
-            },
-            Row {
-                label: "Time to start",
-                section: "Start",
-                cases: ["fresh start"; 2],
-                column: "ready, ms",
-                unit: "ms",
-            },
-        ],
-    },
-];
-
-const FOOTNOTE: &str = "* One replica: Ottla syncs before it acknowledges, and Kafka does not. With 3 nodes, min.insync.replicas is 2.";
+/// The title of each group of rows, and whether its figures are rates.
+const PANELS: [(&str, bool); 2] =
+    [("Throughput: longer is better", true), ("Time and cost: shorter is better", false)];
 
 // The layout, in pixels.
 const WIDTH: u32 = 780;
@@ -94,27 +20,40 @@ const BARS_LEFT: f64 = 260.0;
 const BAR_LENGTH_MAX: f64 = 300.0;
 const ROW_HEIGHT: u32 = 38;
 
-/// Writes the chart. Errors: the results lack one of its figures, or a file cannot be accessed.
+/// Writes the chart. Errors: the results have no valid summary, or a file cannot be accessed.
 pub fn write() -> anyhow::Result<()> {
     Ok(fs::write(root().join(CHART), draw(&fs::read_to_string(root().join(RESULTS))?)?)?)
 }
 
-fn draw(results: &str) -> anyhow::Result<String> {
+/// Returns the chart of a results page as SVG. The page's section "Summary" has a table with the columns
+/// label, Ottla, Kafka and unit, and then a footnote.
+///
+/// Errors: there is no such section, or a figure is not a number.
+pub fn draw(results: &str) -> anyhow::Result<String> {
+    let (_, rest) = results.split_once("\n## Summary\n").context("the results have no summary")?;
+    let summary = rest.split("\n#").next().unwrap_or(rest);
+    let footnote = summary.lines().find_map(|line| line.strip_prefix('\\')).unwrap_or_default();
     let mut body = String::new();
     let mut y = 56;
-    for panel in &PANELS {
-        writeln!(body, r#"<text x="16" y="{y}" class="title">{}</text>"#, panel.title)?;
+    for (title, has_rates) in PANELS {
+        writeln!(body, r#"<text x="16" y="{y}" class="title">{title}</text>"#)?;
         y += 12;
-        for row in panel.rows {
-            draw_row(&mut body, row, panel.is_larger_better, results, y)?;
-            y += ROW_HEIGHT;
+        for cells in rows(summary).skip(2) {
+            let [label, ottla, kafka, unit, ..] = cells[..] else {
+                bail!("incomplete summary row: {cells:?}")
+            };
+            if is_rate(unit) == has_rates {
+                let parse = |text: &str| text.parse().with_context(|| format!("`{label}` lacks a figure"));
+                draw_row(&mut body, label, [parse(ottla)?, parse(kafka)?], unit, y)?;
+                y += ROW_HEIGHT;
+            }
         }
         y += 22;
     }
     let (footnote_y, height) = (y - 6, y + 10);
     Ok(format!(
         r##"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" role="img">
-<!-- Generated by `cargo xtask docs` from {RESULTS}: do not edit. -->
+<!-- Generated from {RESULTS}: do not edit. -->
 <title>Ottla and Apache Kafka on the same machine</title>
 <style>
 text {{ font: 13px system-ui, sans-serif; fill: #1f2937 }}
@@ -125,41 +64,46 @@ text {{ font: 13px system-ui, sans-serif; fill: #1f2937 }}
 <rect width="{WIDTH}" height="{height}" rx="8" fill="#fff"/>
 <rect x="16" y="16" width="12" height="12" class="ottla"/><text x="34" y="27">Ottla</text>
 <rect x="84" y="16" width="12" height="12" class="kafka"/><text x="102" y="27">Apache Kafka</text>
-<text x="{BARS_LEFT}" y="27" class="note">Both on the same machine, with two cores</text>
-{body}<text x="16" y="{footnote_y}" class="note">{FOOTNOTE}</text>
+<text x="{BARS_LEFT}" y="27" class="note">Both on the same machine</text>
+{body}<text x="16" y="{footnote_y}" class="note">{footnote}</text>
 </svg>
 "##
     ))
 }
 
+/// Returns `true` if more of this unit is better.
+pub fn is_rate(unit: &str) -> bool {
+    unit.ends_with("/s")
+}
+
+/// Returns the cells of each table row in a Markdown text, including headers and their rules.
+pub fn rows(text: &str) -> impl Iterator<Item = Vec<&str>> {
+    text.lines().filter_map(|line| Some(line.strip_prefix('|')?.split('|').map(str::trim).collect()))
+}
+
 fn draw_row(
     svg: &mut String,
-    row: &Row,
-    is_larger_better: bool,
-    results: &str,
+    label: &str,
+    [ottla, kafka]: [f64; 2],
+    unit: &str,
     y: u32,
 ) -> anyhow::Result<()> {
-    let [ottla, kafka] = [0, 1].map(|broker| {
-        figure(results, row.section, row.cases[broker], row.column, broker).with_context(|| {
-            format!("{RESULTS} has no `{}` for `{}` under `{}`", row.column, row.cases[broker], row.section)
-        })
-    });
-    let (ottla, kafka) = (ottla?, kafka?);
     let middle = y + 19;
-    writeln!(svg, r#"<text x="16" y="{middle}">{}</text>"#, row.label)?;
+    writeln!(svg, r#"<text x="16" y="{middle}">{label}</text>"#)?;
     for (class, value, y) in [("ottla", ottla, y + 1), ("kafka", kafka, y + 16)] {
         let length = (value / ottla.max(kafka) * BAR_LENGTH_MAX).max(1.0);
-        let (label_x, label_y, unit) = (BARS_LEFT + length + 6.0, y + 11, row.unit);
+        let (label_x, label_y) = (BARS_LEFT + length + 6.0, y + 11);
         writeln!(svg, r#"<rect x="{BARS_LEFT}" y="{y}" width="{length:.0}" height="13" class="{class}"/>"#)?;
         writeln!(svg, r#"<text x="{label_x:.0}" y="{label_y}" class="note">{value} {unit}</text>"#)?;
     }
     let factor = ottla.max(kafka) / ottla.min(kafka);
-    let decimals = usize::from(factor < 10.0);
-    let (class, word) = match (is_larger_better, ottla >= kafka) {
-        (true, true) => ("better", "faster"),
-        (true, false) => ("worse", "slower"),
-        (false, true) => ("worse", "more"),
-        (false, false) => ("better", "less"),
+    // A small difference must not be shown as a factor of 1.0.
+    let decimals = usize::from(factor < 10.0) + usize::from(factor < 1.1);
+    let (class, word) = match is_rate(unit) {
+        true if ottla < kafka => ("worse", "slower"),
+        true => ("better", "faster"),
+        false if ottla > kafka => ("worse", "more"),
+        false => ("better", "less"),
     };
     let right = WIDTH - 16;
     writeln!(
@@ -167,17 +111,6 @@ fn draw_row(
         r#"<text x="{right}" y="{middle}" text-anchor="end" class="{class}">{factor:.decimals$}× {word}</text>"#
     )?;
     Ok(())
-}
-
-/// Returns one figure of a cell `OTTLA / KAFKA` in the first table under the heading `section`.
-fn figure(results: &str, section: &str, case: &str, column: &str, broker: usize) -> Option<f64> {
-    let is_heading = |line: &str| line.starts_with('#') && line.trim_start_matches(['#', ' ']) == section;
-    let lines = results.lines().skip_while(|line| !is_heading(line));
-    let table = lines.skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
-    let mut rows = table.map(|line| line.split('|').skip(1).map(str::trim).collect::<Vec<_>>());
-    let index = rows.next()?.iter().position(|name| *name == column)?;
-    let cells = rows.find(|cells| cells.first() == Some(&case))?;
-    cells.get(index)?.split(" / ").nth(broker)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -191,12 +124,19 @@ mod tests {
     }
 
     #[test]
-    fn figure_is_read_from_first_table_of_section() {
-        let results = "## A\n| case | x |\n|---|---|\n| one | 1 / 2 |\n\n## B\ntext\n| case | w | x |\n\
-                       | one | 7 / 8 | 3.5 / – |\n\n| case | x |\n| two | 5 / 6 |\n";
-        assert_eq!(figure(results, "A", "one", "x", 1), Some(2.0));
-        assert_eq!(figure(results, "B", "one", "x", 0), Some(3.5));
-        assert_eq!(figure(results, "B", "one", "x", 1), None);
-        assert_eq!(figure(results, "B", "two", "x", 0), None);
+    fn summary_rows_are_drawn_as_wins_or_losses_by_their_unit() {
+        let results = "# Results\n\n## Summary\n\n| case | Ottla | Kafka | unit |\n|---|---|---|---|\n\
+                       | a | 30 | 1 | ms |\n| b | 1 | 2 | ms |\n| c | 100 | 104 | MB/s |\n| d | 3 | 1 | MB/s |\n\n\
+                       ## Other\n\n| e | 1 | 2 | ms |\n";
+        let chart = draw(results).unwrap();
+        let factors =
+            chart.lines().filter_map(|line| line.split_once("\"end\" class=")?.1.strip_suffix("</text>"));
+        let expected = [
+            r#""worse">1.04× slower"#,
+            r#""better">3.0× faster"#,
+            r#""worse">30× more"#,
+            r#""better">2.0× less"#,
+        ];
+        assert_eq!(factors.collect::<Vec<_>>(), expected);
     }
 }

@@ -29,6 +29,17 @@ impl Arguments {
         text.parse().map_err(|_| format!("--{name} {text} is not a valid number"))
     }
 
+    /// Returns the comma-separated values of an option, or none if it is absent.
+    pub fn list<T: FromStr>(&self, name: &str) -> Result<Vec<T>, String> {
+        let values = self.0.get(name).into_iter().flat_map(|text| text.split(','));
+        values.map(|value| value.parse().map_err(|_| format!("--{name} {value} is not valid"))).collect()
+    }
+
+    /// Returns the addresses of `--broker`: one node, or all nodes of a cluster in the order of their IDs.
+    pub fn brokers(&self) -> Result<Vec<&str>, String> {
+        Ok(self.text("broker")?.split(',').collect())
+    }
+
     /// Returns a numeric option, or `default` if it is absent.
     pub fn number_or<T: FromStr>(&self, name: &str, default: T) -> Result<T, String> {
         if self.0.contains_key(name) { self.number(name) } else { Ok(default) }

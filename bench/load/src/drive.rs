@@ -31,8 +31,13 @@ struct Run {
     topic: String,
     bytes_max: i32,
     depth: usize,
-    /// Total number of requests to send. Fetches end at the high watermark instead.
+    /// Maximum number of requests to send.
     requests: u64,
+    /// Time from the start to the beginning of the measurement, until it has begun.
+    lead_in: Option<Duration>,
+    /// Time from the start to the last request. With it, fetches start over at the high watermark; without
+    /// it, they end there.
+    duration: Option<Duration>,
     /// Requests per second, or 0 for full speed.
     rate: f64,
     /// Number of records per request.
@@ -55,12 +60,23 @@ pub fn run(command: &str, arguments: &Arguments) -> Outcome {
     let connections: usize = arguments.number_or("connections", 1)?;
     let each: i32 = arguments.number_or("each", 1)?;
     let records: usize = if mode == Mode::Produce { arguments.number("records")? } else { 0 };
+    let seconds = |name| arguments.text(name).is_ok().then(|| arguments.number(name)).transpose();
+    let lead_in = seconds("lead-in")?.map(Duration::from_secs_f64);
+    let duration =
+        seconds("seconds")?.map(|seconds| lead_in.unwrap_or_default() + Duration::from_secs_f64(seconds));
+    let is_bounded = mode == Mode::Fetch || duration.is_some();
     let mut run = Run {
         mode,
         topic: if mode == Mode::Api { String::new() } else { arguments.text("topic")?.to_owned() },
         bytes_max: arguments.number_or("max-bytes", 1 << 20)?,
         depth: if mode == Mode::Fetch { 1 } else { arguments.number_or("depth", 1)? },
-        requests: if mode == Mode::Fetch { u64::MAX } else { arguments.number("requests")? },
+        requests: if is_bounded {
+            arguments.number_or("requests", u64::MAX)?
+        } else {
+            arguments.number("requests")?
+        },
+        lead_in,
+        duration,
         rate: arguments.number_or("rate", 0.0)?,
         records: records as u64 * each as u64,
         sent: 0,
@@ -75,10 +91,11 @@ pub fn run(command: &str, arguments: &Arguments) -> Outcome {
         return Err("acks=0 has no responses to measure".into());
     }
     let tls = arguments.text("tls-ca").ok().map(stream::tls_config).transpose()?;
+    let brokers = arguments.brokers()?;
     let mut open = Vec::with_capacity(connections);
     for index in 0..connections as i32 {
         let first = index * each % partitions;
-        let stream = Stream::connect(arguments.text("broker")?, tls.as_ref())?;
+        let stream = Stream::connect(brokers[first as usize % brokers.len()], tls.as_ref())?;
         let mut connection = Connection::new(stream, index % partitions);
         connection.request = match mode {
             Mode::Api => wire::api_versions(),
@@ -90,7 +107,7 @@ pub fn run(command: &str, arguments: &Arguments) -> Outcome {
         };
         open.push(connection);
     }
-    let mut report = Report::start(arguments.number_or("pid", 0)?);
+    let mut report = Report::start(&arguments.list("pid")?);
     run.started = Instant::now();
     run.run_to_completion(&mut open, &mut report)?;
     if report.errors > 0 { Err(report.finish().into()) } else { Ok(report.finish()) }
@@ -114,13 +131,20 @@ impl Run {
         }
         self.idle = (0..connections.len()).collect();
         for connection in connections.iter_mut() {
-            self.send(connection, report)?;
+            self.send(connection)?;
         }
         let mut events: Vec<epoll::Event> = Vec::with_capacity(512);
         let mut last = Instant::now();
         while !self.is_done(connections) {
             if self.rate > 0.0 {
-                self.send_due(connections, report)?;
+                self.send_due(connections)?;
+            }
+            if self.lead_in.take_if(|lead_in| self.started.elapsed() >= *lead_in).is_some() {
+                report.restart();
+            }
+            if self.duration.is_some_and(|duration| self.started.elapsed() >= duration) {
+                // One more request, so that the wait below has a response to end it.
+                self.requests = self.requests.min(self.sent + 1);
             }
             events.clear();
             let timeout = self.timeout();
@@ -144,17 +168,14 @@ impl Run {
                         self.idle.push_back(index);
                     }
                 }
-                self.send(connection, report)?;
+                self.send(connection)?;
             }
         }
         Ok(())
     }
 
     fn is_done(&self, connections: &[Connection]) -> bool {
-        match self.mode {
-            Mode::Fetch => connections.iter().all(|connection| connection.done),
-            Mode::Produce | Mode::Api => self.completed >= self.requests,
-        }
+        self.completed >= self.requests || connections.iter().all(|connection| connection.done)
     }
 
     /// Returns the time until the next request is due, at most one second.
@@ -172,7 +193,7 @@ impl Run {
     }
 
     /// Sends the requests that are due. The latency of a request includes its wait for a free connection.
-    fn send_due(&mut self, connections: &mut [Connection], report: &mut Report) -> std::io::Result<()> {
+    fn send_due(&mut self, connections: &mut [Connection]) -> std::io::Result<()> {
         while self.sent < self.requests && self.due(self.sent) <= Instant::now() {
             let Some(index) = self.idle.pop_front() else { return Ok(()) };
             let due = self.due(self.sent);
@@ -182,8 +203,7 @@ impl Run {
             }
             self.sent += 1;
             self.prepare_request(connection);
-            let bytes = connection.begin(due)?;
-            self.count_sent(bytes, report);
+            connection.begin(due)?;
             if !connection.is_sending() && connection.in_flight_count() < self.depth {
                 self.idle.push_back(index);
             }
@@ -192,11 +212,10 @@ impl Run {
     }
 
     /// Writes as many requests as the connection may have in flight.
-    fn send(&mut self, connection: &mut Connection, report: &mut Report) -> std::io::Result<()> {
+    fn send(&mut self, connection: &mut Connection) -> std::io::Result<()> {
         loop {
             if connection.is_sending() {
-                let bytes = connection.continue_write()?;
-                self.count_sent(bytes, report);
+                connection.continue_write()?;
                 if connection.is_sending() {
                     return Ok(());
                 }
@@ -210,8 +229,7 @@ impl Run {
             }
             self.prepare_request(connection);
             self.sent += 1;
-            let bytes = connection.begin(Instant::now())?;
-            self.count_sent(bytes, report);
+            connection.begin(Instant::now())?;
         }
     }
 
@@ -220,12 +238,6 @@ impl Run {
         if self.mode == Mode::Fetch {
             connection.request =
                 wire::fetch(&self.topic, connection.partition, connection.next_offset, self.bytes_max);
-        }
-    }
-
-    fn count_sent(&self, bytes: u64, report: &mut Report) {
-        if self.mode == Mode::Produce {
-            report.bytes += bytes;
         }
     }
 
@@ -241,6 +253,9 @@ impl Run {
                     *next_offset = fetched.next_offset.unwrap_or(*next_offset);
                     report.records += fetched.records;
                     at_end = fetched.error != 0 || *next_offset >= fetched.high_watermark;
+                    if at_end && fetched.error == 0 && self.duration.is_some() {
+                        (*next_offset, at_end) = (0, false);
+                    }
                     fetched.error
                 }),
             };
@@ -254,9 +269,11 @@ impl Run {
         connection.done |= at_end;
         self.completed += responses;
         report.records += responses * self.records;
-        if self.mode == Mode::Fetch {
-            report.bytes += bytes;
-        }
+        report.bytes += match self.mode {
+            Mode::Produce => responses * connection.request.len() as u64,
+            Mode::Fetch => bytes,
+            Mode::Api => 0,
+        };
         Ok(())
     }
 }

@@ -1,16 +1,25 @@
-//! Measurements of the machine without a broker: a thread's CPU time, and the speed of the disk.
+//! Measurements of the machine without a broker: a thread's CPU time, and the speed of synced writes.
 
-use std::fs::OpenOptions;
+use std::fs::{self, File, OpenOptions};
+use std::io;
 use std::net::TcpListener;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use rustix::fs::OFlags;
 use rustix::net::sockopt;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::Outcome;
 use crate::arguments::Arguments;
+
+/// Numbers of concurrent writers that `syncs` tries.
+const WRITER_COUNTS: [usize; 3] = [1, 2, 4];
+/// Minimum size of a writer's file.
+const FILE_SIZE: usize = 16 << 20;
+/// Alignment of the address, position and size of a write, as `O_DIRECT` requires.
+const BLOCK_SIZE: usize = 4096;
 
 /// Returns the CPU time of the calling thread, in seconds.
 fn thread_cpu_seconds() -> f64 {
@@ -52,62 +61,65 @@ impl Cost {
     }
 }
 
-/// Measures the disk: large sequential writes with one final sync, then small writes that are synced
-/// individually.
-pub fn disk(arguments: &Arguments) -> Outcome {
-    const SYNCS: usize = 500;
-    let total: u64 = arguments.number("bytes")?;
-    let file = OpenOptions::new().write(true).create(true).truncate(true).open(arguments.text("file")?)?;
-    let block = vec![b'x'; 1 << 20];
-    let started = Instant::now();
-    let mut at = 0;
-    while at < total {
-        let part = block.len().min((total - at) as usize);
-        file.write_all_at(&block[..part], at)?;
-        at += part as u64;
+/// Runs `syncs`: the limit of a broker that syncs before it responds, with `--in-flight` requests of `--size`
+/// bytes. The next request cannot arrive until a sync has completed, so the sync latency bounds the rate.
+///
+/// The result is the best of several strategies: the requests are split among one to four writers, which
+/// write through the page cache or directly. All overwrite allocated blocks, so that no sync writes metadata.
+/// `sync_ms` is the time for writing and syncing all requests at once.
+pub fn syncs(arguments: &Arguments) -> Outcome {
+    let (in_flight, size): (usize, usize) = (arguments.number("in-flight")?, arguments.number("size")?);
+    let duration = Duration::from_secs_f64(arguments.number("seconds")?) / (2 * WRITER_COUNTS.len() as u32);
+    let file_size = FILE_SIZE.max((in_flight * size).next_multiple_of(BLOCK_SIZE));
+    let buffer = vec![b'x'; file_size + BLOCK_SIZE];
+    let bytes = &buffer[buffer.as_ptr().align_offset(BLOCK_SIZE)..][..file_size];
+    let prefix = arguments.text("file")?;
+    let paths: Vec<_> = (0..in_flight.min(4)).map(|index| format!("{prefix}-{index}")).collect();
+    for path in &paths {
+        // Small writes create small folios in the page cache. A sync writes a dirty folio as a whole.
+        let file = File::create(path)?;
+        (0..file_size)
+            .step_by(BLOCK_SIZE)
+            .try_for_each(|at| file.write_all_at(&bytes[..BLOCK_SIZE], at as u64))?;
+        file.sync_all()?;
     }
-    file.sync_data()?;
-    let seconds = started.elapsed().as_secs_f64();
-    let mut took = Vec::with_capacity(SYNCS);
-    for _ in 0..SYNCS {
-        let started = Instant::now();
-        file.write_all_at(&block[..1024], at)?;
-        file.sync_data()?;
-        took.push(started.elapsed().as_secs_f64() * 1000.0);
-        at += 1024;
+    let (mut best, mut best_of_one) = (0.0_f64, 0.0_f64);
+    for flags in [OFlags::empty(), OFlags::DIRECT] {
+        let open = |path| OpenOptions::new().write(true).custom_flags(flags.bits() as i32).open(path);
+        let files = match paths.iter().map(open).collect::<io::Result<Vec<_>>>() {
+            // The file system has no direct I/O.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => continue,
+            files => files?,
+        };
+        for writer_count in WRITER_COUNTS.into_iter().filter(|count| *count <= files.len()) {
+            let share = in_flight / writer_count;
+            let piece = &bytes[..(share * size).next_multiple_of(BLOCK_SIZE)];
+            let syncs_per_s = thread::scope(|scope| {
+                let spawn = |file| scope.spawn(move || overwrite(file, file_size, piece, duration));
+                let writers: Vec<_> = files[..writer_count].iter().map(spawn).collect();
+                writers
+                    .into_iter()
+                    .map(|writer| writer.join().expect("a writer panicked"))
+                    .sum::<io::Result<f64>>()
+            })?;
+            best = best.max(syncs_per_s * share as f64);
+            if writer_count == 1 {
+                best_of_one = best_of_one.max(syncs_per_s);
+            }
+        }
     }
-    took.sort_by(f64::total_cmp);
-    Ok(format!("{{\"mb_per_s\":{:.0},\"p50_ms\":{:.3}}}", total as f64 / 1e6 / seconds, took[SYNCS / 2]))
+    paths.iter().try_for_each(fs::remove_file)?;
+    let (mb_per_s, sync_ms) = (best * size as f64 / 1e6, 1000.0 / best_of_one);
+    Ok(format!("{{\"requests_per_s\":{best:.0},\"mb_per_s\":{mb_per_s:.2},\"sync_ms\":{sync_ms:.3}}}"))
 }
 
-/// Measures the throughput limit of a log that syncs before it acknowledges: threads append to files and sync
-/// them.
-pub fn appends(arguments: &Arguments) -> Outcome {
-    let (total, files): (u64, u64) = (arguments.number("bytes")?, arguments.number("files")?);
-    let (size, together): (usize, u64) = (arguments.number("size")?, arguments.number("together")?);
-    let path = arguments.text("file")?;
-    let piece = vec![b'x'; size];
-    let each = total / files;
-    let append = |number: u64| -> std::io::Result<()> {
-        let path = format!("{path}-{number}");
-        let file = OpenOptions::new().write(true).create(true).truncate(true).open(&path)?;
-        let mut at = 0;
-        while at < each {
-            for _ in 0..together {
-                file.write_all_at(&piece, at)?;
-                at += size as u64;
-            }
-            file.sync_data()?;
-        }
-        std::fs::remove_file(path)
-    };
-    let started = Instant::now();
-    thread::scope(|scope| {
-        let threads: Vec<_> = (0..files).map(|number| scope.spawn(move || append(number))).collect();
-        threads
-            .into_iter()
-            .try_for_each(|thread| thread.join().map_err(|_| "a thread failed")?.map_err(Box::from))
-    })
-    .map_err(|error: Box<dyn std::error::Error + Send + Sync>| error.to_string())?;
-    Ok(format!("{{\"mb_per_s\":{:.0}}}", total as f64 / 1e6 / started.elapsed().as_secs_f64()))
+/// Writes and syncs `piece` at successive positions of a file, for `duration`. Returns the syncs per second.
+fn overwrite(file: &File, file_size: usize, piece: &[u8], duration: Duration) -> io::Result<f64> {
+    let (started, mut count) = (Instant::now(), 0);
+    while count == 0 || started.elapsed() < duration {
+        file.write_all_at(piece, (count % (file_size / piece.len()) * piece.len()) as u64)?;
+        file.sync_data()?;
+        count += 1;
+    }
+    Ok(count as f64 / started.elapsed().as_secs_f64())
 }

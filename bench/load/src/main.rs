@@ -7,6 +7,8 @@ mod arguments;
 mod connection;
 mod drive;
 mod exchange;
+mod failover;
+mod latency;
 mod limits;
 mod report;
 mod stream;
@@ -25,20 +27,27 @@ ottla-load produce  --broker HOST:PORT --topic T --partitions P --connections C 
                     --size BYTES --acks A [--each K partitions per request] [--rate REQUESTS/S] [--pid BROKER]
 ottla-load fetch    --broker HOST:PORT --topic T --partitions P --connections C --max-bytes B [--rate FETCHES/S] [--pid BROKER]
 ottla-load api      --broker HOST:PORT --connections C --depth D --requests N [--rate REQUESTS/S] [--pid BROKER]
-                    these three also take [--tls-ca PEM_FILE], to connect with TLS
-ottla-load create   --broker HOST:PORT --topic T --partitions P
+                    these three also take [--tls-ca PEM_FILE], to connect with TLS, and [--seconds S], to end
+                    after that time at the latest, not counting an unmeasured [--lead-in SECONDS]
+ottla-load create   --broker HOST:PORT --topic T --partitions P [--config KEY=VALUE,...]
                     create a topic, and wait until every partition accepts a record
 ottla-load writable --broker HOST:PORT --topic T --partitions P
                     wait until every partition accepts a record
 ottla-load delete   --broker HOST:PORT --topic T
-ottla-load disk     --file F --bytes N
-                    measure large writes with one final sync, and small writes with one sync each
-ottla-load appends  --file F --bytes N --files K --size B --together M
-                    measure appends of B bytes to K files, with a sync after every M appends
+ottla-load latency  --broker HOST:PORT --topic T --rate RECORDS/S --size BYTES --acks A --lead-in S --seconds S
+                    measure the time from a record's due time until a consumer has it
+ottla-load failover --broker HOST:PORT --pid BROKER --topic T --partitions P --node controller|other
+                    --signal kill|stop
+                    send the signal to a node, and measure the longest time without an acknowledgment
+ottla-load syncs    --file F --in-flight N --size B --seconds S
+                    measure how many requests of B bytes the disk can sync per second, with N in flight
 ottla-load exchange --file F --connections C --depth D --requests N --request-bytes B [--written 1]
                     [--response-bytes B]
                     measure a minimal server that optionally checksums requests and writes them to the file,
-                    and responds with bytes from the file";
+                    and responds with bytes from the file
+
+For a cluster, --broker and --pid list all nodes, separated by commas, in the order of their IDs from 1. A new
+topic then has a replica on every node, and the node at index p % nodes leads partition p.";
 
 fn main() -> ExitCode {
     let mut words = std::env::args().skip(1);
@@ -62,8 +71,9 @@ fn run(command: &str, arguments: &Arguments) -> Outcome {
         "writable" => topic::writable(arguments),
         "delete" => topic::delete(arguments),
         "exchange" => exchange::run(arguments),
-        "disk" => limits::disk(arguments),
-        "appends" => limits::appends(arguments),
+        "latency" => latency::run(arguments),
+        "failover" => failover::run(arguments),
+        "syncs" => limits::syncs(arguments),
         _ => Err(USAGE.into()),
     }
 }

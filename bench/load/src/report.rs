@@ -16,7 +16,7 @@ pub fn cpu_seconds(pid: u32) -> f64 {
 /// Collects the measurements of a run.
 pub struct Report {
     started: Instant,
-    pid: u32,
+    pids: Vec<u32>,
     broker_cpu_before: f64,
     own_cpu_before: f64,
     latencies: Vec<u32>,
@@ -29,18 +29,23 @@ pub struct Report {
 }
 
 impl Report {
-    /// Starts the clocks. `pid` is the broker's process id, or 0 for none.
-    pub fn start(pid: u32) -> Self {
+    /// Starts the clocks. `pids` are the processes whose CPU time counts as the broker's.
+    pub fn start(pids: &[u32]) -> Self {
         Self {
             started: Instant::now(),
-            pid,
-            broker_cpu_before: cpu_seconds(pid),
+            pids: pids.to_vec(),
+            broker_cpu_before: pids.iter().copied().map(cpu_seconds).sum(),
             own_cpu_before: cpu_seconds(std::process::id()),
             latencies: Vec::with_capacity(1 << 20),
             bytes: 0,
             records: 0,
             errors: 0,
         }
+    }
+
+    /// Discards all measurements except the errors, and restarts the clocks.
+    pub fn restart(&mut self) {
+        *self = Self { errors: self.errors, ..Self::start(&self.pids) };
     }
 
     /// Records the time from a request's send time, or due time, to its response.
@@ -72,8 +77,8 @@ impl Report {
         );
         let own = cpu_seconds(std::process::id()) - self.own_cpu_before;
         let _ = write!(line, ",\"client_cpu_s\":{own:.2}");
-        if self.pid != 0 {
-            let cpu = cpu_seconds(self.pid) - self.broker_cpu_before;
+        if !self.pids.is_empty() {
+            let cpu = self.pids.iter().copied().map(cpu_seconds).sum::<f64>() - self.broker_cpu_before;
             let _ = write!(line, ",\"broker_cpu_s\":{cpu:.2}");
             if self.bytes > 0 {
                 let _ = write!(line, ",\"cpu_s_per_gb\":{:.4}", cpu / (self.bytes as f64 / 1e9));

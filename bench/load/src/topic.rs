@@ -12,26 +12,30 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum number of partitions per Produce request.
 const PARTITIONS_MAX: i32 = 500;
 
-/// Creates a topic. Reports the seconds until the response, until all partitions have leaders, and until all
-/// accepted a record.
+/// Creates a topic with a replica on every node; partition `p` is led by the node at index `p % nodes`.
+/// Reports the seconds until the response, until all partitions have leaders, and until all accepted a
+/// record.
 pub fn create(arguments: &Arguments) -> Outcome {
     let (topic, partitions) = (arguments.text("topic")?, arguments.number("partitions")?);
     let started = Instant::now();
-    let mut stream = TcpStream::connect(arguments.text("broker")?)?;
-    let response = call(&mut stream, &wire::create_topic(topic, partitions))?;
+    let brokers = arguments.brokers()?;
+    let mut stream = TcpStream::connect(brokers[0])?;
+    let request = wire::create_topic(topic, partitions, brokers.len() as i32, &arguments.list("config")?);
+    let response = call(&mut stream, &request)?;
     match wire::create_topic_error(&response) {
         Some(0) => {}
         error => return Err(format!("failed to create the topic: error {error:?}").into()),
     }
     let created = started.elapsed().as_secs_f64();
-    while wire::leaders(&call(&mut stream, &wire::metadata(topic))?) != Some(partitions as usize) {
+    let metadata = wire::metadata(topic);
+    while wire::leaders(&call(&mut stream, &metadata)?).unwrap_or_default().len() != partitions as usize {
         if started.elapsed() > TIMEOUT {
             return Err("timed out before every partition had a leader".into());
         }
         std::thread::sleep(Duration::from_millis(2));
     }
     let leaders = started.elapsed().as_secs_f64();
-    produce_to_all(&mut stream, topic, partitions, started)?;
+    produce_to_all(&brokers, topic, partitions, started)?;
     let writable = started.elapsed().as_secs_f64();
     Ok(format!("{{\"created_s\":{created:.4},\"leaders_s\":{leaders:.4},\"writable_s\":{writable:.4}}}"))
 }
@@ -41,9 +45,7 @@ pub fn writable(arguments: &Arguments) -> Outcome {
     let (topic, partitions) = (arguments.text("topic")?, arguments.number("partitions")?);
     let started = Instant::now();
     loop {
-        let tried = TcpStream::connect(arguments.text("broker")?)
-            .and_then(|mut stream| produce_to_all(&mut stream, topic, partitions, started));
-        match tried {
+        match produce_to_all(&arguments.brokers()?, topic, partitions, started) {
             Ok(()) => break,
             Err(error) if started.elapsed() > TIMEOUT => return Err(error.into()),
             Err(_) => std::thread::sleep(Duration::from_millis(2)),
@@ -54,30 +56,32 @@ pub fn writable(arguments: &Arguments) -> Outcome {
 
 /// Deletes a topic.
 pub fn delete(arguments: &Arguments) -> Outcome {
-    let mut stream = TcpStream::connect(arguments.text("broker")?)?;
+    let mut stream = TcpStream::connect(arguments.brokers()?[0])?;
     call(&mut stream, &wire::delete_topic(arguments.text("topic")?))?;
     Ok("{}".to_owned())
 }
 
 /// Produces to the partitions in order, retrying each request until it succeeds.
-fn produce_to_all(stream: &mut TcpStream, topic: &str, partitions: i32, started: Instant) -> io::Result<()> {
+fn produce_to_all(brokers: &[&str], topic: &str, partitions: i32, started: Instant) -> io::Result<()> {
     let batch = wire::batch(1, 10);
-    for first in (0..partitions).step_by(PARTITIONS_MAX as usize) {
-        let last = (first + PARTITIONS_MAX).min(partitions);
-        let targets: Vec<i32> = (first..last).collect();
-        let request = wire::produce(topic, targets.into_iter(), &batch, 1);
-        while wire::produce_error(&call(stream, &request)?) != Some(0) {
-            if started.elapsed() > TIMEOUT {
-                return Err(io::Error::other("timed out before every partition accepted a record"));
+    for (first, broker) in (0..).zip(brokers) {
+        let mut stream = TcpStream::connect(broker)?;
+        let led: Vec<i32> = (first..partitions).step_by(brokers.len()).collect();
+        for targets in led.chunks(PARTITIONS_MAX as usize) {
+            let request = wire::produce(topic, targets.iter().copied(), &batch, 1);
+            while wire::produce_error(&call(&mut stream, &request)?) != Some(0) {
+                if started.elapsed() > TIMEOUT {
+                    return Err(io::Error::other("timed out before every partition accepted a record"));
+                }
+                std::thread::sleep(Duration::from_millis(5));
             }
-            std::thread::sleep(Duration::from_millis(5));
         }
     }
     Ok(())
 }
 
 /// Sends a request and returns its response without the correlation id.
-fn call(stream: &mut TcpStream, request: &[u8]) -> io::Result<Vec<u8>> {
+pub fn call(stream: &mut TcpStream, request: &[u8]) -> io::Result<Vec<u8>> {
     stream.write_all(request)?;
     let mut size = [0; 4];
     stream.read_exact(&mut size)?;

@@ -1,5 +1,6 @@
 //! The generator's few requests, encoded by hand in versions that all current brokers support.
 
+use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const PRODUCE: (i16, i16) = (0, 7);
@@ -8,6 +9,8 @@ const METADATA: (i16, i16) = (3, 1);
 const API_VERSIONS: (i16, i16) = (18, 0);
 const CREATE_TOPICS: (i16, i16) = (19, 2);
 const DELETE_TOPICS: (i16, i16) = (20, 1);
+const DESCRIBE_QUORUM: (i16, i16) = (55, 0);
+const METADATA_TOPIC: &str = "__cluster_metadata";
 const CLIENT_ID: &str = "ottla-load";
 const TIMEOUT_MS: i32 = 30_000;
 
@@ -184,8 +187,8 @@ pub fn metadata(topic: &str) -> Vec<u8> {
     request.finish()
 }
 
-/// Returns the number of partitions with a leader in a Metadata response for one topic.
-pub fn leaders(response: &[u8]) -> Option<usize> {
+/// Returns the leader's ID of each partition that has one, from a Metadata response for one topic.
+pub fn leaders(response: &[u8]) -> Option<BTreeMap<i32, i32>> {
     let mut reader = Reader(response);
     for _ in 0..reader.i32()? {
         reader.skip(4)?;
@@ -196,10 +199,11 @@ pub fn leaders(response: &[u8]) -> Option<usize> {
     reader.skip(10)?;
     reader.string()?;
     reader.skip(1)?;
-    let mut found = 0;
+    let mut found = BTreeMap::new();
     for _ in 0..reader.i32()? {
-        reader.skip(6)?;
-        found += usize::from(reader.i32()? >= 0);
+        reader.skip(2)?;
+        let (partition, leader) = (reader.i32()?, reader.i32()?);
+        found.extend((leader >= 0).then_some((partition, leader)));
         for _ in 0..2 {
             let nodes = reader.i32()?.max(0) as usize;
             reader.skip(nodes * 4)?;
@@ -208,10 +212,28 @@ pub fn leaders(response: &[u8]) -> Option<usize> {
     Some(found)
 }
 
-/// Builds a CreateTopics request for one topic with one replica.
-pub fn create_topic(topic: &str, partitions: i32) -> Vec<u8> {
+/// Builds a CreateTopics request for one topic with `key=value` configs. In a cluster, each of the nodes 1 to
+/// `node_count` gets a replica, and the leaders rotate.
+pub fn create_topic(topic: &str, partitions: i32, node_count: i32, configs: &[String]) -> Vec<u8> {
     let mut request = Request::new(CREATE_TOPICS);
-    request.i32(1).string(topic).i32(partitions).i16(1).i32(0).i32(0).i32(TIMEOUT_MS).bytes(&[0]);
+    request.i32(1).string(topic);
+    if node_count == 1 {
+        request.i32(partitions).i16(1).i32(0);
+    } else {
+        request.i32(-1).i16(-1).i32(partitions);
+        for partition in 0..partitions {
+            request.i32(partition).i32(node_count);
+            for replica in 0..node_count {
+                request.i32((partition + replica) % node_count + 1);
+            }
+        }
+    }
+    request.i32(configs.len() as i32);
+    for config in configs {
+        let (key, value) = config.split_once('=').unwrap_or((config, ""));
+        request.string(key).string(value);
+    }
+    request.i32(TIMEOUT_MS).bytes(&[0]);
     request.finish()
 }
 
@@ -228,6 +250,25 @@ pub fn delete_topic(topic: &str) -> Vec<u8> {
     let mut request = Request::new(DELETE_TOPICS);
     request.i32(1).string(topic).i32(TIMEOUT_MS);
     request.finish()
+}
+
+/// Builds a DescribeQuorum request. It has only flexible versions: a length is stored plus one, and each
+/// struct ends with an empty list of tagged fields.
+pub fn describe_quorum() -> Vec<u8> {
+    let mut request = Request::new(DESCRIBE_QUORUM);
+    request.bytes(&[0, 2, METADATA_TOPIC.len() as u8 + 1]).bytes(METADATA_TOPIC.as_bytes());
+    request.bytes(&[2]).i32(0).bytes(&[0, 0, 0]);
+    request.finish()
+}
+
+/// Returns the active controller's ID from a DescribeQuorum response, or `None` if it has an error.
+pub fn quorum_leader(response: &[u8]) -> Option<i32> {
+    let mut reader = Reader(response);
+    reader.skip(1)?;
+    reader.i16().filter(|error| *error == 0)?;
+    reader.skip(2 + METADATA_TOPIC.len() + 5)?;
+    reader.i16().filter(|error| *error == 0)?;
+    reader.i32()
 }
 
 /// A reader of big-endian values. Its methods return `None` if the response is too short.

@@ -29,7 +29,7 @@ COMMON = {
     "group.initial.rebalance.delay.ms": "0",
 }
 
-# More shards than a small machine gets by default, so that requests cross shards. Benchmarks opt out.
+# More shards than a small machine gets by default, so that requests cross shards.
 MANY_SHARDS = {"ottla.shard.count": os.environ.get("OTTLA_SHARDS", "3")}
 
 # The JVM options of Kafka's own start script.

@@ -63,7 +63,7 @@ class Node(broker.Broker):
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
             "log.dirs": self.data,
             **({"inter.broker.listener.name": "PLAINTEXT"} if self.is_broker else {}),
-            **(broker.MANY_SHARDS if self.kind == "ottla" and self.has_many_shards else {}),
+            **(broker.MANY_SHARDS if self.kind == "ottla" else {}),
             **self.configs,
         }
         path = os.path.join(self.directory, "server.properties")
@@ -129,9 +129,7 @@ class Node(broker.Broker):
 class Cluster:
     """Nodes by ID, from 1. All controllers are voters; with `is_dynamic`, initially only the first is."""
 
-    def __init__(
-        self, directory, members, configs=None, first_port=None, is_dynamic=False, has_many_shards=True
-    ):
+    def __init__(self, directory, members, configs=None, first_port=None, is_dynamic=False):
         """`members` has `(kind, roles)` per node. Each uses two ports, from `first_port` or free ones."""
         self.directory, self.is_dynamic = directory, is_dynamic
         # The configs that a Java client needs to connect.
@@ -151,7 +149,6 @@ class Cluster:
                 first_voters = ["--standalone" if node_id == min(voters) else "--no-initial-controllers"]
             node_dir = os.path.join(directory, f"node-{node_id}")
             self.nodes[node_id] = Node(kind, node_dir, node_id, port, quorum, configs, roles, first_voters)
-            self.nodes[node_id].has_many_shards = has_many_shards
 
     @property
     def brokers(self):

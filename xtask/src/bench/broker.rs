@@ -1,227 +1,354 @@
-//! A single broker of either kind. It is started as in the compatibility suites, but with its default number
-//! of shards.
+//! Starts, stops and observes the nodes of either broker. Both kinds get the same `server.properties`, which
+//! sets only the roles, addresses and directory.
 
-use std::fmt;
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::{self, Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use std::{env, fmt, thread};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::ValueEnum;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::Bench;
+
+const CLUSTER_ID: &str = "b3R0bGEtYmVuY2htYXJrcw";
+/// Maximum time for a start, a stop or a scrape.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// A node's ports are for clients, the controller, TLS and HTTP, in this order.
+const PORTS_PER_NODE: u16 = 4;
+const PORT_RANGE_COUNT: u16 = 50;
+const LONGEST_STEP_METRIC: &str = "ottla_shard_longest_step_seconds";
+
+/// The JVM options of Kafka's `kafka-server-start.sh` and `kafka-run-class.sh`, without JMX and the GC log.
+const KAFKA_JVM_OPTIONS: &str = "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
+    -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 \
+    -Djava.awt.headless=true";
 
 /// A broker implementation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
     /// Ottla.
     Ottla,
     /// Apache Kafka.
     Kafka,
-    /// ActiveMQ Artemis. It takes part only in the cases that send one message at a time.
-    #[value(skip)]
-    Artemis,
-}
-
-impl Kind {
-    /// Parses the name that `Display` writes.
-    pub fn named(name: &str) -> Option<Self> {
-        [Self::Ottla, Self::Kafka, Self::Artemis].into_iter().find(|kind| kind.to_string() == name)
-    }
 }
 
 impl fmt::Display for Kind {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            Self::Ottla => "ottla",
-            Self::Kafka => "kafka",
-            Self::Artemis => "artemis",
-        })
+        fmt::Debug::fmt(self, formatter)
     }
 }
 
-/// A running broker; dropping it stops it and deletes its data.
+impl Bench<'_> {
+    /// Starts a single node on an empty directory, with additional `key=value` configs.
+    pub fn broker(&self, kind: Kind, configs: &[&str]) -> anyhow::Result<Broker> {
+        let mut broker = self.nodes(kind, 1, configs)?.remove(0);
+        broker.start()?;
+        Ok(broker)
+    }
+
+    /// Starts a cluster of three nodes on empty directories, with additional `key=value` configs.
+    pub fn cluster(&self, kind: Kind, configs: &[&str]) -> anyhow::Result<Vec<Broker>> {
+        let mut nodes = self.nodes(kind, 3, configs)?;
+        start_all(&mut nodes)?;
+        Ok(nodes)
+    }
+
+    /// Configures the nodes of a cluster, with IDs from 1, without starting them. Each is a broker and a
+    /// controller. The caller may change their public fields, and then calls [`start_all`].
+    pub fn nodes(&self, kind: Kind, count: usize, configs: &[&str]) -> anyhow::Result<Vec<Broker>> {
+        let ports = (0..count).map(|_| self.free_ports()).collect::<anyhow::Result<Vec<_>>>()?;
+        let voters: Vec<_> =
+            (1..).zip(&ports).map(|(id, port)| format!("{id}@127.0.0.1:{}", port + 1)).collect();
+        let mut nodes = Vec::new();
+        for (id, port) in (1..).zip(ports) {
+            let (dir, address) = (self.dir.join(format!("node-{port}")), format!("127.0.0.1:{port}"));
+            let mut all = vec![
+                "process.roles=broker,controller".to_owned(),
+                format!("node.id={id}"),
+                format!("controller.quorum.voters={}", voters.join(",")),
+                "controller.listener.names=CONTROLLER".to_owned(),
+                format!("listeners=PLAINTEXT://{address},CONTROLLER://127.0.0.1:{}", port + 1),
+                format!("log.dirs={}", dir.join("data").display()),
+            ];
+            all.extend((kind == Kind::Ottla).then(|| format!("ottla.http.listener=127.0.0.1:{}", port + 3)));
+            all.extend(configs.iter().map(|config| (*config).to_owned()));
+            nodes.push(Broker {
+                kind,
+                dir,
+                port,
+                address,
+                configs: all,
+                wrapper: Vec::new(),
+                ready_seconds: f64::NAN,
+                ottla: self.ottla.clone(),
+                process: None,
+                longest_step: Arc::clone(&self.longest_step),
+            });
+        }
+        Ok(nodes)
+    }
+
+    /// Returns the first of [`PORTS_PER_NODE`] free ports.
+    pub fn free_ports(&self) -> anyhow::Result<u16> {
+        let next = |_| self.port_range_count.fetch_add(1, Ordering::Relaxed) % PORT_RANGE_COUNT;
+        let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
+        let mut firsts = (0..PORT_RANGE_COUNT).map(next).map(|at| self.options.port + at * PORTS_PER_NODE);
+        firsts.find(|&first| (first..first + PORTS_PER_NODE).all(is_free)).context("no free ports")
+    }
+}
+
+/// One node. Dropping it kills the process and deletes its directory.
 pub struct Broker {
-    kind: Kind,
-    dir: PathBuf,
-    port: u16,
-    configs: Vec<String>,
-    /// The address of the TLS listener and the path of its CA certificate, if there is one.
-    tls: Option<(String, String)>,
-    /// The process id.
-    pub pid: u32,
+    /// The implementation.
+    pub kind: Kind,
+    /// The directory of `server.properties`, `output.log` and the log directory `data`.
+    pub dir: PathBuf,
+    /// The port of the client listener. The controller has the next one, and the one after that is unused.
+    pub port: u16,
     /// The address of the client listener.
     pub address: String,
-    /// Seconds from process start to the first Metadata response.
+    /// The `key=value` configs of the next start. The last value of a key applies.
+    pub configs: Vec<String>,
+    /// A program and its arguments that run the node at the next start, such as `valgrind`; or empty.
+    pub wrapper: Vec<String>,
+    /// Seconds from the last process start to the first Metadata response that listed the whole cluster.
     pub ready_seconds: f64,
+    ottla: PathBuf,
+    process: Option<Child>,
+    longest_step: Arc<LongestStep>,
+}
+
+/// Starts those of a cluster's nodes that are not running, and waits until every node lists all nodes. New
+/// directories are formatted before the clock starts.
+///
+/// Errors: a node exited, or [`TIMEOUT`] passed.
+pub fn start_all(nodes: &mut [Broker]) -> anyhow::Result<()> {
+    let stopped = nodes.iter_mut().filter(|node| node.process.is_none());
+    let commands: anyhow::Result<Vec<_>> = stopped.map(|node| Ok((node.prepare()?, node))).collect();
+    let (commands, started) = (commands?, Instant::now());
+    for (mut command, node) in commands {
+        node.process = Some(command.spawn().with_context(|| format!("cannot run {command:?}"))?);
+    }
+    for index in 0..nodes.len() {
+        while broker_count(&nodes[index].address).ok() != Some(nodes.len()) {
+            nodes.iter_mut().try_for_each(Broker::ensure_running)?;
+            ensure!(started.elapsed() < TIMEOUT, "the start timed out:\n{}", nodes[index].output_tail());
+            // The interval grows, so that it neither blurs a fast start nor takes CPU time from a slow one.
+            thread::sleep(started.elapsed() / 100 + Duration::from_micros(200));
+        }
+        nodes[index].ready_seconds = started.elapsed().as_secs_f64();
+    }
+    Ok(())
 }
 
 impl Broker {
-    /// Starts a broker on an empty directory.
-    pub fn start(kind: Kind, dir: &Path, port: u16, configs: &[&str]) -> anyhow::Result<Self> {
-        if dir.exists() {
-            fs::remove_dir_all(dir)?;
-        }
-        let mut broker = Self {
-            kind,
-            dir: dir.to_owned(),
-            port,
-            configs: configs.iter().map(|config| (*config).to_owned()).collect(),
-            tls: None,
-            pid: 0,
-            address: String::new(),
-            ready_seconds: 0.0,
-        };
-        broker.launch()?;
-        Ok(broker)
+    /// Starts a single node, or starts it again on its data. A cluster's nodes need [`start_all`].
+    pub fn start(&mut self) -> anyhow::Result<()> {
+        start_all(std::slice::from_mut(self))
     }
 
-    /// Like [`Self::start`], with another listener for TLS at `port + 2`. Its key store is that of the
-    /// compatibility suites.
-    pub fn start_with_tls(kind: Kind, dir: &Path, port: u16, configs: &[&str]) -> anyhow::Result<Self> {
-        let output =
-            python().args(["-c", "from ottla_compat.lib import pki; print(pki.directory())"]).output()?;
-        ensure!(output.status.success(), "no certificates: {}", String::from_utf8_lossy(&output.stderr));
-        let pki = String::from_utf8(output.stdout)?.trim().to_owned();
-        let address = format!("127.0.0.1:{}", port + 2);
-        let listeners = format!("PLAINTEXT://127.0.0.1:{port},SSL://{address}");
-        let tls_configs = [
-            format!("listeners={listeners},CONTROLLER://127.0.0.1:{}", port + 1),
-            format!("advertised.listeners={listeners}"),
-            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT".to_owned(),
-            "ssl.keystore.type=PEM".to_owned(),
-            format!("ssl.keystore.location={pki}/node.pem"),
-        ];
-        let configs: Vec<&str> =
-            tls_configs.iter().map(String::as_str).chain(configs.iter().copied()).collect();
-        let mut broker = Self::start(kind, dir, port, &configs)?;
-        broker.tls = Some((address, format!("{pki}/ca.crt")));
-        Ok(broker)
+    /// Stops the node cleanly, and returns the duration of the stop in seconds.
+    pub fn stop(&mut self) -> anyhow::Result<f64> {
+        self.record_longest_step();
+        let started = Instant::now();
+        self.signal(Signal::TERM)?;
+        while self.process.as_mut().context("the node is not running")?.try_wait()?.is_none() {
+            ensure!(started.elapsed() < TIMEOUT, "the stop timed out:\n{}", self.output_tail());
+            thread::sleep(Duration::from_millis(1));
+        }
+        self.process = None;
+        Ok(started.elapsed().as_secs_f64())
     }
 
-    /// Returns the load generator's options for connecting: to the TLS listener, if there is one.
-    pub fn load_target(&self) -> Vec<&str> {
-        match &self.tls {
-            Some((address, ca)) => vec!["--broker", address, "--tls-ca", ca],
-            None => vec!["--broker", &self.address],
+    /// Kills the node with SIGKILL, if it is running.
+    pub fn kill(&mut self) -> anyhow::Result<()> {
+        self.record_longest_step();
+        if let Some(mut process) = self.process.take() {
+            process.kill()?;
+            process.wait()?;
         }
-    }
-
-    fn launch(&mut self) -> anyhow::Result<()> {
-        let port = self.port.to_string();
-        let (kind, dir) = (self.kind.to_string(), self.dir.to_string_lossy().into_owned());
-        let mut arguments = vec!["start", &kind, &dir, &port];
-        arguments.extend(self.configs.iter().map(String::as_str));
-        let printed = adapter(&arguments)?;
-        for pair in printed.split_whitespace() {
-            match pair.split_once('=').with_context(|| format!("unexpected output `{printed}`"))? {
-                ("pid", pid) => self.pid = pid.parse()?,
-                ("address", address) => self.address = address.to_owned(),
-                ("ready_s", seconds) => self.ready_seconds = seconds.parse()?,
-                _ => {}
-            }
-        }
-        ensure!(self.pid != 0, "no process id in `{printed}`");
         Ok(())
     }
 
-    /// Returns the broker's implementation.
-    pub const fn kind(&self) -> Kind {
-        self.kind
+    /// Sends a signal to the process.
+    pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+        Ok(kill_process(Pid::from_child(self.process.as_ref().context("the node is not running")?), signal)?)
     }
 
-    /// Sets a topic config with `ottla topic alter`.
-    pub fn set_topic_config(&self, topic: &str, config: &str) -> anyhow::Result<()> {
-        let built = || crate::root().join("target/release/ottla").into_os_string();
-        let program = std::env::var_os("OTTLA_BIN").unwrap_or_else(built);
-        let arguments = ["topic", "alter", topic, "--set", config, "--bootstrap-server", &self.address];
-        let output = Command::new(program).args(arguments).output()?;
-        ensure!(output.status.success(), "{config}: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
-    }
-
-    /// Stops the broker cleanly and starts it again. Returns the duration of the stop in seconds.
-    pub fn restart(&mut self) -> anyhow::Result<f64> {
-        let printed = adapter(&["stop", &self.dir.to_string_lossy()])?;
-        self.launch()?;
-        printed
-            .trim()
-            .strip_prefix("seconds=")
-            .and_then(|seconds| seconds.parse().ok())
-            .context("no duration in the output of stop")
-    }
-
-    /// Kills the broker with SIGKILL and starts it again.
-    pub fn restart_after_kill(&mut self) -> anyhow::Result<()> {
-        adapter(&["kill", &self.dir.to_string_lossy()])?;
-        self.launch()
+    /// Returns the process ID, or 0 if the node is not running.
+    pub fn pid(&self) -> u32 {
+        self.process.as_ref().map_or(0, Child::id)
     }
 
     /// Returns the resident set size in MB (1,000,000 bytes).
     pub fn rss_mb(&self) -> anyhow::Result<f64> {
-        memory_mb(self.pid, "VmRSS:")
-    }
-
-    /// Returns the peak resident set size in MB.
-    pub fn rss_peak_mb(&self) -> anyhow::Result<f64> {
-        memory_mb(self.pid, "VmHWM:")
-    }
-
-    /// Returns the number of open file descriptors.
-    pub fn open_files(&self) -> anyhow::Result<f64> {
-        Ok(fs::read_dir(format!("/proc/{}/fd", self.pid))?.count() as f64)
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid()))?;
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
+        Ok(line.trim_end_matches("kB").trim().parse::<f64>()? * 1024.0 / 1e6)
     }
 
     /// Returns the user and system CPU time in seconds.
     pub fn cpu_seconds(&self) -> anyhow::Result<f64> {
-        cpu_seconds(&[self.pid])
+        cpu_seconds(&fs::read_to_string(format!("/proc/{}/stat", self.pid()))?)
+    }
+
+    /// Scrapes an Ottla node, and returns the value of every series that starts with `prefix`: a metric's
+    /// name, optionally followed by the start of its labels.
+    pub fn metric(&self, prefix: &str) -> anyhow::Result<Vec<f64>> {
+        let address = self.configs.iter().rev().find_map(|line| line.strip_prefix("ottla.http.listener="));
+        let address = address.context("the node has no metrics")?;
+        let mut stream = TcpStream::connect(address)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        // The response to HTTP/1.0 is not chunked, and ends with the connection.
+        stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
+        let response = io::read_to_string(stream)?;
+        ensure!(response.split(' ').nth(1) == Some("200"), "failed to scrape the metrics: {response}");
+        let series = response.lines().filter(|line| line.starts_with(prefix));
+        series.map(|line| Ok(line.rsplit(' ').next().unwrap_or_default().parse()?)).collect()
+    }
+
+    /// Returns everything that the node has written to stdout and stderr. This includes Ottla's log.
+    pub fn output(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.dir.join("output.log")).unwrap_or_default()).into_owned()
+    }
+
+    fn output_tail(&self) -> String {
+        let output = self.output() + &fs::read_to_string(self.dir.join("server.log")).unwrap_or_default();
+        let lines: Vec<&str> = output.lines().collect();
+        lines[lines.len().saturating_sub(20)..].join("\n")
+    }
+
+    fn ensure_running(&mut self) -> anyhow::Result<()> {
+        match self.process.as_mut().map(Child::try_wait).transpose()?.flatten() {
+            Some(status) => {
+                bail!("{} at {} ended with {status}:\n{}", self.kind, self.port, self.output_tail())
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Writes the configs, formats a new directory, and returns the command that runs the node.
+    fn prepare(&self) -> anyhow::Result<Command> {
+        fs::create_dir_all(&self.dir)?;
+        let properties = self.dir.join("server.properties");
+        let configs: BTreeMap<_, _> =
+            self.configs.iter().map(|line| (line.split('=').next(), line)).collect();
+        fs::write(&properties, configs.values().map(|line| format!("{line}\n")).collect::<String>())?;
+        let (mut format, mut serve) = match self.kind {
+            Kind::Ottla => (Command::new(&self.ottla), Command::new(&self.ottla)),
+            Kind::Kafka => (kafka_tool("kafka.tools.StorageTool"), kafka_server(&self.dir)?),
+        };
+        if self.kind == Kind::Ottla {
+            format.arg("storage");
+            serve.args(["serve", "--config"]);
+        }
+        if !self.dir.join("data/meta.properties").exists() {
+            let output = format.args(["format", "--cluster-id", CLUSTER_ID, "--config"]).arg(&properties);
+            let output = output.output()?;
+            ensure!(output.status.success(), "{format:?}: {}", String::from_utf8_lossy(&output.stderr));
+        }
+        if let [program, arguments @ ..] = &self.wrapper[..] {
+            let inner = std::mem::replace(&mut serve, Command::new(program));
+            serve.args(arguments).arg(inner.get_program()).args(inner.get_args());
+        }
+        let output = OpenOptions::new().create(true).append(true).open(self.dir.join("output.log"))?;
+        serve.arg(properties).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+        Ok(serve)
+    }
+
+    fn record_longest_step(&self) {
+        // A wrapper such as valgrind distorts the time. A node that has died has no metrics.
+        if self.process.is_some() && self.wrapper.is_empty() {
+            self.longest_step.record(&self.metric(LONGEST_STEP_METRIC).unwrap_or_default());
+        }
     }
 }
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // A failed cleanup must not hide the result.
-        let _ = adapter(&["stop", &self.dir.to_string_lossy()]);
+        // The output of a node that died explains the failure of its case, and is about to be deleted.
+        for result in [self.ensure_running(), self.kill()] {
+            result.unwrap_or_else(|error| eprintln!("{error:#}"));
+        }
         let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
-/// Returns a memory field of a process's /proc status, in MB.
-pub fn memory_mb(pid: u32, field: &str) -> anyhow::Result<f64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find(|line| line.starts_with(field)).context("no memory in the status")?;
-    let kib: f64 = line.split_whitespace().nth(1).context("no number in the status")?.parse()?;
-    Ok(kib * 1024.0 / 1e6)
-}
+/// The longest step of any Ottla shard, in seconds. Nodes record theirs before they are stopped.
+#[derive(Default)]
+pub struct LongestStep(Mutex<Option<f64>>);
 
-/// Returns the total user and system CPU time of the processes, in seconds.
-pub fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
-    let mut ticks = 0;
-    for pid in pids {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        let (_, fields) = stat.rsplit_once(')').context("no fields in the stat")?;
-        ticks += fields
-            .split_whitespace()
-            .skip(11)
-            .take(2)
-            .filter_map(|field| field.parse::<u64>().ok())
-            .sum::<u64>();
+impl LongestStep {
+    /// Returns the maximum since the last call, if any node reported one.
+    pub fn take(&self) -> Option<f64> {
+        self.0.lock().expect("no holder panics").take()
     }
-    Ok(ticks as f64 / 100.0)
+
+    fn record(&self, seconds: &[f64]) {
+        let mut longest = self.0.lock().expect("no holder panics");
+        *longest = seconds.iter().copied().chain(*longest).reduce(f64::max);
+    }
 }
 
-/// Returns a Python command that can import `ottla_compat`.
-pub fn python() -> Command {
-    let mut command = Command::new("python3");
-    command.current_dir(crate::root()).env("PYTHONPATH", crate::root().join("compat"));
+/// Returns the load generator's options `--broker` and `--pid` for all nodes of a cluster.
+pub fn target(nodes: &[Broker]) -> String {
+    let join = |field: fn(&Broker) -> String| nodes.iter().map(field).collect::<Vec<_>>().join(",");
+    format!("--broker {} --pid {}", join(|node| node.address.clone()), join(|node| node.pid().to_string()))
+}
+
+/// Returns the largest resident set size of the nodes, in MB.
+pub fn rss_mb_max(nodes: &[Broker]) -> anyhow::Result<f64> {
+    nodes.iter().try_fold(0.0, |max, node| Ok(node.rss_mb()?.max(max)))
+}
+
+/// Returns the user and system CPU time in a `stat` file of /proc, in seconds.
+pub fn cpu_seconds(stat: &str) -> anyhow::Result<f64> {
+    let (_, fields) = stat.rsplit_once(')').context("no fields in the stat file")?;
+    let ticks: Result<f64, _> = fields.split_whitespace().skip(11).take(2).map(str::parse::<f64>).sum();
+    Ok(ticks? / 100.0)
+}
+
+/// Returns a command that runs a main class of Apache Kafka, which it downloads if necessary.
+pub fn kafka_tool(main_class: &str) -> Command {
+    let mut command = Command::new(crate::root().join("compat/kafka/run"));
+    command.arg(main_class);
     command
 }
 
-fn adapter(arguments: &[&str]) -> anyhow::Result<String> {
-    let output = python().args(["-m", "ottla_compat.cli.broker"]).args(arguments).output()?;
-    ensure!(
-        output.status.success(),
-        "ottla_compat.cli.broker {}: {}",
-        arguments.join(" "),
-        String::from_utf8_lossy(&output.stderr)
-    );
-    Ok(String::from_utf8(output.stdout)?)
+/// Returns the command of a Kafka broker that logs to `dir`. It has no script that would add to its start.
+fn kafka_server(dir: &Path) -> anyhow::Result<Command> {
+    let home =
+        env::var_os("OTTLA_KAFKA_HOME").map_or_else(|| crate::cache_dir().join("kafka"), PathBuf::from);
+    let java =
+        env::var_os("JAVA_HOME").map_or_else(|| "java".into(), |home| Path::new(&home).join("bin/java"));
+    let log_config = crate::root().join("compat/kafka/log4j2-broker.properties");
+    let mut command = Command::new(java);
+    command.args(KAFKA_JVM_OPTIONS.split_whitespace());
+    command.arg(format!("-Dkafka.logs.dir={}", dir.display()));
+    command.arg(format!("-Dlog4j2.configurationFile={}", log_config.display()));
+    command.arg("-cp").arg(path::absolute(home.join("libs/*"))?).arg("kafka.Kafka");
+    Ok(command)
+}
+
+/// Returns the number of brokers in a node's Metadata response.
+fn broker_count(address: &str) -> io::Result<usize> {
+    // The size, Metadata v1, the correlation ID, an empty client ID and no topics.
+    const REQUEST: [u8; 18] = [0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    stream.write_all(&REQUEST)?;
+    let mut size = [0; 4];
+    stream.read_exact(&mut size)?;
+    let mut response = Vec::new();
+    stream.take(u32::from_be_bytes(size).into()).read_to_end(&mut response)?;
+    let count = response.get(4..).and_then(<[u8]>::first_chunk).ok_or(io::ErrorKind::UnexpectedEof)?;
+    Ok(u32::from_be_bytes(*count) as usize)
 }

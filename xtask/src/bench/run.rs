@@ -1,0 +1,240 @@
+//! The directory of one run, and the page that is made from its sections.
+//!
+//! ```text
+//! bench/.cache/runs/NAME/
+//!     crates                  the Git tree ID of the measured code
+//!     header.md               the date, the commit and the machine
+//!     SUITE.md, SUITE.log     a suite's section, and the figures of each round
+//!     SUITE.complete          exists if all standard cases of the suite succeeded
+//!     RESULTS.md, chart.svg   copied to bench/ once all suites are complete
+//! ```
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+
+use super::machine::{self, stdout_of};
+use super::report::{LOSS_MARK, Report, short};
+use super::{Options, SUITES, Suite};
+use crate::chart;
+
+/// The rows of the summary, and so of the chart: the label, the unit, and the suite, row and column of the
+/// figures. The list does not depend on the results.
+const SUMMARY: &[[&str; 5]] = &[
+    ["Produce 16 KB batches, acks=all *", "MB/s", "acks-all", "16 KB batches", "MB/s"],
+    ["Produce 64 KB batches, acks=all *", "MB/s", "acks-all", "64 KB batches", "MB/s"],
+    ["Single records, acks=all *", "requests/s", "acks-all", "one record, 64 connections", "requests/s"],
+    ["200 partitions, acks=all *", "MB/s", "acks-all", "200 partitions, 50 in a request", "MB/s"],
+    ["Java producer, acks=all *", "MB/s", "plaintext", "Java producer, acks=all", "MB/s"],
+    ["Produce 16 KB batches, acks=1", "MB/s", "plaintext", "16 KB batches, acks=1", "MB/s"],
+    ["The same with TLS", "MB/s", "tls", "16 KB batches, acks=1", "MB/s"],
+    ["Fetch 64 KB batches", "MB/s", "plaintext", "fetch of 64 KB batches", "MB/s"],
+    ["Produce to 3 nodes, acks=all", "MB/s", "cluster", "16 KB batches, acks=all", "MB/s"],
+    ["End-to-end p99, acks=all *", "ms", "plaintext", "end to end, acks=all", "p99, ms"],
+    ["End-to-end p99, 3 nodes, acks=all", "ms", "cluster", "end to end, acks=all", "p99, ms"],
+    [
+        "Failover after kill -9",
+        "ms",
+        "failover",
+        "kill -9 of the node with the active controller",
+        "pause, ms",
+    ],
+    ["Failover when a node hangs", "ms", "failover", "another node hangs (SIGSTOP)", "pause, ms"],
+    ["CPU time per GB, 3 nodes", "s", "cluster", "16 KB batches, acks=all", "CPU s/GB"],
+    ["Memory, idle", "MB", "start", "one node", "idle memory, MB"],
+    ["Time to start", "ms", "start", "one node", "first start, ms"],
+];
+const SUMMARY_FOOTNOTE: &str = "\\* One replica: Ottla syncs before it acknowledges, and Kafka does not. With 3 nodes, min.insync.replicas is 2.";
+
+/// The results of one or more commands that measured the same code.
+pub struct Run {
+    dir: PathBuf,
+}
+
+impl Run {
+    /// Starts or resumes the run that the options name.
+    ///
+    /// Errors: there is no run to resume, or it measured other code.
+    pub fn open(options: &Options) -> anyhow::Result<Self> {
+        let default_name = if options.is_experiment() { "experiment" } else { "results" };
+        let dir =
+            crate::root().join("bench/.cache/runs").join(options.name.as_deref().unwrap_or(default_name));
+        let crates = stdout_of("git", &["rev-parse", "HEAD:crates"]).unwrap_or_default();
+        if options.resume { Self::resume(dir, &crates) } else { Self::create(dir, &crates, &header(options)) }
+    }
+
+    fn create(dir: PathBuf, crates: &str, header: &str) -> anyhow::Result<Self> {
+        if dir.exists() {
+            // A forgotten `--resume` must not delete a run.
+            let previous = dir.with_added_extension("previous");
+            let _ = fs::remove_dir_all(&previous);
+            fs::rename(&dir, previous)?;
+        }
+        fs::create_dir_all(&dir)?;
+        fs::write(dir.join("crates"), crates)?;
+        fs::write(dir.join("header.md"), header)?;
+        Ok(Self { dir })
+    }
+
+    fn resume(dir: PathBuf, crates: &str) -> anyhow::Result<Self> {
+        let measured = fs::read_to_string(dir.join("crates"));
+        let measured = measured.with_context(|| format!("no run to resume in {}", dir.display()))?;
+        ensure!(measured == crates, "cannot resume the run: a commit has changed crates/ since it began");
+        Ok(Self { dir })
+    }
+
+    /// Discards the run's results of a suite, and returns an empty report for it.
+    pub fn begin(&self, suite: &Suite) -> anyhow::Result<Report> {
+        for path in ["complete", "md", "log"].map(|extension| self.path(suite.name, extension)) {
+            if path.exists() {
+                fs::remove_file(path)?;
+            }
+        }
+        Ok(Report::new(self.path(suite.name, "md"), suite.title))
+    }
+
+    /// Records that all standard cases of a suite succeeded.
+    pub fn complete(&self, suite: &Suite) -> anyhow::Result<()> {
+        Ok(fs::write(self.path(suite.name, "complete"), "")?)
+    }
+
+    /// Returns `true` if all standard cases of a suite succeeded.
+    pub fn has_completed(&self, suite: &Suite) -> bool {
+        self.path(suite.name, "complete").exists()
+    }
+
+    /// Writes the page and its chart to the run's directory, and to bench/ if all suites are complete.
+    pub fn write_page(&self) -> anyhow::Result<()> {
+        self.write_page_and_publish(&crate::root().join("bench"))
+    }
+
+    fn write_page_and_publish(&self, published: &Path) -> anyhow::Result<()> {
+        let page = self.page()?;
+        let missing: Vec<_> = SUITES.iter().filter(|s| !self.has_completed(s)).map(|s| s.name).collect();
+        for dir in [Some(self.dir.as_path()), missing.is_empty().then_some(published)].into_iter().flatten() {
+            fs::write(dir.join("RESULTS.md"), &page)?;
+            fs::write(dir.join("chart.svg"), chart::draw(&page)?)?;
+            println!("wrote RESULTS.md and chart.svg in {}", dir.display());
+        }
+        if !missing.is_empty() {
+            println!("bench/RESULTS.md is unchanged: no complete standard run of {}", missing.join(", "));
+        }
+        Ok(())
+    }
+
+    fn page(&self) -> anyhow::Result<String> {
+        let mut summary = String::new();
+        for [label, unit, suite, row, column] in SUMMARY {
+            match pair(&self.section(suite), row, column) {
+                Some([ottla, kafka]) => {
+                    let is_loss = if chart::is_rate(unit) { ottla < kafka } else { ottla > kafka };
+                    let mark = if is_loss { LOSS_MARK } else { "" };
+                    summary +=
+                        &format!("| {label} | {} | {} | {unit} | {mark} |\n", short(ottla), short(kafka));
+                }
+                None => ensure!(
+                    !self.path(suite, "complete").exists(),
+                    "the suite {suite} has no `{column}` for `{row}`, which the summary needs"
+                ),
+            }
+        }
+        let sections: String = SUITES.iter().map(|suite| self.section(suite.name)).collect();
+        let loss_count =
+            sections.lines().filter(|line| line.starts_with('|') && line.contains(LOSS_MARK)).count();
+        Ok(format!(
+            "# Benchmark results\n\n\
+             <!-- Generated by `cargo xtask bench`: do not edit. -->\n\n\
+             All figures are from one run. [README.md](README.md) describes the method.\n\n\
+             {}\
+             * The brokers and the load share the machine's cores and its disk, whose speed can vary from\n  \
+             minute to minute. Compare figures only within a row.\n\n\
+             **A cell `A / B` is Ottla / Apache Kafka.** {LOSS_MARK} marks a figure in which Ottla is worse; rows\n\
+             with such a figure after the summary: {loss_count}. A dash means not measured.\n\n\
+             ## Summary\n\n\
+             | case | Ottla | Apache Kafka | unit | |\n|---|---|---|---|---|\n{summary}\n\
+             {SUMMARY_FOOTNOTE}\n{sections}",
+            fs::read_to_string(self.dir.join("header.md"))?
+        ))
+    }
+
+    /// Returns a suite's section after an empty line, or nothing if the suite has not run.
+    fn section(&self, suite: &str) -> String {
+        fs::read_to_string(self.path(suite, "md")).map(|text| format!("\n{text}")).unwrap_or_default()
+    }
+
+    fn path(&self, suite: &str, extension: &str) -> PathBuf {
+        self.dir.join(suite).with_extension(extension)
+    }
+}
+
+/// Describes the circumstances of a run as a Markdown list.
+fn header(options: &Options) -> String {
+    let date = stdout_of("date", &["-u", "+%Y-%m-%d"]).unwrap_or_default();
+    let commit = stdout_of("git", &["rev-parse", "--short", "HEAD"]).unwrap_or_default();
+    let is_clean = stdout_of("git", &["status", "--porcelain", "crates"]).is_some_and(|text| text.is_empty());
+    let changes = if is_clean { "" } else { " with uncommitted changes" };
+    let experiment =
+        if options.is_experiment() { " **It is an experiment, not the standard run.**" } else { "" };
+    format!("* **Run:** {date}, commit `{commit}`{changes}.{experiment}\n{}", machine::description())
+}
+
+/// Returns the figures of a cell `OTTLA / KAFKA` in any table of a section.
+fn pair(section: &str, row: &str, column: &str) -> Option<[f64; 2]> {
+    section.split("\n\n").find_map(|table| {
+        let mut rows = chart::rows(table);
+        let index = rows.next()?.iter().position(|name| *name == column)?;
+        let cells = rows.find(|cells| cells.first() == Some(&row))?;
+        let (ottla, kafka) = cells.get(index)?.trim_end_matches(LOSS_MARK).split_once(" / ")?;
+        let parse = |text: &str| text.trim_matches(['*', ' ']).parse().ok();
+        Some([parse(ottla)?, parse(kafka)?])
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::report::Cell;
+    use super::*;
+
+    #[test]
+    fn pair_is_found_by_row_and_column() {
+        let section = "## A\n\n| case | x |\n|---|---|\n| one | 1 / 2 |\n\ntext\n\n| case | w | x |\n\
+                       | two | **7 / 8** ▼ | 3.5 / – |\n";
+        assert_eq!(pair(section, "one", "x"), Some([1.0, 2.0]));
+        assert_eq!(pair(section, "two", "w"), Some([7.0, 8.0]));
+        assert_eq!(pair(section, "two", "x"), None);
+        assert_eq!(pair(section, "one", "w"), None);
+    }
+
+    #[test]
+    fn run_is_not_resumed_after_code_changed() {
+        let dir = tempfile::tempdir().unwrap();
+        let resume = |crates| Run::resume(dir.path().join("run"), crates).is_ok();
+        assert!(!resume("a"));
+        Run::create(dir.path().join("run"), "a", "").unwrap();
+        assert_eq!([resume("a"), resume("b")], [true, false]);
+    }
+
+    #[test]
+    fn page_is_published_only_while_all_suites_are_complete() {
+        let dir = tempfile::tempdir().unwrap();
+        let run = Run::create(dir.path().join("run"), "", "").unwrap();
+        let publish = || {
+            run.write_page_and_publish(dir.path()).unwrap();
+            ["RESULTS.md", "chart.svg"].map(|name| fs::remove_file(dir.path().join(name)).is_ok())
+        };
+        for suite in SUITES {
+            assert_eq!(publish(), [false; 2]);
+            let mut report = run.begin(suite).unwrap();
+            for [.., row, column] in SUMMARY.iter().filter(|[_, _, name, ..]| *name == suite.name) {
+                report.table(&["case", column]);
+                report.row(row, &[Cell::rates(1.0, 2.0)]);
+            }
+            run.complete(suite).unwrap();
+        }
+        assert_eq!(publish(), [true; 2]);
+        assert!(run.page().unwrap().contains("| 200 partitions, acks=all * | 1.00 | 2.00 | MB/s | ▼ |\n"));
+        run.begin(&SUITES[0]).unwrap();
+        assert_eq!(publish(), [false; 2]);
+    }
+}
