@@ -31,6 +31,7 @@ mod recover;
 mod retain;
 mod roll;
 mod roll_marker;
+mod segments;
 mod swap;
 #[cfg(test)]
 mod tests;
@@ -40,7 +41,7 @@ mod truncation_marker;
 mod untrusted_snapshots;
 pub(crate) mod verify_on_read;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -64,6 +65,7 @@ pub use open::OpenContext;
 pub use read::{AbortedTransaction, CachedRead, ColdRead, ReadError, ReadRequest, Region};
 use recent_batches::RecentBatches;
 pub use retain::{Retained, RetentionReason, Unlink};
+use segments::Segments;
 pub use swap::SwapError;
 use timestamps::MaxTimestampCache;
 pub use timestamps::{NextRecord, NextRecordLookup, TimestampLookup, TimestampedOffset};
@@ -84,7 +86,7 @@ pub struct Log {
     topic_id: Option<TopicId>,
     /// The segments in ascending order. Never empty; the last one is active. Invariant: the first
     /// `base_offset <= log_start_offset`.
-    segments: VecDeque<Segment>,
+    segments: Segments,
     /// First readable offset. Only truncation lowers it. Invariant: `log_start_offset <= log_end_offset`.
     log_start_offset: Offset,
     /// Offset of the next append.
@@ -115,6 +117,8 @@ pub struct Log {
     opened_clean_at: Option<Offset>,
     /// First dirty offset, or `None` if the log was never compacted. Truncation lowers it.
     cleaned_up_to: Option<Offset>,
+    /// Offset at which [`Self::check_transaction_indexes`] continues.
+    transaction_check_from: Offset,
     /// Shared with every running timestamp lookup. Lookups open segments by name, so the reference count also
     /// guards against renames.
     lookups: Arc<MaxTimestampCache>,
@@ -195,7 +199,7 @@ impl Log {
     /// Returns the total size of all batches in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
-        self.segments.iter().map(|segment| u64::from(segment.size)).sum()
+        self.segments.size_of(0..self.segments.len())
     }
 
     /// Returns the number of segments, which is at least 1.
@@ -328,11 +332,12 @@ impl Log {
     }
 
     fn active(&self) -> &Segment {
-        self.segments.back().expect("a log has a segment")
+        &self.segments[self.segments.len() - 1]
     }
 
     fn active_mut(&mut self) -> &mut Segment {
-        self.segments.back_mut().expect("a log has a segment")
+        let last = self.segments.len() - 1;
+        &mut self.segments[last]
     }
 
     /// Returns the exclusive upper bound of the offsets in the segment at `index`.

@@ -1,8 +1,8 @@
 //! Retention policy: a pure function that selects the segments to delete.
 //!
-//! Three passes apply in order: log start offset, size and time. Each continues from the oldest remaining
-//! segment and stops at the first one that it retains. Only segments entirely below the high watermark are
-//! deleted. Source: Kafka `UnifiedLog.deleteOldSegments`.
+//! Three rules apply to the oldest segment in order: log start offset, size and time. Deletion stops at the
+//! first segment that all of them retain. Only segments entirely below the high watermark are deleted.
+//! Source: Kafka `UnifiedLog.deleteOldSegments`.
 
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
@@ -21,16 +21,14 @@ pub enum RetentionReason {
 /// The properties of a segment that retention depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Base offset.
-    pub base_offset: Offset,
     /// Base offset of the next segment, or the log end offset.
     pub end_offset: Offset,
     /// This is the active segment.
     pub is_active: bool,
     /// Size of its batches, in bytes.
     pub size: u32,
-    /// Its largest timestamp, or else its modification time. `None` exempts it from time-based retention.
-    pub largest_timestamp: Option<Timestamp>,
+    /// Total size of the segments after it, in bytes.
+    pub later_size: u64,
 }
 
 /// Inputs of the retention policy.
@@ -50,45 +48,32 @@ pub struct Rules {
     pub now: Timestamp,
 }
 
-/// Returns one reason for each segment to delete, starting with the oldest. The remaining segments are
-/// retained.
-#[must_use]
-pub fn select(segments: &[Candidate], rules: &Rules) -> Vec<RetentionReason> {
-    let mut reasons = Vec::new();
-    let mut pass = |reason, is_deletable: &mut dyn FnMut(&Candidate) -> bool| {
-        while let Some(segment) = segments.get(reasons.len()) {
-            let is_empty_active = segment.is_active && segment.size == 0;
-            if is_empty_active || segment.end_offset > rules.high_watermark || !is_deletable(segment) {
-                break;
-            }
-            reasons.push(reason);
+impl Rules {
+    /// Returns the reason to delete `segment`, the oldest of its log, or `None` if it is retained.
+    /// `largest_timestamp` may read the disk, and is called only if the age decides.
+    ///
+    /// Errors: that of `largest_timestamp`.
+    pub fn reason<E>(
+        &self,
+        segment: &Candidate,
+        largest_timestamp: impl FnOnce() -> Result<Timestamp, E>,
+    ) -> Result<Option<RetentionReason>, E> {
+        if (segment.is_active && segment.size == 0) || segment.end_offset > self.high_watermark {
+            return Ok(None);
         }
-    };
-    pass(RetentionReason::LogStartOffset, &mut |segment| {
-        !segment.is_active && segment.end_offset <= rules.log_start_offset
-    });
-    if !rules.deletes_by_age_and_size {
-        return reasons;
+        if !segment.is_active && segment.end_offset <= self.log_start_offset {
+            return Ok(Some(RetentionReason::LogStartOffset));
+        }
+        if !self.deletes_by_age_and_size {
+            return Ok(None);
+        }
+        if self.retention_bytes.is_some_and(|retention_bytes| segment.later_size >= retention_bytes) {
+            return Ok(Some(RetentionReason::Size));
+        }
+        let Some(retention_ms) = self.retention_ms else { return Ok(None) };
+        let age_ms = self.now.0.saturating_sub(largest_timestamp()?.0);
+        Ok((age_ms > retention_ms).then_some(RetentionReason::Time))
     }
-    if let Some(retention_bytes) = rules.retention_bytes {
-        let deleted = segments.iter().take_while(|segment| segment.end_offset <= rules.log_start_offset);
-        let deleted: u64 =
-            deleted.filter(|segment| !segment.is_active).map(|segment| u64::from(segment.size)).sum();
-        let total: u64 = segments.iter().map(|segment| u64::from(segment.size)).sum();
-        let mut excess = (total - deleted).checked_sub(retention_bytes);
-        pass(RetentionReason::Size, &mut |segment| {
-            let rest = excess.and_then(|excess| excess.checked_sub(u64::from(segment.size)));
-            excess = rest.or(excess);
-            rest.is_some()
-        });
-    }
-    if let Some(retention_ms) = rules.retention_ms {
-        pass(RetentionReason::Time, &mut |segment| {
-            let age = segment.largest_timestamp.map(|largest| rules.now.0.saturating_sub(largest.0));
-            age.is_some_and(|age| age > retention_ms)
-        });
-    }
-    reasons
 }
 
 #[cfg(test)]
@@ -99,11 +84,10 @@ mod tests {
     /// 20, 30 and 40.
     fn segments() -> Vec<Candidate> {
         let segment = |index: i64| Candidate {
-            base_offset: Offset(index * 10),
             end_offset: Offset(index * 10 + 10),
             is_active: index == 3,
             size: 100,
-            largest_timestamp: Some(Timestamp(index * 10 + 10)),
+            later_size: 300 - 100 * index as u64,
         };
         (0..4).map(segment).collect()
     }
@@ -116,6 +100,11 @@ mod tests {
         deletes_by_age_and_size: true,
         now: Timestamp(100),
     };
+
+    fn select(segments: &[Candidate], rules: &Rules) -> Vec<RetentionReason> {
+        let reason = |it: &Candidate| rules.reason(it, || Ok::<_, ()>(Timestamp(it.end_offset.0))).unwrap();
+        segments.iter().map_while(reason).collect()
+    }
 
     fn check(rules: &Rules, expected: &[RetentionReason]) {
         assert_eq!(select(&segments(), rules), expected, "{rules:?}");

@@ -183,6 +183,11 @@ impl Segment {
         self.max_timestamp
     }
 
+    /// Returns the largest timestamp if the indexes have been opened, or a timestamp lookup has read it.
+    pub(crate) fn known_max_timestamp(&self) -> Option<MaxTimestamp> {
+        self.max_timestamp.or(self.cached_max_timestamp)
+    }
+
     pub(crate) fn set_max_timestamp(&mut self, max: MaxTimestamp) {
         self.max_timestamp = Some(max);
     }

@@ -34,7 +34,7 @@ impl Log {
     /// being applied to older records, and deleted keys would reappear. The offset is therefore accepted only
     /// if it is a segment's base offset; otherwise the whole log is dirty.
     pub fn restore_cleaned_up_to(&mut self, offset: Offset) {
-        let is_base = self.segments.binary_search_by_key(&offset, |segment| segment.base_offset).is_ok();
+        let is_base = self.segments.index_of(offset).is_some();
         if !is_base {
             tracing::info!(dir = %self.dir.display(), %offset, "cleaner checkpoint is not at a segment base offset; treating the whole log as dirty");
         }
@@ -60,13 +60,10 @@ impl Log {
         }
         let first_dirty = self.first_dirty();
         let first_uncleanable = self.first_uncleanable(first_dirty, high_watermark, now)?;
-        let size = |segments: std::ops::Range<usize>| {
-            self.segments.range(segments).map(|segment| u64::from(segment.size)).sum()
-        };
         let end = self.segments.partition_point(|segment| segment.base_offset < first_uncleanable);
         let begin = self.segment_of(first_dirty.min(first_uncleanable)).min(end);
         let clean = self.segments.partition_point(|segment| segment.base_offset < first_dirty);
-        let (clean_bytes, dirty_bytes) = (size(0..clean), size(begin..end));
+        let (clean_bytes, dirty_bytes) = (self.segments.size_of(0..clean), self.segments.size_of(begin..end));
         if clean_bytes + dirty_bytes == 0 {
             return Ok(None);
         }
@@ -123,10 +120,7 @@ impl Log {
     /// Rebuilds the transaction index of the segment at `base_offset`, after a round has found it incomplete.
     /// Blocks on disk I/O.
     pub fn recover_transaction_index(&mut self, base_offset: Offset) -> Result<(), StorageError> {
-        match self.segments.binary_search_by_key(&base_offset, |segment| segment.base_offset) {
-            Ok(index) => self.rebuild_transactions(index),
-            Err(_) => Ok(()),
-        }
+        self.segments.index_of(base_offset).map_or(Ok(()), |index| self.rebuild_transactions(index))
     }
 
     fn first_dirty(&self) -> Offset {

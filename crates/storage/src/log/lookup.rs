@@ -79,7 +79,7 @@ impl Log {
         for _ in 0..GAPS_MAX {
             match self.follow_index(index, offset, Access::Cached) {
                 Err(ReadFault::Cold(cold)) if access == Access::Wait => {
-                    self.invalidate_cold(&cold, self.segments[index].base_offset);
+                    self.invalidate_cold(&cold);
                     cold.run()?;
                 }
                 found => return found,
@@ -250,6 +250,7 @@ impl Log {
         let index_interval_bytes = self.config.index_interval_bytes;
         self.index_block = None;
         self.sync.mark_dir_changed();
+        self.segments.forget_max_timestamp(index);
         let end = self.segment_end(index);
         let segment = &mut self.segments[index];
         let file = segment.file(&*disk, &dir)?;

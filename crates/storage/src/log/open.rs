@@ -1,6 +1,6 @@
 //! Creating and opening a log.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use ottla_protocol::types::{Offset, TopicId};
 use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::recent_batches::RecentBatches;
+use super::segments::Segments;
 use super::truncation_marker::TruncationMarkers;
 use super::untrusted_snapshots::UntrustedSnapshots;
 use super::{Log, log_start};
@@ -225,7 +226,7 @@ impl Log {
             dir: Arc::from(dir),
             config,
             topic_id: None,
-            segments: VecDeque::new(),
+            segments: Segments::default(),
             log_start_offset: Offset::ZERO,
             log_end_offset: Offset::ZERO,
             hole_from: None,
@@ -242,6 +243,7 @@ impl Log {
             sync,
             cleaned_up_to: None,
             opened_clean_at: None,
+            transaction_check_from: Offset::ZERO,
             lookups: Arc::default(),
             has_failed: false,
             random: Random::new(seed),

@@ -183,7 +183,7 @@ impl Log {
         self.check_in_range(request.offset)?;
         let region = match self.find_region(request, Access::Cached) {
             Err(ReadFault::Cold(cold)) => {
-                self.invalidate_cold(&cold, request.offset);
+                self.invalidate_cold(&cold);
                 self.find_region(request, Access::Wait).map_err(ReadFault::into_storage)?
             }
             region => region.map_err(ReadFault::into_storage)?,
@@ -220,7 +220,7 @@ impl Log {
             Ok(None) => Ok(CachedRead::Empty),
             Err(ReadFault::Cold(cold)) => {
                 // Loading a header also loads the data around it.
-                self.invalidate_cold(&cold, request.offset);
+                self.invalidate_cold(&cold);
                 Ok(CachedRead::Cold(cold))
             }
             Err(ReadFault::Storage(error)) => Err(error.into()),
@@ -237,10 +237,9 @@ impl Log {
         to: Offset,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
         let mut found = Vec::new();
-        for index in self.segment_of(from)..self.segments.len() {
-            if self.segments[index].transactions.is_empty() {
-                continue;
-            }
+        let mut next = self.segment_of(from);
+        while let Some(index) = self.segments.next_with_aborts(next) {
+            next = index + 1;
             for entry in self.transaction_entries(index)? {
                 if entry.last_offset >= from && entry.first_offset < to {
                     let AbortedTransactionEntry { producer_id, first_offset, last_offset, .. } = *entry;
@@ -385,7 +384,7 @@ impl Log {
         {
             return Ok(batch.base_offset.min(highest));
         }
-        if self.segments.iter().skip(index).all(|segment| segment.transactions.is_empty()) {
+        if self.segments.next_with_aborts(index).is_none() {
             return Ok(highest);
         }
         let indexed = self.indexed_offset_from(index, end, access)?;

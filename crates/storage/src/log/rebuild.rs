@@ -17,6 +17,9 @@ use crate::layout::{FileKind, FileName};
 use crate::leader_epochs::EpochEntry;
 use crate::producer_state::{SequenceValidation, snapshot};
 
+/// Number of transaction indexes that one periodic check looks for.
+const CHECKED_INDEXES_MAX: usize = 8;
+
 impl Log {
     /// Rebuilds and writes the transaction index of a segment. Blocks on disk I/O.
     pub(super) fn rebuild_transactions(&mut self, index: usize) -> Result<(), StorageError> {
@@ -35,6 +38,7 @@ impl Log {
         self.producers = current;
         walked?;
         self.sync.mark_dir_changed();
+        self.segments.mark_aborts(index);
         let segment = &mut self.segments[index];
         let path = segment.path(&dir, FileKind::TransactionIndex);
         segment.transactions.reset(&*disk, &path)?;
@@ -47,20 +51,38 @@ impl Log {
         Ok(())
     }
 
+    /// Checks that the next few transaction indexes still have their files, and if one does not, rebuilds all
+    /// that have disappeared. Call it periodically; successive calls cycle through the log.
+    pub fn check_transaction_indexes(&mut self) -> Result<(), StorageError> {
+        let from = std::mem::replace(&mut self.transaction_check_from, Offset::ZERO);
+        let mut next = self.segments.next_with_aborts(self.segment_of(from));
+        for _ in 0..CHECKED_INDEXES_MAX {
+            let Some(index) = next else { break };
+            if self.has_lost_transaction_index(index)? {
+                return self.restore_transaction_indexes();
+            }
+            next = self.segments.next_with_aborts(index + 1);
+        }
+        self.transaction_check_from = next.map_or(Offset::ZERO, |index| self.segments[index].base_offset);
+        Ok(())
+    }
+
     /// Rebuilds transaction indexes whose files have disappeared. After a restart there would be no trace of
     /// them, and consumers would treat aborted records as committed.
-    pub fn restore_transaction_indexes(&mut self) -> Result<(), StorageError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+    pub(super) fn restore_transaction_indexes(&mut self) -> Result<(), StorageError> {
         for index in 0..self.segments.len() {
-            let segment = &self.segments[index];
-            if segment.size > 0
-                && segment.transactions.has_file()
-                && disk.stat(&segment.path(&dir, FileKind::TransactionIndex))?.is_none()
-            {
+            if self.has_lost_transaction_index(index)? {
                 self.rebuild_transactions(index)?;
             }
         }
         Ok(())
+    }
+
+    fn has_lost_transaction_index(&self, index: usize) -> Result<bool, StorageError> {
+        let segment = &self.segments[index];
+        Ok(segment.size > 0
+            && segment.transactions.has_file()
+            && self.disk.stat(&segment.path(&self.dir, FileKind::TransactionIndex))?.is_none())
     }
 
     /// Rebuilds the producer state as of the log end offset, from the newest valid snapshot and the batches

@@ -306,6 +306,7 @@ impl Log {
         self.track_epoch(header);
         if let Some(entry) = self.replay_header(position, header, file)? {
             self.segments[index].transactions.push(entry);
+            self.segments.mark_aborts(index);
         }
         Ok(())
     }

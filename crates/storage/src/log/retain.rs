@@ -11,7 +11,7 @@ use crate::error::StorageError;
 use crate::io::Disk;
 use crate::layout::{FileKind, FileName, FileState};
 pub use crate::retention::RetentionReason;
-use crate::retention::{Candidate, Rules, select};
+use crate::retention::{Candidate, Rules};
 
 /// A job that unlinks `.deleted` files or a `-delete` directory. Run it after `file.delete.delay.ms`.
 #[derive(Debug, Default)]
@@ -71,7 +71,6 @@ impl Log {
         now: Timestamp,
     ) -> Result<Retained, StorageError> {
         self.check_usable()?;
-        let candidates = self.candidates(now)?;
         let rules = Rules {
             log_start_offset: self.log_start_offset,
             high_watermark,
@@ -80,7 +79,7 @@ impl Log {
             deletes_by_age_and_size: self.config.cleanup_policy.delete,
             now,
         };
-        let reasons = select(&candidates, &rules);
+        let reasons = self.select_expired(&rules)?;
         let mut dropped = Vec::with_capacity(reasons.len());
         if reasons.is_empty() {
             return Ok(Retained { dropped, unlink: Unlink::default() });
@@ -100,31 +99,21 @@ impl Log {
         Ok(Retained { dropped, unlink })
     }
 
-    /// Returns the retention inputs of each segment. Timestamps are read only up to the first segment that is
-    /// too recent to delete.
-    fn candidates(&mut self, now: Timestamp) -> Result<Vec<Candidate>, StorageError> {
-        let mut candidates = Vec::with_capacity(self.segments.len());
-        let mut reaches_age = self.config.cleanup_policy.delete;
-        for index in 0..self.segments.len() {
-            let mut candidate = Candidate {
-                base_offset: self.segments[index].base_offset,
+    /// Returns one reason for each segment to delete, starting with the oldest. No segment after the first
+    /// retained one is accessed.
+    fn select_expired(&mut self, rules: &Rules) -> Result<Vec<RetentionReason>, StorageError> {
+        let (mut reasons, count) = (Vec::new(), self.segments.len());
+        for index in 0..count {
+            let candidate = Candidate {
                 end_offset: self.segment_end(index),
-                is_active: index + 1 == self.segments.len(),
+                is_active: index + 1 == count,
                 size: self.segments[index].size,
-                largest_timestamp: None,
+                later_size: self.segments.size_of(index + 1..count),
             };
-            if let Some(retention_ms) = self.config.retention_ms
-                && reaches_age
-                // A segment that compaction has emptied is as old as its file.
-                && (candidate.size > 0 || !candidate.is_active)
-            {
-                let largest = self.largest_timestamp(index)?;
-                candidate.largest_timestamp = Some(largest);
-                reaches_age = now.0.saturating_sub(largest.0) > retention_ms;
-            }
-            candidates.push(candidate);
+            let Some(reason) = rules.reason(&candidate, || self.largest_timestamp(index))? else { break };
+            reasons.push(reason);
         }
-        Ok(candidates)
+        Ok(reasons)
     }
 
     /// Returns the largest timestamp of a segment, or its modification time if its records have none.
@@ -145,7 +134,7 @@ impl Log {
     /// Removes a segment from the log, and renames its files and the producer snapshot at its base offset to
     /// `.deleted`.
     pub(super) fn drop_segment(&mut self, index: usize, unlink: &mut Unlink) -> Result<(), StorageError> {
-        let segment = self.segments.remove(index).expect("the segment index is in range");
+        let segment = self.segments.remove(index);
         self.index_block = None;
         self.bound = None;
         for kind in FileKind::OF_SEGMENT {

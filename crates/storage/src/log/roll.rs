@@ -112,8 +112,7 @@ impl Log {
     fn remove_stray_snapshots(&mut self, newest: Offset) {
         // Strays in older segments were removed when those were rolled, or when the log was opened.
         let from = self.segments[self.segments.len().saturating_sub(2)].base_offset.min(newest);
-        let is_base =
-            |offset: &Offset| self.segments.binary_search_by_key(offset, |it| it.base_offset).is_ok();
+        let is_base = |offset: &Offset| self.segments.index_of(*offset).is_some();
         let strays: Vec<_> = self.snapshots.range(from..newest).copied().filter(|it| !is_base(it)).collect();
         for offset in strays {
             // On failure, the next open removes the file.

@@ -2,6 +2,7 @@
 
 mod append;
 mod checkpoints;
+mod cost;
 mod flush;
 mod inspect;
 mod open;

@@ -97,9 +97,7 @@ impl Log {
     /// lookup is fast. Returns `None` unless many are unknown, as after a restart.
     pub fn read_timestamps_ahead(&mut self) -> Option<TimestampLookup> {
         self.apply_cached_timestamps();
-        let is_unread =
-            |segment: &&Segment| segment.max_timestamp().or(segment.cached_max_timestamp).is_none();
-        let unread = self.segments.iter().filter(is_unread).count();
+        let unread = self.segments.iter().filter(|segment| segment.known_max_timestamp().is_none()).count();
         (unread >= MANY_UNREAD).then(|| self.timestamp_lookup(None))
     }
 
@@ -108,14 +106,14 @@ impl Log {
         let view = |segment: &Segment| SegmentView {
             base_offset: segment.base_offset,
             size: segment.size,
-            max_timestamp: segment.max_timestamp().or(segment.cached_max_timestamp),
+            max_timestamp: segment.known_max_timestamp(),
             offsets_tail: segment.indexes().map_or_else(Vec::new, |open| open.offsets.tail().to_vec()),
             times_tail: segment.indexes().map_or_else(Vec::new, |open| open.times.tail().to_vec()),
         };
         let mut segments = Vec::new();
-        for segment in self.segments.iter().filter(|segment| segment.size > 0) {
-            let known = segment.max_timestamp().or(segment.cached_max_timestamp);
-            let (Some(target), Some(max)) = (target, known) else {
+        let candidates = self.candidates_for(target).map(|index| &self.segments[index]);
+        for segment in candidates.filter(|segment| segment.size > 0) {
+            let (Some(target), Some(max)) = (target, segment.known_max_timestamp()) else {
                 segments.push(view(segment));
                 continue;
             };
@@ -135,6 +133,21 @@ impl Log {
             target,
             lookups: Arc::clone(&self.lookups),
         }
+    }
+
+    /// Returns the indexes of the segments that may hold the result of a lookup, in ascending order.
+    fn candidates_for(&mut self, target: Option<Timestamp>) -> impl Iterator<Item = usize> + use<> {
+        let (summarized, largest) = self.segments.summarize_timestamps();
+        let first = self.segments.first_reaching(target.unwrap_or(largest));
+        let (best, rest) = match target {
+            Some(_) => (None, first),
+            None if first < summarized && self.segments[first].base_offset >= self.log_start_offset => {
+                (Some(first), summarized)
+            }
+            // The record with the largest timestamp may be deleted, and then any segment may have the next.
+            None => (None, 0),
+        };
+        best.into_iter().chain(rest..self.segments.len())
     }
 
     /// Stores the largest timestamps that earlier lookups have read.

@@ -22,6 +22,7 @@ use super::recover::{BadBatch, BatchBounds, Previous, check_batch, locate_corrup
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
 use crate::error::StorageError;
 use crate::io::DiskFile;
+use crate::layout::{FileKind, FileName};
 use crate::segment::Segment;
 
 /// Minimum number of bytes verified at once, so that a sequential reader finds the next batches verified.
@@ -218,16 +219,14 @@ impl Log {
         }
     }
 
-    /// Marks the bytes that `cold` would load, and a margin around them, as unverified. They are in the
-    /// segment of `offset` or a later one.
-    pub(super) fn invalidate_cold(&mut self, cold: &ColdRead, offset: Offset) {
+    /// Marks the bytes that `cold` would load, and a margin around them, as unverified.
+    pub(super) fn invalidate_cold(&mut self, cold: &ColdRead) {
         let Some((file, position, size)) = cold.location() else { return };
-        let first = self.segment_of(offset);
-        let is_its = |segment: &&mut Segment| segment.open_file().is_some_and(|own| Arc::ptr_eq(&own, file));
-        // Reads of an index file match no segment and are ignored.
-        if let Some(segment) = self.segments.range_mut(first..).find(is_its) {
+        let name = file.path().file_name().and_then(|name| FileName::parse(name.to_str()?));
+        let batches = name.filter(|name| name.kind == FileKind::Log);
+        if let Some(index) = batches.and_then(|name| self.segments.index_of(name.offset)) {
             let from = u32::try_from(position).unwrap_or(u32::MAX);
-            segment.invalidate_around(from, from.saturating_add(size as u32));
+            self.segments[index].invalidate_around(from, from.saturating_add(size as u32));
         }
     }
 
@@ -294,10 +293,7 @@ impl Log {
 
     /// Returns the index of the region's segment, and the region's start and end position.
     fn range_of(&self, region: &Region) -> Option<(usize, u32, u32)> {
-        let index = self
-            .segments
-            .binary_search_by_key(&region.segment_base_offset, |segment| segment.base_offset)
-            .ok()?;
+        let index = self.segments.index_of(region.segment_base_offset)?;
         let from = u32::try_from(region.position).ok()?;
         Some((index, from, from.checked_add(region.size)?))
     }

@@ -1,5 +1,6 @@
 //! Retention, and the delayed removal of files that no log uses any more.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ottla_protocol::time::{Monotonic, Now};
@@ -17,23 +18,23 @@ pub(crate) struct Removal {
     pub unlink: Unlink,
 }
 
-/// Pending removals, latest first.
+/// Pending removals, earliest first. Most have the same delay, and are added at the end.
 #[derive(Default)]
-pub(super) struct Removals(Vec<Removal>);
+pub(super) struct Removals(VecDeque<Removal>);
 
 impl Removals {
     pub fn push(&mut self, removal: Removal) {
-        let index = self.0.partition_point(|other| other.due_at > removal.due_at);
+        let index = self.0.partition_point(|other| other.due_at <= removal.due_at);
         self.0.insert(index, removal);
     }
 
     /// Returns the time of the earliest removal.
     pub fn first_due(&self) -> Option<Monotonic> {
-        self.0.last().map(|removal| removal.due_at)
+        self.0.front().map(|removal| removal.due_at)
     }
 
     pub fn pop(&mut self) -> Option<Removal> {
-        self.0.pop()
+        self.0.pop_front()
     }
 }
 
@@ -69,8 +70,8 @@ impl LogManager {
 
             let Some(log) = partition.log_if_open() else { continue };
             log.expire_producers(now.wall);
-            let restored = log.restore_transaction_indexes();
-            match restored.and_then(|()| log.delete_old_segments(high_watermark, now.wall)) {
+            let checked = log.check_transaction_indexes();
+            match checked.and_then(|()| log.delete_old_segments(high_watermark, now.wall)) {
                 Ok(retained) if retained.dropped.is_empty() => {}
                 Ok(retained) => {
                     tracing::info!(partition = partition.name(), dropped = ?retained.dropped, "segments deleted");

@@ -83,7 +83,7 @@ pub struct LogDirSnapshot {
 }
 
 impl ReplicaManager {
-    /// Returns the state of a replica. O(segments).
+    /// Returns the state of a replica.
     pub(crate) fn snapshot(&self, id: PartitionId) -> ReplicaSnapshot {
         let Some(partition) = self.partitions.get(&id) else { return ReplicaSnapshot::Unknown };
         let log = match partition.log_state() {

@@ -14,8 +14,6 @@ use crate::monitor::sources::Sources;
 
 /// Maximum number of replicas that a shard reads between two of its rounds.
 const PAGE_REPLICAS_MAX: usize = 256;
-/// Number of segments at which a page ends early, because the size of a log is a sum over its segments.
-const PAGE_SEGMENTS_MAX: u32 = 16_384;
 /// Maximum time to wait for one page. A blocked shard keeps its previous sample.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of samples in one window of [`Replica::window_rates`].
@@ -249,17 +247,7 @@ impl ShardSample {
 /// Returns the snapshots of the first of `ids`, and the time that taking them took.
 fn read_page(shard: &Shard, ids: &[PartitionId]) -> (Vec<ReplicaSnapshot>, Duration) {
     let started = Instant::now();
-    let (mut page, mut segment_count) = (Vec::with_capacity(ids.len().min(PAGE_REPLICAS_MAX)), 0_u32);
-    for id in ids.iter().take(PAGE_REPLICAS_MAX) {
-        let snapshot = shard.replica_snapshot(*id);
-        if let ReplicaSnapshot::Open(log) = &snapshot {
-            segment_count = segment_count.saturating_add(log.segment_count);
-        }
-        page.push(snapshot);
-        if segment_count >= PAGE_SEGMENTS_MAX {
-            break;
-        }
-    }
+    let page = ids.iter().take(PAGE_REPLICAS_MAX).map(|id| shard.replica_snapshot(*id)).collect();
     (page, started.elapsed())
 }
 

@@ -62,7 +62,7 @@ impl Log {
                 times_tail: Vec::new(),
             }
         };
-        let following = self.segments.iter().skip(self.segment_of(offset));
+        let following = self.segments.range(self.segment_of(offset)..);
         let mut in_range = following.take_while(|it| it.base_offset < end).filter(|it| it.size > 0);
         let files = TimestampLookup {
             disk: Arc::clone(&self.disk),
