@@ -59,8 +59,8 @@ pub enum PeerChannel {
     Markers,
     /// Leadership checks of coordinators, which must not queue behind other requests.
     Leadership,
-    /// A replica fetcher; several may fetch from one leader.
-    Fetcher(u16),
+    /// A shard's replica fetcher.
+    Fetcher,
 }
 
 /// A request to another node.

@@ -550,9 +550,10 @@ impl Shard {
         let Self { cx, replicas, coordinators, share, .. } = self;
         let offsets = || decode_response::<ListOffsetsRequest>(response);
         match kind {
-            OutboundRequestKind::Fetch(fetcher, number) => {
-                replicas.on_fetch_response(cx, fetcher, number, response, now)
+            OutboundRequestKind::Fetch(leader, number) => {
+                replicas.on_fetch_response(cx, leader, number, response, now)
             }
+            OutboundRequestKind::Interrupt => {}
             OutboundRequestKind::Bounds(request) => replicas.on_bounds_response(cx, request, response, now),
             OutboundRequestKind::AlterPartition => {
                 replicas.on_alter_partition_response(decode_response::<AlterPartitionRequest>(response), now);

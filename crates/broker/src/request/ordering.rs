@@ -20,8 +20,8 @@ const ADD_PARTITIONS_BYTES_MAX: usize = 4096;
 
 /// The ordering class of a request, which determines the requests that it may overlap.
 ///
-/// All classes but `Exclusive` are writes that reach each log in the order of the requests, and then only
-/// wait for replication or for a sync.
+/// The classes that overlap their own kind are writes that reach each log in the order of the requests, and
+/// then only wait for replication or for a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestClass {
     /// Starts after all earlier requests have completed, and completes before a later one starts.
@@ -42,6 +42,11 @@ pub enum RequestClass {
     WriteTxnMarkers,
     /// A WriteShareGroupState.
     WriteShareGroupState,
+    /// A Fetch. Like `Exclusive`, except that an ApiVersions may start after it.
+    Fetch,
+    /// An ApiVersions, with which a follower ends the wait of its Fetch. It does not depend on the result of
+    /// any Fetch.
+    ApiVersions,
 }
 
 impl RequestClass {
@@ -59,6 +64,8 @@ impl RequestClass {
             }
             Overlap::WriteTxnMarkers => Self::WriteTxnMarkers,
             Overlap::WriteShareGroupState => Self::WriteShareGroupState,
+            Overlap::Fetch => Self::Fetch,
+            Overlap::ApiVersions => Self::ApiVersions,
         }
     }
 
@@ -66,7 +73,8 @@ impl RequestClass {
     #[must_use]
     pub fn may_overlap(self, earlier: Self) -> bool {
         match self {
-            Self::Exclusive => false,
+            Self::Exclusive | Self::Fetch => false,
+            Self::ApiVersions => earlier == Self::Fetch,
             Self::Produce { .. } | Self::WriteTxnMarkers | Self::WriteShareGroupState => self == earlier,
             Self::AddPartitionsToTxn(producer) => {
                 matches!(earlier, Self::AddPartitionsToTxn(other) if other != producer)

@@ -79,6 +79,8 @@ pub(crate) enum Overlap {
     AddPartitionsToTxn,
     WriteTxnMarkers,
     WriteShareGroupState,
+    Fetch,
+    ApiVersions,
 }
 
 impl Route {
@@ -161,7 +163,7 @@ macro_rules! route_table {
 #[rustfmt::skip]
 route_table! {
     Produce:                       Shard      -      Partitions   Produce  Produce [Write Topic, Write TransactionalId];
-    Fetch:                         Shard      Quorum Partitions   Fetch    Never   [Read Topic] / [ClusterAction Cluster], InterBroker::FollowerFetch;
+    Fetch:                         Shard      Quorum Partitions   Fetch    Fetch   [Read Topic] / [ClusterAction Cluster], InterBroker::FollowerFetch;
     ListOffsets:                   Shard      -      Split        Request  Never   [Describe Topic];
     Metadata:                      Shard      -      None         Request  Never   [Describe Topic];
     OffsetCommit:                  Group      -      Coordinators Request  Never   [Read Group, Read Topic];
@@ -174,7 +176,7 @@ route_table! {
     DescribeGroups:                Group      -      Coordinators Request  Never   [Describe Group];
     ListGroups:                    Group      -      Coordinators Request  Never   [Describe Group];
     SaslHandshake:                 Shard      Shard  None         Request  Never   [];
-    ApiVersions:                   Shard      Shard  None         Request  Never   [];
+    ApiVersions:                   Shard      Shard  None         Request  ApiVersions [];
     CreateTopics:                  Node       Node   None         Mutation Never   [Create Topic, DescribeConfigs Topic];
     DeleteTopics:                  Node       Node   None         Mutation Never   [Delete Topic];
     DeleteRecords:                 Shard      -      Split        Request  Never   [Delete Topic];

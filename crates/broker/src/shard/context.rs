@@ -254,7 +254,7 @@ impl ShardContext {
         kind: OutboundRequestKind,
     ) {
         let timeout = match channel {
-            PeerChannel::Fetcher(_) => millis(self.config.replication.socket_timeout_ms.into()),
+            PeerChannel::Fetcher => millis(self.config.replication.socket_timeout_ms.into()),
             _ => self.config.inter_node.request_timeout,
         };
         self.rpc.send_to_peer(self.broker_address(broker), channel, body, timeout, kind);

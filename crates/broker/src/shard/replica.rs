@@ -12,14 +12,13 @@ use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::PartitionId;
+use ottla_protocol::types::{BrokerId, PartitionId};
 use ottla_storage::compaction::{CleanError, CleaningStep};
 
 use crate::message::PartitionCheckpoint;
 use crate::shard::context::ShardContext;
 use crate::shard::log_manager::dirs::LogDirs;
 use crate::shard::log_manager::{LogEvent, LogManager, Logs};
-use crate::shard::rpc::outbound::FetcherKey;
 use checkpoints::{DeletedLogs, checkpoint_interval};
 use fetcher::Fetcher;
 use future_replicas::ReplicaMoves;
@@ -71,8 +70,8 @@ pub(crate) struct ReplicaManager {
     /// Partitions that were appended to, flushed or reconfigured in this round.
     changed_partitions: Vec<PartitionId>,
     events: VecDeque<ReplicaEvent>,
-    /// The fetchers of the partitions that other brokers lead.
-    fetchers: BTreeMap<FetcherKey, Fetcher>,
+    /// The fetchers of the partitions that other brokers lead, by leader.
+    fetchers: BTreeMap<BrokerId, Fetcher>,
     isr_changes: IsrChanges,
     /// Replicas that are moving to another log directory.
     moves: ReplicaMoves,

@@ -29,7 +29,7 @@ fn class_of_add_partitions(version: i16, producer_ids: &[i64]) -> RequestClass {
 }
 
 #[test]
-fn only_writes_of_same_api_overlap() {
+fn only_writes_of_same_api_and_api_versions_after_fetch_overlap() {
     let class = |api: ApiKey| {
         if api == ApiKey::Produce {
             return class_of_produce(&ProduceRequest { acks: -1, ..Default::default() });
@@ -43,8 +43,13 @@ fn only_writes_of_same_api_overlap() {
         ApiKey::ALL.iter().flat_map(|earlier| ApiKey::ALL.iter().map(move |later| (*earlier, *later)));
     let overlapping: Vec<_> =
         pairs.filter(|(earlier, later)| class(*later).may_overlap(class(*earlier))).collect();
-    let expected = [ApiKey::Produce, ApiKey::WriteTxnMarkers, ApiKey::WriteShareGroupState];
-    assert_eq!(overlapping, expected.map(|api| (api, api)));
+    let expected = [
+        (ApiKey::Produce, ApiKey::Produce),
+        (ApiKey::Fetch, ApiKey::ApiVersions),
+        (ApiKey::WriteTxnMarkers, ApiKey::WriteTxnMarkers),
+        (ApiKey::WriteShareGroupState, ApiKey::WriteShareGroupState),
+    ];
+    assert_eq!(overlapping, expected);
 }
 
 #[test]

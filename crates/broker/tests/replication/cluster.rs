@@ -63,6 +63,8 @@ pub struct Cluster {
     pub batches_requests: bool,
     /// While set, AssignReplicasToDirs requests do not reach the controller.
     pub loses_assignments: bool,
+    /// While set, an ApiVersions request has no effect on the long poll before it, as with Kafka's leaders.
+    pub ignores_interrupts: bool,
     /// Number of requests between brokers, by API.
     pub delivered: BTreeMap<ApiKey, usize>,
     /// Timeout of the latest request between brokers, by API.
@@ -91,6 +93,7 @@ impl Cluster {
             responses: BTreeMap::new(),
             batches_requests: false,
             loses_assignments: false,
+            ignores_interrupts: false,
             delivered: BTreeMap::new(),
             timeouts: BTreeMap::new(),
             start_count: 0,
@@ -360,6 +363,8 @@ impl Cluster {
         }
         let channel = self.channels.entry((from, shard, request.channel, to));
         let connection = *channel.or_insert_with(|| self.brokers.get_mut(&to).unwrap().connect());
+        let is_ignored = self.ignores_interrupts && call.api_key == ApiKey::ApiVersions;
+        let connection = if is_ignored { self.broker(to).connect() } else { connection };
         *self.delivered.entry(call.api_key).or_default() += 1;
         self.timeouts.insert(call.api_key, request.timeout);
         let id =

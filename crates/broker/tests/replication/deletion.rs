@@ -29,7 +29,7 @@ fn deletion_survives_power_loss_of_all_replicas_and_leader_change() {
         (1..=3).for_each(|id| cluster.kill(id, Some(CrashMode::LoseUnsynced)));
         (1..=3).for_each(|id| cluster.fence(id));
         (1..=3).for_each(|id| cluster.start(id));
-        assert_eq!(state(cluster), "3 / 3");
+        assert_eq!(state(cluster), "3 / 1,2,3");
         assert_eq!(list_offsets(cluster, 3, -2), (0, 2));
         cluster.advance(seconds(2));
         assert_eq!([1, 2, 3].map(|id| fetch(cluster, id, 1).error_code), [1; 3], "OFFSET_OUT_OF_RANGE");

@@ -60,9 +60,8 @@ fn last_in_sync_replica_keeps_its_leadership_on_full_disk() {
 }
 
 #[test]
-fn broker_opens_at_most_eight_fetch_connections_to_one_leader() {
+fn broker_opens_one_fetch_connection_per_shard_to_one_leader() {
     let mut cluster = Cluster::new(2, 8, &[]);
-    // A new partition gets a fetcher of its own while the others wait for records.
     for topic in 0..4 {
         cluster.controller().create_ok(assigned(&format!("topic{topic}"), &[&[1, 2][..]; 8]));
         cluster.publish();

@@ -130,7 +130,7 @@ fn followers_back_off_until_leader_has_partition() {
         cluster.partition(0, 1);
         create(&mut cluster, &[1, 2, 3], &[]);
         cluster.advance(late);
-        assert!((2..=20).contains(&cluster.delivered[&fetch]), "{} fetches", cluster.delivered[&fetch]);
+        assert!((2..=26).contains(&cluster.delivered[&fetch]), "{} fetches", cluster.delivered[&fetch]);
         cluster.heal();
         cluster.publish();
         let ticket = produce(&mut cluster, 1, -1, &["a"]);

@@ -8,6 +8,7 @@ mod failover;
 mod follower;
 mod groups;
 mod leader;
+mod long_polls;
 #[path = "../../../metadata/tests/scenario/mod.rs"]
 mod scenario;
 mod share_groups;
@@ -48,7 +49,12 @@ fn create(cluster: &mut Cluster, replicas: &[i32], configs: &[(&str, &str)]) {
 
 /// Sends one batch with these values.
 fn produce(cluster: &mut Cluster, to: i32, acks: i16, values: &[&str]) -> Ticket {
-    let data = PartitionProduceData { index: 0, records: Some(batch(cluster.now, values)) };
+    produce_to(cluster, to, 0, acks, values)
+}
+
+/// Like [`produce`], for the partition with this `index`.
+fn produce_to(cluster: &mut Cluster, to: i32, index: i32, acks: i16, values: &[&str]) -> Ticket {
+    let data = PartitionProduceData { index, records: Some(batch(cluster.now, values)) };
     let topic = TopicProduceData {
         topic_id: cluster.id(0).topic_id.0,
         partition_data: vec![data],

@@ -197,6 +197,27 @@ async fn cluster_forms_and_replicates_over_ipv6() {
     producer.send(ottla_client::Record::new("orders").value("first")).await.unwrap().await.unwrap();
 }
 
+/// The long polls outlast the producer's delivery timeout, so a write succeeds only if it waits for none.
+#[tokio::test]
+async fn first_writes_to_new_replicated_topics_do_not_wait_for_long_polls() {
+    let timeouts = ["replica.fetch.wait.max.ms", "replica.socket.timeout.ms", "replica.lag.time.max.ms"];
+    let [mut first, mut second] =
+        nodes().map(|node| timeouts.iter().fold(node, |node, key| node.set(key, "600000")));
+    first.start().await;
+    join(&mut second, &first.address());
+    second.start().await;
+    let client = second.client().await;
+    let producer = ottla_client::Producer::builder(&client).start();
+    for topic in ["a", "b", "c", "d", "e"] {
+        client
+            .admin()
+            .create_topic(&NewTopic::new(topic).assign(0, [BrokerId(1), BrokerId(2)]))
+            .await
+            .unwrap();
+        producer.send(ottla_client::Record::new(topic).value("first")).await.unwrap().await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn wildcard_listener_recognizes_itself_as_seed_and_advertises_host_name() {
     let ipv6_wildcard = if loopback() == "::1" { "[::]" } else { "0.0.0.0" };

@@ -77,7 +77,7 @@ impl PeerOptions {
     /// doubles with each failure (KIP-601).
     fn connection(&self, channel: PeerChannel, listener: &str, failures: u32) -> ConnectionOptions {
         let doubled = self.config.connection_setup_timeout.saturating_mul(1 << failures.min(16));
-        let is_fetcher = matches!(channel, PeerChannel::Fetcher(_));
+        let is_fetcher = channel == PeerChannel::Fetcher;
         ConnectionOptions {
             client_id: self.client_id.clone(),
             connect_timeout: doubled.min(self.config.connection_setup_timeout_max),
@@ -363,9 +363,7 @@ impl Channel {
         let allowed = throttle.allow(Monotonic(0) + origin.elapsed());
         drop(throttles);
         if let Some(suppressed) = allowed {
-            // The number of a fetcher would be mistaken for a node id.
             let (address, channel) = (&self.address, format!("{:?}", self.kind));
-            let channel = channel.split('(').next();
             tracing::warn!(%address, channel, %cause, suppressed, "connection to another node failed");
         }
     }

@@ -17,7 +17,7 @@ use super::delayed::DelayedOperation;
 use super::fetch_session::{FetchContext, entry_bytes};
 use super::{Apis, fetch_request, fetch_response, request_memory};
 use crate::request::response::{Dispatch, ResponseSink};
-use crate::request::{RequestOrigin, ShardId};
+use crate::request::{ConnectionId, RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::purgatory::DelayedOperationId;
@@ -65,8 +65,8 @@ const SHARD_WAIT: Duration = Duration::from_secs(35);
 /// Maximum record bytes in one response, regardless of the config: the response must fit into a frame.
 const RESPONSE_BYTES_MAX: i32 = 1 << 30;
 
-/// Maximum number of unknown partitions in a fetch that waits. Every append to one of its partitions visits
-/// all of them.
+/// Maximum number of unknown partitions in a consumer's fetch that waits. Every append to one of its
+/// partitions visits all of them.
 const UNKNOWN_PARTITIONS_MAX: usize = 1_000;
 
 /// The result of reading all partitions of a fetch.
@@ -300,6 +300,18 @@ pub(crate) fn force_complete(apis: &mut Apis<'_>, waiter: DelayedOperationId, no
     }
 }
 
+/// Completes the delayed fetch of a follower on `connection`, if there is one. The follower has a partition
+/// to add, and cannot send its next fetch before the response (docs/decisions/0035).
+pub(crate) fn interrupt_follower(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) {
+    for waiter in apis.state.purgatory.ids_of(connection) {
+        if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter)
+            && delayed.params.reader() == ReaderKind::Follower
+        {
+            force_complete(apis, waiter, now);
+        }
+    }
+}
+
 /// Completes a fetch with the available records, and blocks on the disk if necessary.
 pub(crate) fn finish(apis: &mut Apis<'_>, mut delayed: DelayedFetch, now: Now) {
     // A read that hangs on a disk thread would hang here too, and with it all other log directories.
@@ -351,7 +363,10 @@ fn read_all(
     let count = delayed.targets.len();
     let mut all = ReadAll { fetched: Vec::with_capacity(count), bytes: 0, is_urgent: false, cold: None };
     let mut by_shards = inter_shard::take_fetched(cx, replicas, delayed);
-    // Unknown partitions do not end the wait for known ones: the client would fetch again at once.
+    // Unknown partitions do not end a consumer's wait for known ones: the client would fetch again at once.
+    // A follower backs off for each partition, and may only have received a new topic's metadata first.
+    let unknown_max =
+        if delayed.params.reader() == ReaderKind::Follower { 0 } else { UNKNOWN_PARTITIONS_MAX };
     let mut unknown = 0;
     let mut copied = 0;
     for (index, target) in delayed.targets.iter().enumerate() {
@@ -392,7 +407,7 @@ fn read_all(
         all.bytes += size;
         all.fetched.push(fetched);
     }
-    all.is_urgent |= unknown == count || unknown > UNKNOWN_PARTITIONS_MAX;
+    all.is_urgent |= unknown == count || unknown > unknown_max;
     let held = all.fetched.iter().filter_map(|fetched| fetched.held_until);
     delayed.refilled_at = held.min().unwrap_or(Monotonic::NEVER);
     delayed.params.is_new = false;

@@ -60,6 +60,7 @@ pub(super) fn run(
         }
         ShardApi::DescribeConfigs => describe_configs::handle(apis, origin, decode(bytes, version)?, sink),
         ShardApi::ApiVersions => {
+            fetch::interrupt_follower(apis, origin.request.connection, now);
             api_versions::handle(apis, context, &decode(bytes, version)?, sink);
             Dispatch::Done
         }

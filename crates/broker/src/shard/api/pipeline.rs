@@ -153,6 +153,8 @@ fn run_stages(
         let is_from_node = route.quota == Quota::Exempt
             || (listener == Listener::Controller
                 && matches!(head.api_key, ApiKey::Fetch | ApiKey::ApiVersions))
+            || (head.api_key == ApiKey::ApiVersions
+                && apis.replicas.is_follower_connection(request.connection))
             || is_inter_broker(route.inter_broker, head.api_version, &mut body)?;
         if !is_from_node || matches!(authorization, Authorization::Denied(_)) {
             apis.state.metered.begin(apis.cx, &origin, frame.len(), body.bytes, now.mono);

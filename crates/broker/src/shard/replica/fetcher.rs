@@ -9,6 +9,9 @@
 //! One request is in flight at a time. It lists only the changes since the last one (a fetch session,
 //! KIP-227). The fetcher has no access to logs: the caller provides their end offsets, and appends the
 //! fetched records.
+//!
+//! The leader may hold a request for `replica.fetch.wait.max.ms`. If a partition becomes ready meanwhile, the
+//! fetcher interrupts that long poll (docs/decisions/0035).
 //! Source: Kafka `AbstractFetcherThread`, `FetchSessionHandler`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,9 +26,11 @@ use ottla_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 
-/// First backoff after a failed or rejected request. It doubles with each failure, up to
-/// `replica.fetch.backoff.ms`.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
+/// First backoff after a failed request. It doubles with each failure, up to `replica.fetch.backoff.ms`.
+const FAILURE_BACKOFF_MIN: Duration = Duration::from_millis(50);
+/// First backoff of a partition that the leader has rejected; it doubles likewise. A leader often applies the
+/// metadata of a new topic or epoch a moment after its follower, and its first writes wait for the retry.
+const REJECTION_BACKOFF_MIN: Duration = Duration::from_millis(2);
 
 /// The fetch position of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +106,8 @@ pub(crate) struct Fetcher {
     session_epoch: i32,
     /// The number of the request in flight.
     in_flight: Option<u64>,
+    /// Set once the request in flight has been interrupted.
+    is_interrupted: bool,
     requests: u64,
     /// The earliest time of the next request.
     not_before: Monotonic,
@@ -131,6 +138,7 @@ impl Fetcher {
             session_id: 0,
             session_epoch: 0,
             in_flight: None,
+            is_interrupted: false,
             requests: 0,
             not_before: Monotonic(0),
             failures: 0,
@@ -187,10 +195,20 @@ impl Fetcher {
         self.in_flight.is_some()
     }
 
-    /// Returns the next time at which [`Self::poll_request`] may return a request. Each call of that method
-    /// updates it.
+    /// Returns the next time at which the caller must [interrupt](Self::interrupt) the request in flight or,
+    /// without one, call [`Self::poll_request`].
     pub fn deadline(&self) -> Monotonic {
-        if self.in_flight.is_some() { Monotonic::NEVER } else { self.next_poll }
+        match self.in_flight {
+            None => self.next_poll,
+            Some(_) if self.is_interrupted => Monotonic::NEVER,
+            Some(_) if self.changed.is_empty() => self.next_wake,
+            Some(_) => Monotonic(0),
+        }
+    }
+
+    /// Marks the request in flight as interrupted. Returns `false` if there is none, or if it already is.
+    pub fn interrupt(&mut self) -> bool {
+        self.in_flight.is_some() && !std::mem::replace(&mut self.is_interrupted, true)
     }
 
     /// Backs off because the leader's address is unknown.
@@ -287,7 +305,7 @@ impl Fetcher {
             ..FetchRequest::default()
         };
         self.requests += 1;
-        self.in_flight = Some(self.requests);
+        (self.in_flight, self.is_interrupted) = (Some(self.requests), false);
         Some((self.requests, request))
     }
 
@@ -345,7 +363,7 @@ impl Fetcher {
         self.next_poll = Monotonic(0);
         let response = response.filter(|response| response.error_code == 0 || self.is_session_lost(response));
         let Some(response) = response else {
-            self.not_before = now + exponential_backoff(self.failures, config);
+            self.not_before = now + exponential_backoff(FAILURE_BACKOFF_MIN, self.failures, config);
             self.failures += 1;
             self.session_epoch = 0;
             self.session_id = 0;
@@ -399,7 +417,7 @@ impl Fetcher {
             Next::Wait | Next::Retry => {
                 let until = now
                     + if next == Next::Retry {
-                        exponential_backoff(rejections, config)
+                        exponential_backoff(REJECTION_BACKOFF_MIN, rejections, config)
                     } else {
                         backoff(config)
                     };
@@ -438,9 +456,9 @@ fn partition(
     }
 }
 
-/// Returns the exponential backoff after `failures` earlier failures.
-fn exponential_backoff(failures: u32, config: &ReplicationConfig) -> Duration {
-    BACKOFF_MIN.saturating_mul(1 << failures.min(10)).min(backoff(config))
+/// Returns the exponential backoff after `failures` earlier failures, which starts at `first`.
+fn exponential_backoff(first: Duration, failures: u32, config: &ReplicationConfig) -> Duration {
+    first.saturating_mul(1 << failures.min(16)).min(backoff(config))
 }
 
 fn backoff(config: &ReplicationConfig) -> Duration {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
 use ottla_protocol::messages::list_offsets_request::{
@@ -22,14 +23,8 @@ use super::ReplicaManager;
 use super::fetcher::{Fetcher, Identity, Next, Position, Readiness};
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
-use crate::shard::rpc::outbound::{BoundsRequest, FetcherKey, OutboundRequestKind};
+use crate::shard::rpc::outbound::{BoundsRequest, OutboundRequestKind};
 
-/// Maximum number of fetchers of one shard per leader. With several, a new partition need not wait for a
-/// long-polling request of other partitions.
-const FETCHERS_MAX: u16 = 4;
-/// Maximum number of fetchers, and so connections, of the whole broker per leader. Every shard may always
-/// have one.
-const BROKER_FETCHERS_MAX: u16 = 8;
 /// First version of Fetch that names topics by id.
 const FETCH_VERSION_MIN: i16 = 13;
 /// Newest version of Fetch between brokers; the next one concerns only the metadata log.
@@ -47,26 +42,21 @@ fn bounds_of(log: &Log, high_watermark: Offset) -> LogBounds {
     }
 }
 
+/// Makes the leader respond to the fetcher's request in flight at once, if there is one. Kafka's leaders
+/// respond to both requests after the long poll.
+fn interrupt_long_poll(cx: &mut ShardContext, leader: BrokerId, fetcher: &mut Fetcher) {
+    if fetcher.interrupt() {
+        // Later versions require the name of the client's software.
+        let body = PeerBody::within(ApiVersionsRequest::default(), 0..=2);
+        cx.send_to_broker(leader, PeerChannel::Fetcher, body, OutboundRequestKind::Interrupt);
+    }
+}
+
 impl ReplicaManager {
     /// Begins to fetch a partition from its leader.
-    pub(super) fn follow(
-        &mut self,
-        cx: &ShardContext,
-        id: PartitionId,
-        leader: BrokerId,
-        leader_epoch: LeaderEpoch,
-    ) {
+    pub(super) fn follow(&mut self, id: PartitionId, leader: BrokerId, leader_epoch: LeaderEpoch) {
         self.unfollow(id);
-        let fetchers_max = (BROKER_FETCHERS_MAX / cx.shard_count).clamp(1, FETCHERS_MAX);
-        let of_leader = (leader, 0)..=(leader, FETCHERS_MAX - 1);
-        let idle = self.fetchers.range(of_leader.clone()).find(|(_, fetcher)| !fetcher.is_busy());
-        let count = u16::try_from(self.fetchers.range(of_leader).count()).unwrap_or(FETCHERS_MAX);
-        let index = match idle {
-            Some((key, _)) => key.1,
-            None if count < fetchers_max => count,
-            None => id.partition.unsigned_abs() as u16 % fetchers_max,
-        };
-        self.fetchers.entry((leader, index)).or_insert_with(Fetcher::new).follow(id, leader_epoch);
+        self.fetchers.entry(leader).or_insert_with(Fetcher::new).follow(id, leader_epoch);
     }
 
     /// Stops fetching a partition.
@@ -83,11 +73,15 @@ impl ReplicaManager {
         let (config, node_id) = (Arc::clone(&cx.config), cx.identity.node_id);
         let epoch = cx.image.cluster.broker(node_id).map_or(BrokerEpoch::UNKNOWN, |broker| broker.epoch);
         let identity = Identity { broker: node_id, epoch };
-        for (key, fetcher) in &mut fetchers {
+        for (&leader, fetcher) in &mut fetchers {
             if fetcher.deadline() > now.mono {
                 continue;
             }
-            if cx.broker_address(key.0).is_none() {
+            if fetcher.is_busy() {
+                interrupt_long_poll(cx, leader, fetcher);
+                continue;
+            }
+            if cx.broker_address(leader).is_none() {
                 fetcher.back_off(&config.replication, now.mono);
                 continue;
             }
@@ -99,19 +93,15 @@ impl ReplicaManager {
             };
             let body = PeerBody::within(body, FETCH_VERSION_MIN..=FETCH_VERSION_MAX);
             cx.send_to_broker(
-                key.0,
-                Self::fetch_channel(cx, *key),
+                leader,
+                PeerChannel::Fetcher,
                 body,
-                OutboundRequestKind::Fetch(*key, request),
+                OutboundRequestKind::Fetch(leader, request),
             );
         }
         // A fetcher without partitions would only keep a connection open.
         fetchers.retain(|_, fetcher| !fetcher.is_empty() || fetcher.is_busy());
         self.fetchers = fetchers;
-    }
-
-    fn fetch_channel(cx: &ShardContext, (_, index): FetcherKey) -> PeerChannel {
-        PeerChannel::Fetcher(cx.id.0 * FETCHERS_MAX + index)
     }
 
     fn fetch_readiness(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> Readiness {
@@ -198,7 +188,7 @@ impl ReplicaManager {
     pub(crate) fn on_fetch_response(
         &mut self,
         cx: &mut ShardContext,
-        key: FetcherKey,
+        leader: BrokerId,
         request: u64,
         body: Option<&PeerResponseBody>,
         now: Now,
@@ -207,11 +197,11 @@ impl ReplicaManager {
         let response = body.and_then(|body| match body.decode::<FetchRequest>() {
             Ok(response) => Some(response),
             Err(error) => {
-                tracing::error!(leader = %key.0, %error, "failed to decode a fetch response");
+                tracing::error!(%leader, %error, "failed to decode a fetch response");
                 None
             }
         });
-        let Some(fetcher) = self.fetchers.get_mut(&key) else { return };
+        let Some(fetcher) = self.fetchers.get_mut(&leader) else { return };
         let fetched = fetcher.on_response(request, response, &config.replication, now.mono);
         for (id, position, data) in fetched {
             if let Some(records) = data.records.as_ref().filter(|_| self.is_throttled(cx, id)) {
@@ -219,14 +209,13 @@ impl ReplicaManager {
                 cx.budgets.replication.follower.record(bytes, rate, now.mono);
             }
             let next = self.apply_fetched(cx, id, position, &data, now);
-            if let Some(fetcher) = self.fetchers.get_mut(&key) {
+            if let Some(fetcher) = self.fetchers.get_mut(&leader) {
                 fetcher.on_processed(id, next, &config.replication, now.mono);
             }
             if next == Next::RequestBounds
                 && let Some(leader_epoch) = self.partitions.get(&id).map(|partition| partition.leader_epoch)
             {
-                let bounds_request =
-                    BoundsRequest { fetcher: key, partition: id, leader_epoch, leader_end: None };
+                let bounds_request = BoundsRequest { leader, partition: id, leader_epoch, leader_end: None };
                 self.request_bounds(cx, bounds_request);
             }
         }
@@ -383,10 +372,14 @@ impl ReplicaManager {
             topics: vec![topic],
             ..ListOffsetsRequest::default()
         };
-        let (leader, channel) = (bounds_request.fetcher.0, Self::fetch_channel(cx, bounds_request.fetcher));
+        let leader = bounds_request.leader;
+        // The leader handles the requests of a connection in order.
+        if let Some(fetcher) = self.fetchers.get_mut(&leader) {
+            interrupt_long_poll(cx, leader, fetcher);
+        }
         cx.send_to_broker(
             leader,
-            channel,
+            PeerChannel::Fetcher,
             PeerBody::new(request),
             OutboundRequestKind::Bounds(bounds_request),
         );
@@ -400,8 +393,8 @@ impl ReplicaManager {
         body: Option<&PeerResponseBody>,
         now: Now,
     ) {
-        let BoundsRequest { fetcher: key, partition: id, leader_epoch, leader_end } = bounds_request;
-        if !self.fetchers.get(&key).is_some_and(|fetcher| fetcher.awaits_bounds(id, leader_epoch)) {
+        let BoundsRequest { leader, partition: id, leader_epoch, leader_end } = bounds_request;
+        if !self.fetchers.get(&leader).is_some_and(|fetcher| fetcher.awaits_bounds(id, leader_epoch)) {
             return;
         }
         let response = body.and_then(|body| body.decode::<ListOffsetsRequest>().ok());
@@ -415,7 +408,7 @@ impl ReplicaManager {
             }
             (Some(start), Some(end)) => self.handle_out_of_range(cx, id, (start, end), now),
         };
-        if let Some(fetcher) = self.fetchers.get_mut(&key) {
+        if let Some(fetcher) = self.fetchers.get_mut(&leader) {
             fetcher.on_processed(id, next, &cx.config.replication, now.mono);
         }
     }

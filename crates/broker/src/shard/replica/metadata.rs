@@ -153,7 +153,7 @@ impl ReplicaManager {
         } else if is_new_epoch || resigns {
             partition.become_follower(registration.leader_epoch);
             if has_followers && registration.has_leader() {
-                self.follow(cx, id, registration.leader, registration.leader_epoch);
+                self.follow(id, registration.leader, registration.leader_epoch);
             } else {
                 self.unfollow(id);
             }

@@ -25,8 +25,10 @@ use crate::shard::purgatory::DelayedOperationId;
 /// The purpose of an outbound request, which selects the handler of its response.
 #[derive(Debug)]
 pub(crate) enum OutboundRequestKind {
-    /// Fetch: a replica fetcher's request, with its number.
-    Fetch(FetcherKey, u64),
+    /// Fetch: a replica fetcher's request, with its leader and its number.
+    Fetch(BrokerId, u64),
+    /// ApiVersions: ends the long poll of a replica fetcher. The response is not needed.
+    Interrupt,
     /// ListOffsets: the start or end of a leader's log.
     Bounds(BoundsRequest),
     /// AlterPartition: ISR changes of this shard's leaders.
@@ -166,13 +168,10 @@ fn strip_header(api_key: ApiKey, frame: &Bytes) -> Option<PeerResponseBody> {
     Some(PeerResponseBody { api_key, version, body: frame.slice(frame.len() - reader.remaining()..) })
 }
 
-/// The key of a fetcher: its leader, and its index among the fetchers of that leader.
-pub(crate) type FetcherKey = (BrokerId, u16);
-
 /// A follower's request for the leader's log start and end offsets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BoundsRequest {
-    pub fetcher: FetcherKey,
+    pub leader: BrokerId,
     pub partition: PartitionId,
     pub leader_epoch: LeaderEpoch,
     /// The leader's log end offset, once it is known.

@@ -279,5 +279,5 @@ fn setup_timeout_doubles_up_to_maximum_and_only_fetchers_set_receive_buffer() {
     };
     assert_eq!([0, 1, 2, u32::MAX].map(timeout), [10, 20, 30, 30]);
     let buffer = |channel| options().connection(channel, "CONTROLLER", 0).receive_buffer_bytes;
-    assert_eq!([PeerChannel::Fetcher(3), PeerChannel::Quorum].map(buffer), [Some(1 << 20), None]);
+    assert_eq!([PeerChannel::Fetcher, PeerChannel::Quorum].map(buffer), [Some(1 << 20), None]);
 }
