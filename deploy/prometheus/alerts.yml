@@ -133,6 +133,15 @@ groups:
           summary: The shards of {{ $labels.instance }} are idle for only {{ $value | humanizePercentage }}
           description: Raise ottla.shard.count if the machine has free cores, or add brokers.
 
+      - alert: OttlaShardStalls
+        # One slow step is reported for at most two minutes, so only repeated ones fire the alert.
+        expr: max by (job, instance) (ottla_shard_longest_step_seconds) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A shard of {{ $labels.instance }} keeps stalling, for up to {{ $value | humanizeDuration }}
+          description: The log line "slow step" names the work. Check disk latency, swapping and CPU limits.
+
   - name: ottla-clients
     rules:
       - alert: OttlaConsumerGroupLag

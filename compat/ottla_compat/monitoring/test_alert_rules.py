@@ -30,6 +30,7 @@ FAULTS = {
     "OttlaShardsOverloaded": {
         "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent": "0.9x60 0.1x60"
     },
+    "OttlaShardStalls": {"ottla_shard_longest_step_seconds": "0.01x56 2x1 0.01x1 2x60"},
     "OttlaNodeRestarting": {"process_start_time_seconds": "1x50 2x9 2+60x60", "ottla_build_info": "1x120"},
     "OttlaConsumerGroupLagGrowing": {f"kafka_consumergroup_lag_sum{GROUP}": "5x60 5+9x60"},
     "OttlaConsumerGroupNearRetention": {

@@ -10,6 +10,7 @@ mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use histogram::Histogram;
 pub use requests::{ApiMetrics, RequestKind, RequestMetrics};
@@ -35,6 +36,9 @@ pub struct ShardMetrics {
     pub listeners: BTreeMap<Arc<str>, ListenerCounters>,
     /// The delayed operations at the time of the copy.
     pub purgatory: PurgatorySizes,
+    /// The longest recent time for which the shard's thread worked without interruption. The host sets it
+    /// before the copy.
+    pub longest_step: Duration,
 }
 
 /// Bytes of records between leaders and followers.
@@ -101,6 +105,7 @@ impl ShardMetrics {
         self.purgatory.fetch += other.purgatory.fetch;
         self.purgatory.share_fetch += other.purgatory.share_fetch;
         self.purgatory.delete_records += other.purgatory.delete_records;
+        self.longest_step = self.longest_step.max(other.longest_step);
     }
 }
 

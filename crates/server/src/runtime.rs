@@ -8,6 +8,7 @@ mod monitor_thread;
 pub(crate) mod mounts;
 mod node_thread;
 pub(crate) mod shard_thread;
+mod steps;
 pub(crate) mod supervisor;
 mod threads;
 pub(crate) mod watchdog;

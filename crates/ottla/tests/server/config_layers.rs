@@ -63,7 +63,7 @@ fn assert_warns_only_about_security(node: &Server) {
     let output = node.output();
     let warnings = output.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR "));
     // An overloaded machine may pause the node.
-    let warnings = warnings.filter(|line| !line.contains("node was paused"));
+    let warnings = warnings.filter(|line| !line.contains("node was paused") && !line.contains("slow step"));
     let (expected, others): (Vec<_>, Vec<_>) = warnings.partition(|it| it.contains("open to the network"));
     assert!(!expected.is_empty() && others.is_empty(), "{output}");
 }

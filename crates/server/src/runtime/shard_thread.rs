@@ -15,6 +15,7 @@ use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
 use ottla_broker::shard::job::{Job, JobDone};
 use ottla_broker::shard::{Shard, ShardEffect, ShardInput, ShardSetup};
+use ottla_protocol::frame::decode_request_head;
 use ottla_protocol::time::{Monotonic, Now};
 use tokio::net::TcpStream;
 use tokio::runtime::LocalOptions;
@@ -23,6 +24,7 @@ use tokio::task::JoinSet;
 
 use super::clock::Clock;
 use super::job_pools::JobPools;
+use super::steps::{self, Steps};
 use super::watchdog::Progress;
 use crate::inter_broker::peers::{PeerOptions, Peers, ResponseHandler};
 use crate::monitor::queue::QuerySender;
@@ -142,6 +144,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         read_buffer: RefCell::new(vec![0; READ_BUFFER]),
         mailboxes: RefCell::default(),
         sampler: RefCell::default(),
+        steps: RefCell::new(Steps::new(id)),
         peers: RefCell::new(Peers::new(setup.peers, response_handler(Weak::clone(host)))),
         to_shards: setup.to_shards,
         to_node: setup.to_node,
@@ -268,10 +271,15 @@ fn open(
                 admitted.descriptor.contended().await;
             }
         };
-        tokio::select! {
-            biased;
-            () = connection::serve(stream, tls, Rc::clone(&host), Rc::clone(&mailbox)) => {}
-            () = displaced => {}
+        // The block closes the socket before the connection is reported as closed.
+        {
+            let mut served = pin!(connection::serve(stream, tls, Rc::clone(&host), Rc::clone(&mailbox)));
+            let timed = poll_fn(|cx| host.step("I/O of a connection", || served.as_mut().poll(cx)));
+            tokio::select! {
+                biased;
+                () = timed => {}
+                () = displaced => {}
+            }
         }
         host.mailboxes.borrow_mut().remove(&id);
         host.sampler.borrow_mut().on_closed(&mailbox, &host.shard.borrow(), host.monotonic());
@@ -302,6 +310,7 @@ struct ShardHost {
     read_buffer: RefCell<Vec<u8>>,
     mailboxes: RefCell<HashMap<ConnectionId, Rc<Mailbox>>>,
     sampler: RefCell<Sampler>,
+    steps: RefCell<Steps>,
     peers: RefCell<Peers>,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_node: std::sync::mpsc::Sender<NodeInput>,
@@ -374,13 +383,16 @@ impl ConnectionHost for ShardHost {
         self.is_round_open.set(true);
         let now = self.clock.now();
         let elapsed = || self.monotonic() - now.mono;
-        self.shard.borrow_mut().request_timed(connection, request, frame, sink, now, elapsed)
+        let dispatch = self.shard.borrow_mut().request_timed(connection, request, frame, sink, now, elapsed);
+        let api = || decode_request_head(frame).map_or("request", |head| head.api_key.name());
+        self.steps.borrow_mut().record(now.mono, self.monotonic(), api);
+        dispatch
     }
 
     fn end_round(&self) {
         while let Ok(done) = self.synced.borrow_mut().try_recv() {
             self.is_round_open.set(true);
-            self.shard.borrow_mut().handle(ShardInput::JobDone(done), self.clock.now());
+            self.handle_in_round(ShardInput::JobDone(done));
         }
         if self.is_round_open.get() {
             self.run_effects();
@@ -394,19 +406,35 @@ impl ConnectionHost for ShardHost {
 
 impl ShardHost {
     fn handle(&self, input: ShardInput) {
-        self.shard.borrow_mut().handle(input, self.clock.now());
+        self.handle_in_round(input);
         self.run_effects();
+    }
+
+    /// Passes an input to the shard. The caller ends the round.
+    fn handle_in_round(&self, input: ShardInput) {
+        let (name, now) = (steps::name_of(&input), self.clock.now());
+        self.shard.borrow_mut().handle_timed(input, now, || self.monotonic() - now.mono);
+        self.steps.borrow_mut().record(now.mono, self.monotonic(), || name);
+    }
+
+    /// Runs `work`, and records it as a step.
+    fn step<T>(&self, name: &'static str, work: impl FnOnce() -> T) -> T {
+        let start = self.monotonic();
+        let result = work();
+        self.steps.borrow_mut().record(start, self.monotonic(), || name);
+        result
     }
 
     /// Handles a batch of messages from other threads, and then performs their effects together.
     fn handle_messages(self: &Rc<Self>, messages: &mut Vec<ShardMessage>, connections: &mut Connections) {
         for message in messages.drain(..) {
             match message {
-                ShardMessage::Input(input) => {
-                    let now = self.clock.now();
-                    self.shard.borrow_mut().handle_timed(input, now, || self.monotonic() - now.mono);
+                ShardMessage::Input(input) => self.handle_in_round(input),
+                ShardMessage::Read(read) => {
+                    let (mut shard, now) = (self.shard.borrow_mut(), self.clock.now());
+                    shard.metrics_mut().longest_step = self.steps.borrow_mut().longest(now.mono);
+                    self.step("read by the monitor", || read(&mut shard, now));
                 }
-                ShardMessage::Read(read) => read(&mut self.shard.borrow_mut(), self.clock.now()),
                 ShardMessage::SampleConnections { is_first, reply } => {
                     let (mailboxes, mut shard) = (self.mailboxes.borrow(), self.shard.borrow_mut());
                     let mut sampler = self.sampler.borrow_mut();
@@ -452,6 +480,7 @@ impl ShardHost {
             self.armed.set(deadline);
             self.timer.notify_one();
         }
+        self.steps.borrow_mut().record(now.mono, self.monotonic(), || "end of a round");
     }
 
     fn perform(&self, effect: ShardEffect) {

@@ -151,6 +151,10 @@ async fn counters_equal_the_traffic_on_one_and_three_shards_and_outlive_the_topi
         assert!(scrape.sum(&format!("{REQUESTS}_localtimems{{request=\"Produce\",quantile=\"0.50\"")) > 0.0);
         assert!(scrape.sum("kafka_server_socket_server_metrics_connection_count") >= 1.0);
         assert!(scrape.sum("ottla_shard_busy_seconds_total") > 0.0);
+        for shard in 0..shard_count {
+            let longest = scrape.get(&format!("ottla_shard_longest_step_seconds{{shard=\"{shard}\"}}"));
+            assert!(longest.is_some_and(|seconds| seconds > 0.0), "shard {shard}: {longest:?}");
+        }
         assert!(
             !scrape.0.keys().any(|series| series.contains("FetchFollower") || series.contains("JoinGroup"))
         );

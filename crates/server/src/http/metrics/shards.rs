@@ -103,6 +103,7 @@ fn write_connections(out: &mut Writer, monitor: &Monitor, now: &Reading) {
     let mut failed_handshakes = monitor.sources.admission.failed_handshakes();
     for (index, shard) in now.shards.iter().enumerate() {
         out.add(Metric::ShardBusy, &[&index], shard.busy_time.as_secs_f64());
+        out.add(Metric::ShardLongestStep, &[&index], shard.metrics.longest_step.as_secs_f64());
         let mut listeners = shard.metrics.listeners.clone();
         for (listener, count) in std::mem::take(&mut failed_handshakes) {
             listeners.entry(listener).or_default().failed_logins += count;

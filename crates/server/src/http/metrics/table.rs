@@ -103,6 +103,9 @@ metrics! {
         ShardBusy: Counter "ottla_shard_busy_seconds_total" ["shard"]
             ""
             "Time in which a shard's thread was working.";
+        ShardLongestStep: Gauge "ottla_shard_longest_step_seconds" ["shard"]
+            ""
+            "The longest time that a shard spent on one request or task, in the last one to two minutes.";
     }
 
     Node "Connections" {
