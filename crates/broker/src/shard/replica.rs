@@ -28,6 +28,7 @@ use producer_limit::ProducerEntries;
 
 mod checkpoints;
 mod configs;
+mod fetch_size;
 mod fetcher;
 mod flush;
 mod follower;

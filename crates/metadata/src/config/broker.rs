@@ -340,6 +340,8 @@ pub struct ReplicationConfig {
     pub lag_ms_max: i64,
     /// `replica.fetch.max.bytes`.
     pub fetch_bytes_max: i32,
+    /// Whether `replica.fetch.max.bytes` is set. Otherwise it grows on links with a long round trip.
+    pub is_fetch_size_fixed: bool,
     /// `replica.fetch.wait.max.ms`.
     pub fetch_wait_ms_max: i32,
     /// `replica.fetch.min.bytes`.

@@ -321,7 +321,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("remote.log.storage.manager.impl.prefix", String, Text("rsm.config."), NotEmptyText, ReadOnly, "prefix of keys handed to the remote storage plug-in", NotApplicable(PLUGIN)),
     key("remote.log.storage.system.enable", Boolean, Text("false"), Any, ReadOnly, "enable tiered storage on this broker", Rejected(TIERED)),
     key("replica.fetch.backoff.ms", Int, Text("1000"), AtLeast(0.0), ReadOnly, "backoff after a follower fetch error", Implemented),
-    key("replica.fetch.max.bytes", Int, Text("1048576"), AtLeast(0.0), ReadOnly, "maximum bytes per partition in a follower fetch", Implemented),
+    key("replica.fetch.max.bytes", Int, Text("1048576"), AtLeast(0.0), ReadOnly, "maximum bytes per partition in a follower fetch; if not set, it grows on links with a long round trip", Implemented),
     key("replica.fetch.min.bytes", Int, Text("1"), Any, ReadOnly, "minimum bytes of a follower fetch response", Implemented),
     key("replica.fetch.response.max.bytes", Int, Text("10485760"), AtLeast(0.0), ReadOnly, "maximum bytes of a follower fetch response", Implemented),
     key("replica.fetch.wait.max.ms", Int, Text("500"), Any, ReadOnly, "maximum wait of a follower fetch", Implemented),

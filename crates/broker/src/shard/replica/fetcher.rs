@@ -26,6 +26,8 @@ use ottla_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 
+use super::fetch_size::FetchSize;
+
 /// First backoff after a failed request. It doubles with each failure, up to `replica.fetch.backoff.ms`.
 const FAILURE_BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// First backoff of a partition that the leader has rejected; it doubles likewise. A leader often applies the
@@ -109,6 +111,9 @@ pub(crate) struct Fetcher {
     /// Set once the request in flight has been interrupted.
     is_interrupted: bool,
     requests: u64,
+    /// The time of the latest request.
+    sent_at: Monotonic,
+    size: FetchSize,
     /// The earliest time of the next request.
     not_before: Monotonic,
     failures: u32,
@@ -140,6 +145,8 @@ impl Fetcher {
             in_flight: None,
             is_interrupted: false,
             requests: 0,
+            sent_at: Monotonic(0),
+            size: FetchSize::default(),
             not_before: Monotonic(0),
             failures: 0,
             next_wake: Monotonic::NEVER,
@@ -270,7 +277,8 @@ impl Fetcher {
             self.forgotten.remove(&id);
             if followed.sent_position != Some(fetch_position) {
                 followed.sent_position = Some(fetch_position);
-                let fetch_partition = partition(id, followed.leader_epoch, fetch_position, config);
+                let fetch_partition =
+                    partition(id, followed.leader_epoch, fetch_position, self.size.bytes(config));
                 topics.entry(id.topic_id).or_default().push(fetch_partition);
             }
         }
@@ -305,6 +313,7 @@ impl Fetcher {
             ..FetchRequest::default()
         };
         self.requests += 1;
+        self.sent_at = now;
         (self.in_flight, self.is_interrupted) = (Some(self.requests), false);
         Some((self.requests, request))
     }
@@ -395,6 +404,15 @@ impl Fetcher {
         fetched
     }
 
+    /// Adapts the fetch size to the latest response, which had at most `records_size` bytes per partition.
+    pub fn adapt_size(&mut self, records_size: usize, config: &ReplicationConfig, now: Monotonic) {
+        if self.failures == 0 {
+            self.size.on_response(now.since(self.sent_at), records_size, config);
+        } else {
+            self.size = FetchSize::default();
+        }
+    }
+
     /// Returns `true` if the leader has lost an established session. A new one then begins without backoff.
     fn is_session_lost(&self, response: &FetchResponse) -> bool {
         let error = ErrorCode::from(response.error_code);
@@ -443,7 +461,7 @@ fn partition(
     id: PartitionId,
     leader_epoch: LeaderEpoch,
     fetch_position: Position,
-    config: &ReplicationConfig,
+    bytes_max: i32,
 ) -> FetchPartition {
     FetchPartition {
         partition: id.partition,
@@ -451,7 +469,7 @@ fn partition(
         fetch_offset: fetch_position.offset.0,
         last_fetched_epoch: fetch_position.last_epoch.0,
         log_start_offset: fetch_position.log_start.0,
-        partition_max_bytes: config.fetch_bytes_max,
+        partition_max_bytes: bytes_max,
         ..FetchPartition::default()
     }
 }

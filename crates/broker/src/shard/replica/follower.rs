@@ -203,6 +203,12 @@ impl ReplicaManager {
         });
         let Some(fetcher) = self.fetchers.get_mut(&leader) else { return };
         let fetched = fetcher.on_response(request, response, &config.replication, now.mono);
+        // Larger responses would only make a throttled replica's traffic come in larger bursts.
+        let unthrottled = fetched.iter().filter(|(id, ..)| !self.is_throttled(cx, *id));
+        let records_size = unthrottled.filter_map(|(.., data)| Some(data.records.as_ref()?.len())).max();
+        if let Some(fetcher) = self.fetchers.get_mut(&leader) {
+            fetcher.adapt_size(records_size.unwrap_or(0), &config.replication, now.mono);
+        }
         for (id, position, data) in fetched {
             if let Some(records) = data.records.as_ref().filter(|_| self.is_throttled(cx, id)) {
                 let (bytes, rate) = (records.len() as u64, config.replication.throttled_bytes_in_max);

@@ -441,6 +441,7 @@ impl Keys<'_> {
         ReplicationConfig {
             lag_ms_max: self.long("replica.lag.time.max.ms"),
             fetch_bytes_max: self.int("replica.fetch.max.bytes"),
+            is_fetch_size_fixed: self.is_set("replica.fetch.max.bytes"),
             fetch_wait_ms_max: self.int("replica.fetch.wait.max.ms"),
             fetch_bytes_min: self.int("replica.fetch.min.bytes"),
             fetch_response_bytes_max: self.int("replica.fetch.response.max.bytes"),
