@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::types::{DirectoryId, Offset, PartitionId, ProducerId};
+use ottla_storage::journal::Journal;
 use ottla_storage::layout::TopicPartition;
 
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
@@ -75,6 +76,8 @@ pub struct BootedLogDir {
     /// Checkpointed recovery points that were discarded at startup: the partition directory is gone, or the
     /// value was lowered to the high watermark.
     pub missing: Vec<(TopicPartition, Offset)>,
+    /// The directory's journal, with the batches to replay; `None` if the directory is unusable.
+    pub journal: Option<Arc<Journal>>,
 }
 
 impl BootedLogDir {
@@ -89,6 +92,7 @@ impl BootedLogDir {
             replicas: Vec::new(),
             copies: Vec::new(),
             missing: Vec::new(),
+            journal: None,
         }
     }
 }

@@ -86,8 +86,10 @@ pub mod status;
 mod tests;
 mod warnings;
 
+#[cfg(any(test, feature = "testkit"))]
+pub(crate) use boot::journal::read_journal;
 pub use boot::{AutoFormat, BootError, Booted, NodeSetup, recover_interrupted_moves};
-pub(crate) use boot::{dry_run, repair_topic_id, stray_reason};
+pub(crate) use boot::{dry_run, keep_existing_logs, repair_topic_id, stray_reason};
 pub use event_log::CLUSTER_EVENT_TARGET;
 pub use job::{NodeJob, NodeJobDone};
 pub use lifecycle::registration::{JoiningNode, claim};
@@ -287,9 +289,9 @@ impl Node {
         let mut inventories = Vec::new();
         for (directory, clean_shutdown) in directories.online.iter().zip(clean_shutdowns) {
             let is_metadata = directory.dir.path() == directories.metadata;
-            let (node_id, random) = (self.identity.node_id, &mut self.random);
+            let random = &mut self.random;
             inventories.push(inventory_or_offline(directory, is_metadata, |directory| {
-                take_inventory(directory, image, node_id, clean_shutdown?, random)
+                take_inventory(directory, image, config, clean_shutdown?, random)
             })?);
         }
         let mut booted = booted_log_dirs(&directories, &inventories);

@@ -157,7 +157,7 @@ pub struct Shard {
     has_stopped: bool,
     /// The time at which the last round ended, and from which the throttle times of its responses count.
     round_ended_at: Monotonic,
-    /// The start of each flush job in progress.
+    /// The start of each flush job in progress. A commit is listed under its first partition.
     flushes: BTreeMap<PartitionId, Monotonic>,
 }
 
@@ -311,7 +311,7 @@ impl Shard {
     }
 
     /// Starts the work that the requests and inputs of a round share: one batch per coordinator, one flush
-    /// per partition, and one check of each delayed operation.
+    /// per log directory, and one check of each delayed operation.
     pub fn end_round(&mut self, now: Now) {
         self.round_ended_at = now.mono;
         self.run_coordinators(now);
@@ -339,6 +339,8 @@ impl Shard {
             api::pipeline::complete(&mut self.api, request, Dispatch::Deferred);
         } else if let ShardEffect::Run(Job::Flush { partition, .. }) = effect {
             self.flushes.insert(partition, self.round_ended_at);
+        } else if let ShardEffect::Run(Job::Commit { partitions, .. }) = &effect {
+            self.flushes.insert(partitions[0], self.round_ended_at);
         }
         Some(effect)
     }
@@ -597,6 +599,15 @@ impl Shard {
                     cx.metrics.flush_time.record(now.mono.since(started_at));
                 }
                 replicas.on_flushed(cx, partition, result, now)
+            }
+            JobDone::Committed { dir_index, partitions, result } => {
+                if let Some(started_at) = self.flushes.remove(&partitions[0]) {
+                    cx.metrics.flush_time.record(now.mono.since(started_at));
+                }
+                replicas.on_committed(cx, dir_index, &partitions, result, now)
+            }
+            JobDone::JournalTrimmed { dir_index, result } => {
+                replicas.on_journal_trimmed(cx, dir_index, result)
             }
             JobDone::Closed(result) => replicas.on_logs_closed(result),
             JobDone::Cleaned { partition, bytes, result } => {

@@ -342,7 +342,7 @@ fn batches_of(
         let bytes =
             if entry.name.ends_with(".log") { machine.disk.contents(&dir.join(&entry.name)) } else { None };
         for batch in batches(&bytes.unwrap_or_default()) {
-            // Preallocated zeros may follow the last batch.
+            // A crash may have left a torn batch.
             let Ok(batch) = batch else { break };
             let header = batch.header();
             if header.base_offset >= start && header.base_offset < end {

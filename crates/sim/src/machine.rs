@@ -323,6 +323,8 @@ impl Machine {
             ("share.coordinator.state.topic.min.isr", min_isr),
             // The clients' clocks are correct, but the broker's may not be.
             ("log.message.timestamp.after.max.ms", i64::MAX.to_string()),
+            // Small, so that trims and declined commits are frequent.
+            ("ottla.journal.file.bytes", text("65536")),
             ("log.cleaner.backoff.ms", text("5000")),
             ("log.cleaner.min.cleanable.ratio", text("0.1")),
             ("log.retention.check.interval.ms", text("10000")),

@@ -336,6 +336,7 @@ fn open(disk: Arc<dyn Disk>, dir: &Path, parameters: &LogParameters, now: i64) -
         was_compacted: false,
         had_clean_shutdown: true,
         on_corruption: OnCorruption::Fail,
+        journaled: None,
         now: now_at(now),
         seed: 1,
     };

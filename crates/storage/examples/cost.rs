@@ -135,6 +135,7 @@ fn appends(dir: &Path, name: &str, batch_size: usize, count: usize) -> Outcome<(
         was_compacted: false,
         had_clean_shutdown: false,
         on_corruption: OnCorruption::Fail,
+        journaled: None,
         now,
         seed: 1,
     };
@@ -200,6 +201,7 @@ fn many(dir: &Path, count: usize) -> Outcome<()> {
             was_compacted: false,
             had_clean_shutdown,
             on_corruption: OnCorruption::Fail,
+            journaled: None,
             now,
             seed: 1,
         };

@@ -197,6 +197,7 @@ fn open(dir: &Path, is_clean: bool) -> Outcome<Log> {
         was_compacted: false,
         had_clean_shutdown: is_clean,
         on_corruption: OnCorruption::Fail,
+        journaled: None,
         now: Now { wall: Timestamp(START_MS), ..Now::default() },
         seed: 1,
     };

@@ -64,9 +64,6 @@ pub struct LogConfig {
     pub file_delete_delay: Duration,
     /// Idle time in milliseconds after which a producer's state expires (`producer.id.expiration.ms`).
     pub producer_id_expiration_ms: i64,
-    /// Number of zero bytes preallocated after the last batch of a frequently flushed log, which makes each
-    /// sync cheaper. 0 disables this.
-    pub reserve_bytes: u32,
 }
 
 impl Default for LogConfig {
@@ -85,7 +82,6 @@ impl Default for LogConfig {
             compaction: CompactionConfig::default(),
             file_delete_delay: Duration::from_secs(60),
             producer_id_expiration_ms: DAY_MS,
-            reserve_bytes: 0,
         }
     }
 }

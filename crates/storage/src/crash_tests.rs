@@ -1,4 +1,4 @@
-//! Crashes small logs at every disk operation, on the simulated disk.
+//! Crashes small logs, and their journal, at every disk operation, on the simulated disk.
 //!
 //! A workload runs once. Before each disk operation, the test keeps a copy of the disk and of the log's
 //! guarantees at that point. It then crashes each copy in several ways, opens it, and checks that:
@@ -20,10 +20,17 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use crate::append::AppendOrigin;
 use crate::config::LogConfig;
+use crate::io::Disk;
 use crate::io::simulated::{CrashMode, DiskFork, SimulatedDisk};
+use crate::journal::{self, Journal, JournalContents};
 use crate::log::{Log, OpenContext};
 use crate::recovery::OnCorruption;
 use crate::testing::*;
+
+/// The log directory.
+const LOG_DIR: &str = "/data";
+/// Size of a journal file: two commits.
+const JOURNAL_FILE_SIZE: u64 = 8192;
 
 /// The log's guarantees during one step of a workload.
 #[derive(Clone, Debug)]
@@ -32,7 +39,8 @@ struct Guarantee {
     from: u64,
     /// The stamped batches in order, including the one that the step appends.
     batches: Vec<Vec<u8>>,
-    /// Histories that were truncated, but that a crash may restore until the next flush.
+    /// Histories that were truncated, but that a crash may restore until the next flush, or for as long as
+    /// the journal has their batches.
     ended: Vec<Vec<Vec<u8>>>,
     /// End offset of the flushed records.
     durable: i64,
@@ -50,6 +58,10 @@ enum Step {
     /// A transaction marker.
     Mark(i32, Vec<u8>),
     Flush,
+    /// Flush through the journal, if the log fits it.
+    Commit,
+    /// Trim the journal, if it has a full file.
+    Trim,
     /// Checkpoint the recovery point and the log start offset.
     Checkpoint,
     Truncate(i64),
@@ -62,6 +74,8 @@ enum Step {
 
 struct Run {
     log: Fixture,
+    journal: Journal,
+    has_committed: bool,
     guarantee: Guarantee,
     guarantees: Vec<Guarantee>,
 }
@@ -80,7 +94,13 @@ impl Run {
             truncated_to: i64::MAX,
         };
         log.disk.record_forks();
-        Self { log, guarantee, guarantees: Vec::new() }
+        Self {
+            journal: empty_journal(&log.disk),
+            has_committed: false,
+            log,
+            guarantee,
+            guarantees: Vec::new(),
+        }
     }
 
     fn begin(&mut self) {
@@ -97,9 +117,14 @@ impl Run {
                 let had_something = self.log.log().recovery_point() < self.log.log().log_end_offset();
                 self.log.flush();
                 self.guarantee.durable = self.log.log().recovery_point().0;
-                if had_something {
+                if had_something && !self.has_committed {
                     self.guarantee.ended.clear();
                 }
+            }
+            Step::Commit => self.commit(),
+            Step::Trim => {
+                self.begin();
+                self.journal.trim(self.log.disk.operations()).unwrap();
             }
             Step::Checkpoint => {
                 self.guarantee.recovery_point = self.log.log().recovery_point_checkpoint().0;
@@ -137,9 +162,24 @@ impl Run {
                 self.log.restart_cleanly();
                 self.guarantee.durable = self.log.log().log_end_offset().0;
                 self.guarantee.recovery_point = self.guarantee.durable;
+                journal::remove_files(&self.log.disk, Path::new(LOG_DIR)).unwrap();
+                self.log.disk.sync_dir(Path::new(LOG_DIR)).unwrap();
+                (self.journal, self.has_committed) = (empty_journal(&self.log.disk), false);
                 self.guarantee.ended.clear();
             }
         }
+    }
+
+    fn commit(&mut self) {
+        self.begin();
+        let tickets = self.log.log().journal_ticket().into_iter().collect();
+        let Some(Some(flushed)) = self.journal.commit(tickets, self.log.disk.operations()).unwrap().pop()
+        else {
+            return self.step(&Step::Flush);
+        };
+        self.log.log().mark_flushed(&flushed);
+        self.has_committed = true;
+        self.guarantee.durable = self.log.log().recovery_point().0;
     }
 
     fn append(&mut self, origin: AppendOrigin, epoch: i32, bytes: &[u8]) {
@@ -154,6 +194,10 @@ impl Run {
     }
 }
 
+fn empty_journal(disk: &SimulatedDisk) -> Journal {
+    Journal::new(disk.shared(), Path::new(LOG_DIR), JOURNAL_FILE_SIZE, JournalContents::default())
+}
+
 fn last_offset(batch: &[u8]) -> i64 {
     batches(batch).next().unwrap().unwrap().header().last_offset().0
 }
@@ -164,6 +208,8 @@ fn base_offset(batch: &[u8]) -> i64 {
 
 /// Opens the log of a crashed disk as a broker would.
 fn open(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guarantee, name: &str) -> Fixture {
+    let mut journal = JournalContents::read(disk, Path::new(LOG_DIR)).unwrap();
+    assert_eq!(journal.corruption, [], "{name}");
     let open = OpenContext {
         topic_id: Some(TOPIC_ID),
         recovery_point: Offset(guarantee.recovery_point),
@@ -171,11 +217,13 @@ fn open(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guarantee, na
         was_compacted: false,
         had_clean_shutdown: false,
         on_corruption: OnCorruption::Fail,
+        journaled: journal.logs.remove("orders-0").map(Arc::new),
         now: at(0),
         seed: 1,
     };
     let (log, _) = Log::open(disk.shared(), Path::new(DIR), Arc::clone(config), &open)
         .unwrap_or_else(|error| panic!("{name}: {error}; durable up to {}", guarantee.durable));
+    let open = OpenContext { journaled: None, ..open };
     Fixture { disk: disk.clone(), config: Arc::clone(config), log: Some(log), open, epoch: 99 }
 }
 
@@ -224,6 +272,12 @@ fn check_crash(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guaran
         found.iter().collect::<Vec<_>>() == expected
     };
     assert!(histories.clone().any(is_prefix), "{name}: offsets {start}..{end} match no history");
+    let mut durable =
+        guarantee.batches.iter().filter(|it| (start..guarantee.durable).contains(&last_offset(it)));
+    assert!(
+        durable.all(|batch| found.contains(batch)),
+        "{name}: a truncated batch has replaced a durable one"
+    );
     let covered = found.first().is_none_or(|batch| base_offset(batch) <= start);
     assert!(covered, "{name}: first readable batch is after the log start offset {start}");
     if start == 0 {
@@ -353,6 +407,31 @@ fn retention_and_restarts_survive_every_crash() {
         }
     }
     check("retention and restarts", small_segments(600), &steps);
+}
+
+#[test]
+fn commits_and_trims_survive_every_crash() {
+    let mut steps = Vec::new();
+    for round in 0..9 {
+        steps.extend([plain(round / 4, 300), Step::Append(round / 4, idempotent(1, 0, round * 2, 2))]);
+        steps.push(Step::Commit);
+        if round % 3 == 2 {
+            steps.extend([Step::Checkpoint, Step::Trim]);
+        }
+    }
+    check("commits and trims", small_segments(3000), &steps);
+}
+
+#[test]
+fn truncations_of_journaled_batches_survive_every_crash() {
+    let mut steps = Vec::new();
+    for round in 0..4 {
+        steps.extend([plain(0, 400 + round * 10), Step::Commit]);
+    }
+    steps.extend([Step::Checkpoint, Step::Truncate(4), plain(1, 130), Step::Commit]);
+    steps.extend([plain(1, 600), Step::Commit, Step::Trim, Step::Checkpoint, Step::Truncate(6)]);
+    steps.extend([plain(2, 150), Step::Commit, Step::Restart, plain(2, 90), Step::Commit, Step::Roll]);
+    check("truncations of journaled batches", small_segments(5000), &steps);
 }
 
 /// The checker detects a violated guarantee: here, a flush that never happened.

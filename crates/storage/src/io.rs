@@ -63,6 +63,8 @@ pub struct FileStat {
     pub size: u64,
     /// Modification time.
     pub modified: Timestamp,
+    /// Number of the device that holds the file's file system.
+    pub device: u64,
 }
 
 /// Capacity and free space of a file system, in bytes.
@@ -98,7 +100,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Makes the entries of a directory durable: files created, renamed and removed in it.
     fn sync_dir(&self, dir: &Path) -> Result<(), StorageError>;
     /// Syncs the whole file system that holds `dir` (`syncfs`). This replaces thousands of calls when many
-    /// files are dirty.
+    /// files are dirty. It fails if any write to the file system was lost since the last call (Linux 5.8).
     fn sync_all(&self, dir: &Path) -> Result<(), StorageError>;
     /// Acquires an exclusive lock on a file, creating the file if necessary. Returns `None` if the lock is
     /// held by this or another process, including Apache Kafka. Dropping the value releases the lock.

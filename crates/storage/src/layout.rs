@@ -4,7 +4,7 @@
 //! <log dir>/                         .lock  meta.properties  bootstrap.checkpoint  .kafka_cleanshutdown
 //!                                    recovery-point-offset-checkpoint  log-start-offset-checkpoint
 //!                                    replication-offset-checkpoint  cleaner-offset-checkpoint
-//!                                    .ottla_incarnation (Ottla's own)
+//!                                    .ottla_incarnation  .ottla_journal.<generation>.<salt> (Ottla's own)
 //!   <topic>-<partition>/             partition.metadata  leader-epoch-checkpoint
 //!     <20-digit base offset>.log .index .timeindex .txnindex     <20-digit offset>.snapshot
 //!     any of these with .deleted (to unlink), .cleaned (compaction in progress), .swap (finished)
@@ -29,6 +29,8 @@ pub const LOCK: &str = ".lock";
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// The broker incarnation that uses the directory; see [`crate::incarnation`]. Apache Kafka ignores the file.
 pub const INCARNATION: &str = ".ottla_incarnation";
+/// Prefix of a [`JournalFileName`]. Apache Kafka ignores such files.
+pub const JOURNAL_PREFIX: &str = ".ottla_journal.";
 /// The metadata records that a freshly formatted controller starts from.
 pub const BOOTSTRAP_CHECKPOINT: &str = "bootstrap.checkpoint";
 /// Offsets below which each log is known to be synced.
@@ -73,6 +75,37 @@ pub const SWAP_SUFFIX: &str = ".swap";
 pub const CHECKPOINT_SUFFIX: &str = ".checkpoint";
 /// Suffix of a metadata snapshot that is still being written.
 pub const PART_SUFFIX: &str = ".part";
+
+/// The name of a file of the [journal](crate::journal). Names are ordered by age.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct JournalFileName {
+    /// Sequence number of this use of the file.
+    pub generation: u64,
+    /// The random number that each of its commits begins with.
+    pub salt: u64,
+}
+
+impl JournalFileName {
+    /// Parses a file name. Returns `None` for any other file.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        let (generation, salt) = name.strip_prefix(JOURNAL_PREFIX)?.split_once('.')?;
+        let parsed = Self { generation: generation.parse().ok()?, salt: u64::from_str_radix(salt, 16).ok()? };
+        (parsed.to_string() == name).then_some(parsed)
+    }
+
+    /// Returns the file's path in the log directory `dir`.
+    #[must_use]
+    pub fn in_dir(self, dir: &Path) -> PathBuf {
+        dir.join(self.to_string())
+    }
+}
+
+impl fmt::Display for JournalFileName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{JOURNAL_PREFIX}{}.{:016x}", self.generation, self.salt)
+    }
+}
 
 /// Returns the file name of the truncation marker for `offset`.
 #[must_use]

@@ -21,6 +21,7 @@ mod fuzz_tests;
 pub mod incarnation;
 pub mod index;
 pub mod io;
+pub mod journal;
 pub mod layout;
 pub mod leader_epochs;
 pub mod log;

@@ -1,8 +1,8 @@
 //! The log of one partition: a directory of segments, appended to at the end and read by offset.
 //!
 //! A log is owned by one thread. Its common operations touch only the page cache. Work that blocks on disk
-//! I/O is returned as a job to run on another thread ([`FlushTicket`], [`ColdRead`], [`TimestampLookup`],
-//! [`Unlink`]).
+//! I/O is returned as a job to run on another thread ([`FlushTicket`], [`JournalTicket`], [`ColdRead`],
+//! [`TimestampLookup`], [`Unlink`]).
 //!
 //! ```text
 //!            log_start_offset          recovery_point                log_end_offset
@@ -19,6 +19,7 @@ mod copy;
 mod fence;
 mod flush;
 mod inspect;
+mod journal;
 mod log_start;
 mod lookup;
 mod open;
@@ -61,6 +62,7 @@ use fence::FencedDisk;
 use flush::SyncState;
 pub use flush::{FlushTicket, Flushed};
 pub use inspect::{CorruptRange, LogInspection, ScanDepth, StaleFile};
+pub use journal::JournalTicket;
 pub use open::OpenContext;
 pub use read::{AbortedTransaction, CachedRead, ColdRead, ReadError, ReadRequest, Region};
 use recent_batches::RecentBatches;

@@ -11,6 +11,7 @@ use crate::clean_shutdown;
 pub use crate::clean_shutdown::CleanShutdown;
 use crate::error::StorageError;
 use crate::io::{Disk, DiskLock, DiskSpace, EntryKind};
+use crate::journal;
 use crate::layout::{
     CLEANER_CHECKPOINT, CLUSTER_METADATA_DIR, HIGH_WATERMARK_CHECKPOINT, LOCK, LOG_START_OFFSET_CHECKPOINT,
     META_PROPERTIES, RECOVERY_POINT_CHECKPOINT, REMOTE_LOG_INDEX_CACHE, ReplicaDirName, TopicPartition,
@@ -194,9 +195,10 @@ impl LogDir {
         clean_shutdown::take(&*self.disk, &self.path)
     }
 
-    /// Writes the clean shutdown marker. Every log in the directory must be closed and synced. Blocks on disk
-    /// I/O.
+    /// Removes the journal, and writes the clean shutdown marker. Every log in the directory must be closed
+    /// and synced. Blocks on disk I/O.
     pub fn write_clean_shutdown(&self, broker_epoch: i64) -> Result<(), StorageError> {
+        journal::remove_files(&*self.disk, &self.path)?;
         clean_shutdown::write(&*self.disk, &self.path, broker_epoch)
     }
 

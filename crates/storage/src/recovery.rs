@@ -64,6 +64,8 @@ pub struct RecoveryReport {
     pub segments_scanned: usize,
     /// The bytes that were truncated from the end, if any.
     pub torn_tail: Option<TornTail>,
+    /// Size in bytes of the batches that were appended from the journal.
+    pub bytes_replayed: u64,
     /// Corruption that was truncated under [`OnCorruption::Truncate`].
     pub corruption: Option<Corruption>,
     /// Number of segments whose indexes were rebuilt without a scan.
@@ -98,6 +100,9 @@ impl fmt::Display for RecoveryReport {
             if tail.below_recovery_point {
                 f.write_str(", below the recovery point")?;
             }
+        }
+        if self.bytes_replayed > 0 {
+            write!(f, ", {} bytes replayed from the journal", self.bytes_replayed)?;
         }
         if let Some(corruption) = &self.corruption {
             write!(f, ", corruption truncated: {}", OpenError::Corrupt(Box::new(corruption.clone())))?;

@@ -31,10 +31,7 @@ pub fn remove_corrupt_ranges(
 ) -> Result<PathBuf, StorageError> {
     let original = disk.open(path, OpenMode::ReadOnly)?;
     let size = original.len()?;
-    let backup = with_suffix(path, BACKUP_SUFFIX);
-    let mut copy = Copy::begin(disk, &backup)?;
-    copy.copy_from(&original, 0, size)?;
-    copy.file.sync_data()?;
+    let backup = back_up(disk, path)?;
     let temporary = with_suffix(path, TEMPORARY_SUFFIX);
     let mut repaired = Copy::begin(disk, &temporary)?;
     let mut from = 0;
@@ -63,6 +60,15 @@ pub fn remove_corrupt_ranges(
         }
     }
     disk.sync_dir(dir)?;
+    Ok(backup)
+}
+
+/// Copies a file to its backup name, syncs the copy, and returns its path.
+pub(crate) fn back_up(disk: &dyn Disk, path: &Path) -> Result<PathBuf, StorageError> {
+    let (original, backup) = (disk.open(path, OpenMode::ReadOnly)?, with_suffix(path, BACKUP_SUFFIX));
+    let mut copy = Copy::begin(disk, &backup)?;
+    copy.copy_from(&original, 0, original.len()?)?;
+    copy.file.sync_data()?;
     Ok(backup)
 }
 

@@ -64,8 +64,6 @@ pub(crate) struct Segment {
     pub verified: Option<Arc<VerifiedRanges>>,
     /// The batches, the indexes and the next segment's snapshot are synced and will not change.
     pub is_synced: bool,
-    /// Length of the file if zeros are preallocated after the batches, otherwise 0.
-    pub reserved_to: u64,
     /// End position of the preallocated blocks, or 0 if there are none.
     pub allocated_to: u64,
 }
@@ -88,7 +86,6 @@ impl Segment {
             written_from: 0,
             verified: None,
             is_synced: false,
-            reserved_to: 0,
             allocated_to: 0,
         }
     }

@@ -98,6 +98,7 @@ impl Fixture {
             was_compacted: false,
             had_clean_shutdown: false,
             on_corruption: OnCorruption::Fail,
+            journaled: None,
             now: at(0),
             seed: 1,
         };

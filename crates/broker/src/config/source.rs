@@ -13,15 +13,10 @@ use ottla_protocol::types::BrokerId;
 use ottla_storage::config::{CompactionConfig, LogConfig};
 use ottla_storage::validation::BatchRules;
 
-use crate::config::internal_topics;
 use crate::config::log_levels::LogLevels;
 
 /// Maximum decompressed size of a produced batch, in bytes. Kafka has no such limit.
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
-
-/// Number of zero bytes preallocated after batches that are synced one by one, so that many small batches
-/// share the sync that extends the file.
-const RESERVE_BYTES: u32 = 256 << 10;
 
 /// Resolver of a node's configs. It holds the static layers; the metadata image supplies the dynamic ones.
 #[derive(Clone, Debug)]
@@ -99,11 +94,6 @@ impl EffectiveTopicConfig {
         // power.
         config.ack_waits_for_sync |=
             config.topic.ack_durability == AckDurability::Auto && !image.features.is_elr_enabled();
-        // Kafka's tools read the coordinator logs, and report preallocated zeros after the last batch as an
-        // error.
-        if internal_topics::is_internal(name) {
-            Arc::make_mut(&mut config.log).reserve_bytes = 0;
-        }
         config
     }
 
@@ -147,7 +137,6 @@ fn log_config(topic: &TopicConfig, broker: &BrokerConfig) -> LogConfig {
         },
         file_delete_delay: Duration::from_millis(u64::try_from(topic.file_delete_delay_ms).unwrap_or(0)),
         producer_id_expiration_ms: broker.transactions.producer_id_expiration_ms.into(),
-        reserve_bytes: if topic.ack_durability == AckDurability::Replicated { 0 } else { RESERVE_BYTES },
     }
 }
 

@@ -1,6 +1,6 @@
 //! Checks of one log directory: its identity, clean shutdown marker, checkpoint files and replicas.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use ottla_protocol::types::Offset;
 use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
 use ottla_storage::io::overlay::OverlayDisk;
+use ottla_storage::journal::{JournalContents, JournaledBatches};
 use ottla_storage::layout::{
     LOCK, META_PROPERTIES, PARTITION_METADATA, RECOVERY_POINT_CHECKPOINT, ReplicaDirKind, ReplicaDirName,
 };
@@ -20,7 +21,7 @@ use super::finding::{Finding, Repair};
 use super::replica::ReplicaCheck;
 use super::startup::{CHECK_DISK, log_dir_remedy};
 use super::{DirectoryReport, ReplicaReport};
-use crate::node::{repair_topic_id, stray_reason};
+use crate::node::{keep_existing_logs, repair_topic_id, stray_reason};
 
 /// The check of one log directory.
 pub(super) struct DirectoryCheck<'a> {
@@ -105,13 +106,46 @@ impl DirectoryCheck<'_> {
                     .with_repair(Repair::SetAside(vec![path.clone()])),
             );
         }
+        let mut journaled = self.check_journal(dir, &report, findings)?;
         for (name, path) in &replicas.dirs {
             progress(path);
-            let found = self.check_replica(&**dir.disk(), name, path, &report, &checkpoints, findings)?;
+            let journaled = journaled.remove(name.as_str()).map(Arc::new);
+            let found =
+                self.check_replica(&**dir.disk(), name, journaled, &report, &checkpoints, findings)?;
             report.replicas.extend(found);
         }
         self.check_missing_replicas(&report, &checkpoints, findings);
         Ok(report)
+    }
+
+    /// Reports corrupt commits, and returns the batches that a start would replay, by directory name.
+    fn check_journal(
+        &self,
+        dir: &LogDir,
+        report: &DirectoryReport,
+        findings: &mut Vec<Finding>,
+    ) -> Result<BTreeMap<String, JournaledBatches>, StorageError> {
+        if report.was_clean {
+            return Ok(BTreeMap::new());
+        }
+        let JournalContents { mut logs, corruption, .. } = JournalContents::read(&**dir.disk(), self.path)?;
+        // A running broker writes the files while they are read.
+        for corrupt in corruption.into_iter().filter(|_| !report.is_in_use) {
+            let description = format!(
+                "{} bytes of the journal are corrupt; after a power loss, they may have been the only copy of acknowledged records",
+                corrupt.to - corrupt.from
+            );
+            let finding = Finding::problem(&corrupt.path, description).at(corrupt.from);
+            let finding = match report.has_metadata_log {
+                true => finding.preventing_start(),
+                false => finding.with_start("the directory is offline"),
+            };
+            findings.push(finding.with_repair(Repair::DiscardCommits(corrupt)));
+        }
+        if let Some(image) = self.image {
+            keep_existing_logs(&**dir.disk(), self.path, image, &mut logs)?;
+        }
+        Ok(logs)
     }
 
     /// Returns `true` if another process holds the lock. Does not create the lock file.
@@ -124,11 +158,12 @@ impl DirectoryCheck<'_> {
         &self,
         disk: &dyn Disk,
         name: &ReplicaDirName,
-        path: &Path,
+        journaled: Option<Arc<JournaledBatches>>,
         directory: &DirectoryReport,
         checkpoints: &Checkpoints,
         findings: &mut Vec<Finding>,
     ) -> Result<Option<ReplicaReport>, StorageError> {
+        let path = &self.path.join(name.as_str());
         match name.kind {
             ReplicaDirKind::Current => {}
             ReplicaDirKind::Delete => {
@@ -171,6 +206,7 @@ impl DirectoryCheck<'_> {
             partition: &name.topic_partition,
             image: self.image,
             checkpoints,
+            journaled,
             was_clean: directory.was_clean,
             is_in_use: directory.is_in_use,
             thoroughness: self.thoroughness,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
+use ottla_storage::journal::CorruptCommit;
 use ottla_storage::log::CorruptRange;
 use ottla_storage::repair::{remove_corrupt_ranges, set_aside};
 
@@ -98,6 +99,8 @@ impl Finding {
 pub enum Repair {
     /// Removes corrupt bytes from a segment, and keeps the valid batches around them.
     RemoveCorruptBytes(Vec<CorruptRange>),
+    /// Replaces corrupt commits of the journal with empty ones, so that the others can be replayed.
+    DiscardCommits(CorruptCommit),
     /// Renames derived files, so that the next startup rebuilds them.
     SetAside(Vec<PathBuf>),
     /// Removes a stray replica directory, including its records.
@@ -118,6 +121,7 @@ impl Repair {
                 Some(first) => remove_corrupt_ranges(disk, &first.path, ranges).map(drop),
                 None => Ok(()),
             },
+            Self::DiscardCommits(corrupt) => corrupt.discard(disk),
             Self::SetAside(paths) => {
                 for path in paths {
                     match set_aside(disk, path) {
@@ -142,6 +146,9 @@ impl fmt::Display for Repair {
                     "remove the {bytes} corrupt bytes, and keep the original file with the suffix .corrupt"
                 )
             }
+            Self::DiscardCommits(_) => f.write_str(
+                "discard the corrupt bytes, and keep the original file with the suffix .corrupt; a log that lacks their records ends before them",
+            ),
             Self::SetAside(_) => {
                 f.write_str("rename the file with the suffix .corrupt; the next start rebuilds it")
             }

@@ -11,6 +11,7 @@ use ottla_protocol::types::Offset;
 use ottla_storage::StorageError;
 use ottla_storage::config::{CleanupPolicy, LogConfig};
 use ottla_storage::io::Disk;
+use ottla_storage::journal::JournaledBatches;
 use ottla_storage::layout::{FileKind, FileName, TopicPartition};
 use ottla_storage::log::{CorruptRange, Log, LogInspection, OpenContext, ScanDepth, StaleFile};
 use ottla_storage::log_dir::Checkpoints;
@@ -27,6 +28,7 @@ pub(super) struct ReplicaCheck<'a> {
     pub partition: &'a TopicPartition,
     pub image: Option<&'a MetadataImage>,
     pub checkpoints: &'a Checkpoints,
+    pub journaled: Option<Arc<JournaledBatches>>,
     pub was_clean: bool,
     pub is_in_use: bool,
     pub thoroughness: ScanDepth,
@@ -86,6 +88,7 @@ impl ReplicaCheck<'_> {
             was_compacted: self.may_be_compacted(),
             had_clean_shutdown: self.was_clean,
             on_corruption: OnCorruption::Fail,
+            journaled: self.journaled.clone(),
             now: self.now,
             seed: 0,
         }
@@ -148,6 +151,13 @@ fn rebuilt(path: &Path, report: &RecoveryReport) -> Vec<Finding> {
         let description = "the log ends below its log start offset";
         findings.push(
             Finding::problem(path, description).with_start("the log restarts empty at the log start offset"),
+        );
+    }
+    if report.bytes_replayed > 0 {
+        let description = format!("{} bytes of records are only in the journal", report.bytes_replayed);
+        findings.push(
+            Finding::note(path, description)
+                .with_start("Ottla appends them to the log; Apache Kafka does not"),
         );
     }
     if report.indexes_rebuilt > 0 || report.epochs_rebuilt {

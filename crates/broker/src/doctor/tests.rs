@@ -7,7 +7,8 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{Offset, TopicId, Uuid};
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::OpenMode;
-use ottla_storage::io::simulated::SimulatedDisk;
+use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
+use ottla_storage::journal::{Journal, JournalContents};
 use ottla_storage::layout::TopicPartition;
 use ottla_storage::log::Log;
 use ottla_storage::log_dir::{CheckpointKind, LogDir, MetaProperties};
@@ -18,8 +19,30 @@ const LOG: &str = "/data/orders-0/00000000000000000000.log";
 
 /// Returns a cleanly stopped, formatted directory with one partition of five records and no metadata log.
 fn directory() -> SimulatedDisk {
+    let (disk, dir, log) = running_directory(|_| {});
+    log.close().unwrap().run().unwrap();
+    dir.write_clean_shutdown(7).unwrap();
+    disk
+}
+
+/// Returns such a directory after a power loss. Each record was committed to the journal.
+fn directory_after_power_loss() -> SimulatedDisk {
+    let mut journal = None;
+    let (disk, ..) = running_directory(|(disk, log)| {
+        let new = || Journal::new(disk.shared(), Path::new("/data"), 1 << 20, JournalContents::default());
+        let flushed = journal.get_or_insert_with(new).commit(vec![log.journal_ticket().unwrap()], 1).unwrap();
+        log.mark_flushed(flushed[0].as_ref().unwrap());
+    });
+    disk.crash(CrashMode::LoseUnsynced);
+    disk
+}
+
+fn running_directory(
+    mut after_append: impl FnMut((&SimulatedDisk, &mut Log)),
+) -> (SimulatedDisk, LogDir, Log) {
     let disk = SimulatedDisk::new(1);
     let mut dir = LogDir::open(disk.shared(), Path::new("/data")).unwrap();
+    disk.sync_dir(Path::new("/")).unwrap();
     let id = DirectoryId(Uuid::from_u128(1 << 70));
     dir.write_meta_properties(MetaProperties::new("cluster".into(), BrokerId(3), id)).unwrap();
     let now = Now::default();
@@ -36,14 +59,13 @@ fn directory() -> SimulatedDisk {
             now,
         };
         log.append_as_follower(&batch.build(), &context).unwrap();
+        after_append((&disk, &mut log));
     }
-    log.close().unwrap().run().unwrap();
     let partition = TopicPartition::new("orders", 0);
     for kind in [CheckpointKind::RecoveryPoint, CheckpointKind::HighWatermark] {
         dir.write_checkpoint(kind, [(&partition, Offset(5))]).unwrap();
     }
-    dir.write_clean_shutdown(7).unwrap();
-    disk
+    (disk, dir, log)
 }
 
 fn diagnose(disk: &SimulatedDisk) -> Diagnosis {
@@ -81,6 +103,32 @@ fn corruption_is_reported_with_file_and_position_and_repaired() {
     assert!(finding.description.contains("the record at offset 2 is lost"), "{}", finding.description);
     repair(&disk, &found);
     assert!(!diagnose(&disk).has_problems(), "{:?}", diagnose(&disk).findings);
+}
+
+#[test]
+fn records_that_are_only_in_journal_are_no_problem() {
+    let found = diagnose(&directory_after_power_loss());
+    assert!(!found.has_problems(), "{:?}", found.findings);
+    assert!(found.findings.iter().any(|it| it.description.ends_with("are only in the journal")));
+    assert_eq!(found.directories[0].replicas[0].offsets, Some((0, 5)));
+}
+
+#[test]
+fn corrupt_journal_stops_start_until_it_is_repaired() {
+    let (disk, dir) = (directory_after_power_loss(), Path::new("/data"));
+    let path = JournalContents::read(&disk, dir).unwrap().files[0].in_dir(dir);
+    disk.corrupt(&path, |bytes| bytes[2 * 4096 + 70] ^= 1);
+    let start = || crate::node::read_journal(&disk, dir, &MetadataImage::default(), false);
+    let error = start().unwrap_err().to_string();
+    assert!(
+        error.contains("corrupt from position 8192 to 12288") && error.contains("ottla doctor"),
+        "{error}"
+    );
+    let found = diagnose(&disk);
+    assert_eq!((&found.findings[0].path, found.findings[0].position), (&path, Some(8192)));
+    repair(&disk, &found);
+    start().unwrap();
+    assert_eq!(diagnose(&disk).directories[0].replicas[0].offsets, Some((0, 2)));
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod dry_run;
 mod error;
 mod identity;
 mod interrupted_moves;
+pub(super) mod journal;
 mod previous_incarnation;
 mod version_check;
 
@@ -48,6 +49,7 @@ pub(crate) use self::dry_run::dry_run;
 pub use self::error::BootError;
 pub(crate) use self::identity::repair_topic_id;
 pub use self::interrupted_moves::recover_interrupted_moves;
+pub(crate) use self::journal::keep_existing_logs;
 
 /// Startup parameters of a node.
 #[derive(Clone, Debug)]

@@ -7,7 +7,10 @@ use ottla_coordinator::group::ResolvedRegexes;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::compaction::{CleanError, Cleaning, CleaningStep};
 use ottla_storage::io::{Disk, StorageError};
-use ottla_storage::log::{ColdRead, FlushTicket, Flushed, TimestampLookup, TimestampedOffset, Unlink};
+use ottla_storage::journal::Journal;
+use ottla_storage::log::{
+    ColdRead, FlushTicket, Flushed, JournalTicket, TimestampLookup, TimestampedOffset, Unlink,
+};
 
 use crate::message::JobQueue;
 use crate::request::RequestId;
@@ -38,6 +41,28 @@ pub enum Job {
         partition: PartitionId,
         /// The files to sync.
         ticket: FlushTicket,
+    },
+    /// Flush logs of one log directory together, through its journal.
+    Commit {
+        /// Index of the directory in the shard's list.
+        dir_index: usize,
+        /// The directory's journal.
+        journal: Arc<Journal>,
+        /// A secret random number, for a new journal file.
+        salt: u64,
+        /// The partition of each ticket. Never empty.
+        partitions: Vec<PartitionId>,
+        /// The unflushed batches of each log.
+        tickets: Vec<JournalTicket>,
+    },
+    /// Sync a log directory's file system, and reuse the journal's full file.
+    TrimJournal {
+        /// Index of the directory in the shard's list.
+        dir_index: usize,
+        /// The directory's journal.
+        journal: Arc<Journal>,
+        /// A secret random number, for the reused file.
+        salt: u64,
     },
     /// Flush the closed logs of one log directory.
     Close {
@@ -164,6 +189,22 @@ pub enum JobDone {
         /// The flushed part of the log, or the error.
         result: Result<Flushed, StorageError>,
     },
+    /// A commit to a journal ended. After an error the log directory can no longer be trusted.
+    Committed {
+        /// Index of the directory in the shard's list.
+        dir_index: usize,
+        /// The partitions of the commit.
+        partitions: Vec<PartitionId>,
+        /// For each partition the flushed part of its log, or `None` if the journal declined it.
+        result: Result<Vec<Option<Flushed>>, StorageError>,
+    },
+    /// A journal was trimmed.
+    JournalTrimmed {
+        /// Index of the directory in the shard's list.
+        dir_index: usize,
+        /// The result of the trim.
+        result: Result<(), StorageError>,
+    },
     /// The logs of a directory are closed.
     Closed(Result<(), StorageError>),
     /// A delayed Fetch can be retried.
@@ -263,7 +304,7 @@ impl Job {
     /// Returns `true` if acknowledgements wait for the job, so that it must not queue after slow work.
     #[must_use]
     pub const fn is_waited_for(&self) -> bool {
-        matches!(self, Self::Flush { .. })
+        matches!(self, Self::Flush { .. } | Self::Commit { .. })
     }
 
     /// Returns the queue that the job should run on.
@@ -271,6 +312,8 @@ impl Job {
     pub fn queue(&self) -> JobQueue<'_> {
         match self {
             Self::Flush { ticket, .. } => JobQueue::Sync(ticket.dir()),
+            Self::Commit { journal, .. } => JobQueue::Sync(journal.dir()),
+            Self::TrimJournal { journal, .. } => JobQueue::Bulk(journal.dir()),
             Self::SyncDir { path, .. } => JobQueue::Sync(path),
             Self::Warm { read, .. } | Self::WarmShare { read, .. } => JobQueue::Read(read.path()),
             Self::Load { read, .. } => JobQueue::Read(read.path()),
@@ -294,6 +337,12 @@ impl Job {
     pub fn run(self) -> JobDone {
         match self {
             Self::Flush { partition, ticket } => JobDone::Flushed { partition, result: ticket.run() },
+            Self::Commit { dir_index, journal, salt, partitions, tickets } => {
+                JobDone::Committed { dir_index, partitions, result: journal.commit(tickets, salt) }
+            }
+            Self::TrimJournal { dir_index, journal, salt } => {
+                JobDone::JournalTrimmed { dir_index, result: journal.trim(salt) }
+            }
             Self::Close { disk, path, tickets } => {
                 JobDone::Closed(FlushTicket::run_all(&*disk, &path, tickets).map(drop))
             }

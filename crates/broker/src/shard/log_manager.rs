@@ -14,7 +14,7 @@ use ottla_metadata::config::LogManagerConfig;
 use ottla_protocol::time::{ClockWatch, Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::io::StorageError;
-use ottla_storage::log::{FlushTicket, Log};
+use ottla_storage::log::{FlushTicket, JournalTicket, Log};
 use rustc_hash::FxHashMap;
 
 use crate::config::source::EffectiveTopicConfig;
@@ -23,19 +23,18 @@ use crate::shard::job::Job;
 use crate::shard::rpc::ShardEffect;
 use cleaner::LogCleaner;
 use dirs::LogDirs;
-use flush_limiter::FlushLimiter;
+use flush::Flushes;
 use free_space::FreeSpace;
 use retention::Removals;
 
 mod cleaner;
 pub(crate) mod dirs;
-pub(crate) mod flush_limiter;
+pub(crate) mod flush;
 mod free_space;
 mod retention;
 
 /// A replica's log, as the [`LogManager`] sees it.
 pub(crate) trait ManagedLog {
-    fn topic(&self) -> &str;
     /// Topic and partition index, for log messages.
     fn name(&self) -> String;
     /// Index of the log directory in [`LogDirs`].
@@ -48,6 +47,8 @@ pub(crate) trait ManagedLog {
     fn needs_flush(&self) -> bool;
     /// Begins a flush of everything that is written; `None` if there is nothing to flush.
     fn start_flush(&mut self) -> Result<Option<FlushTicket>, StorageError>;
+    /// Begins such a flush through the journal; `None` if the log does not fit the journal.
+    fn start_commit(&mut self) -> Option<JournalTicket>;
 }
 
 /// The logs of a shard.
@@ -66,7 +67,7 @@ pub(crate) struct LogManager {
     log_dirs: LogDirs,
     /// Cached free space, by index in `log_dirs`.
     free_space: Vec<FreeSpace>,
-    flush_limiter: FlushLimiter,
+    flushes: Flushes,
     cleaner: LogCleaner,
     /// Files that are removed once their readers have had time to close them.
     removals: Removals,
@@ -81,9 +82,9 @@ pub(crate) struct LogManager {
 impl LogManager {
     pub fn new(log_dirs: LogDirs, config: &LogManagerConfig, now: Now) -> Self {
         Self {
+            flushes: Flushes::new(log_dirs.iter().count()),
             log_dirs,
             free_space: Vec::new(),
-            flush_limiter: FlushLimiter::default(),
             cleaner: LogCleaner::new(now.mono, config),
             removals: Removals::default(),
             next_retention: now.mono + millis(config.initial_task_delay_ms),
@@ -103,10 +104,6 @@ impl LogManager {
 
     pub fn cleaner(&mut self) -> &mut LogCleaner {
         &mut self.cleaner
-    }
-
-    pub fn flush_limiter(&mut self) -> &mut FlushLimiter {
-        &mut self.flush_limiter
     }
 
     pub fn poll_event(&mut self) -> Option<LogEvent> {
@@ -133,6 +130,6 @@ impl LogManager {
 
     /// Returns `true` if a job is in flight that a shutdown must wait for.
     pub fn is_busy(&self) -> bool {
-        self.closing > 0 || self.cleaner.is_running()
+        self.closing > 0 || self.cleaner.is_running() || self.flushes.is_trimming()
     }
 }

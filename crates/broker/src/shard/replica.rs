@@ -205,7 +205,7 @@ impl ReplicaManager {
             partition.advance_high_watermark(now.mono);
         }
         if partition.needs_flush() {
-            self.logs.flush_or_enqueue(cx, &mut self.partitions, id);
+            self.logs.flush(cx, &mut self.partitions, id);
         }
         self.maybe_resume_fetching(id);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
@@ -214,12 +214,12 @@ impl ReplicaManager {
         }
     }
 
-    /// Starts the work that the changes of a round share: AlterPartition, fetches and coordinator flushes.
+    /// Starts the work that the changes of a round share: AlterPartition, fetches and journal commits.
     pub(crate) fn end_round(&mut self, cx: &mut ShardContext, now: Now) {
         self.logs.release_cleaner_threads(cx);
         self.send_isr_changes(cx, now);
         self.run_fetchers(cx, now);
-        self.logs.start_queued_flushes(cx, &mut self.partitions);
+        self.logs.start_commits(cx, &mut self.partitions);
     }
 
     /// Runs the periodic tasks that are due. Returns `true` if the checkpoint interval has elapsed.
@@ -235,6 +235,7 @@ impl ReplicaManager {
                 self.fail_unopened(cx);
                 self.report_corrupt_replicas(cx);
                 self.retry_flushes();
+                self.logs.trim_journals(cx, &mut self.partitions);
                 self.report_checkpoints(cx);
             }
         }

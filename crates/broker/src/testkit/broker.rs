@@ -15,6 +15,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, ProducerId, TopicId, Uuid};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
+use ottla_storage::journal::Journal;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
 
 use super::metadata::{self, Topic};
@@ -28,7 +29,7 @@ use crate::message::{
     BootedLogDir, NodeMessage, NodeRequest, PartitionCheckpoint, ProducerIdBlock, ReplicaDir,
 };
 use crate::metrics::{ShardMetrics, TopicCounters};
-use crate::node::recover_interrupted_moves;
+use crate::node::{read_journal, recover_interrupted_moves};
 use crate::peer::PeerRequest;
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
@@ -99,6 +100,8 @@ pub struct Options {
     pub offline_dir: Option<usize>,
     /// Maximum number of files that the logs may keep open.
     pub files_max: usize,
+    /// Size in bytes of a journal file.
+    pub journal_file_bytes: u64,
     /// Budgets shared with the shards, so a test can inspect and exhaust them.
     pub budgets: BrokerBudgets,
 }
@@ -116,6 +119,7 @@ impl Default for Options {
             first_directory_id: 1000,
             offline_dir: None,
             files_max: 1000,
+            journal_file_bytes: 1 << 20,
             budgets: BrokerBudgets::default(),
         }
     }
@@ -326,7 +330,20 @@ impl BrokerHost {
             .collect();
         let directory_id = DirectoryId(Uuid::from_u128(self.options.first_directory_id + index as u128));
         let is_offline = self.options.offline_dir == Some(index);
-        BootedLogDir { index, path, directory_id, clean_shutdown, is_offline, replicas, copies, missing }
+        let contents = read_journal(&self.disk, &path, &self.image, clean_shutdown).unwrap();
+        let journal = Journal::new(self.disk.shared(), &path, self.options.journal_file_bytes, contents);
+        let journal = Some(Arc::new(journal));
+        BootedLogDir {
+            index,
+            path,
+            directory_id,
+            clean_shutdown,
+            is_offline,
+            replicas,
+            copies,
+            missing,
+            journal,
+        }
     }
 
     /// Returns the checkpoints that the shards reported last.

@@ -168,7 +168,7 @@ fn hanging_sync_delays_only_requests_that_wait_for_it() {
     };
     send(&mut host, ORDERS);
     let hanging = std::mem::take(&mut host.jobs);
-    assert!(matches!(hanging[..], [(_, Job::Flush { .. })]));
+    assert!(matches!(hanging[..], [(_, Job::Commit { .. })]));
     for offset in 0..6 {
         let (waiting, served) = (send(&mut host, ORDERS), send(&mut host, PAYMENTS_ELSEWHERE));
         host.run_jobs();
@@ -211,7 +211,7 @@ fn stop_waits_for_results_of_in_flight_syncs() {
     let mut host = setup::broker();
     host.send(9, &produce(-1, batch(host.now, &["a"]))).pending();
     let flush = std::mem::take(&mut host.jobs);
-    assert!(matches!(flush[..], [(_, Job::Flush { .. })]));
+    assert!(matches!(flush[..], [(_, Job::Commit { .. })]));
     host.handle_all(|| ShardInput::Stop);
     host.run_jobs();
     assert!(!host.has_stopped(), "the sync in flight may still fail");
@@ -351,7 +351,7 @@ fn open_files_stay_within_budget() {
 }
 
 fn flushes(host: &BrokerHost) -> usize {
-    host.jobs.iter().filter(|(_, job)| matches!(job, Job::Flush { .. })).count()
+    host.jobs.iter().filter(|(_, job)| job.is_waited_for()).count()
 }
 
 #[test]
@@ -541,6 +541,6 @@ fn hanging_coordinator_syncs_do_not_delay_other_directory() {
         host.send_as("__admin_client", 9, &request).pending();
     }
     let hung = std::mem::take(&mut host.jobs);
-    assert_eq!(hung.len(), 2 * usize::from(setup::shard_count()));
+    assert_eq!(hung.len(), usize::from(setup::shard_count()), "one commit per shard");
     host.call_deferred(&super::groups::commit(&[(ORDERS.name, ORDERS.id, &[0])], 1));
 }

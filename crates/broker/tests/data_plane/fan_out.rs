@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ottla_broker::shard::job::Job;
 use ottla_broker::testkit::metadata::{ORDERS, PAYMENTS, Topic};
 use ottla_broker::testkit::requests::{batch, fetch_from, list_offsets, produce_to, produced};
 use ottla_broker::testkit::wire::encode;
@@ -74,9 +75,12 @@ fn acks_all_waits_for_last_partition() {
 #[test]
 fn only_partitions_not_synced_in_time_time_out() {
     let mut host = wide();
-    let request = produce_all(&host, -1, &ALL);
+    let mut request = produce_all(&host, -1, &ALL);
+    // Too large for the journal, so this partition has a sync of its own.
+    request.topic_data[0].partition_data[6].records = Some(batch(host.now, &[&"a".repeat(900 << 10)]));
     let id = host.send(12, &request).pending();
-    let never = host.jobs.pop();
+    let is_flush = |(_, job): &mut (_, Job)| matches!(job, Job::Flush { .. });
+    let never: Vec<_> = host.jobs.extract_if(.., is_flush).collect();
     host.run_jobs();
     host.advance(Duration::from_secs(5));
     // The connection's shard allows other shards more time than it allows itself.

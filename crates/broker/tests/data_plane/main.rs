@@ -11,6 +11,7 @@ mod expired_session;
 mod fan_out;
 mod fetch;
 pub(crate) mod groups;
+mod journal;
 mod large_requests;
 mod lenient_input;
 mod listeners;

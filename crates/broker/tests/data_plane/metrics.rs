@@ -66,7 +66,7 @@ fn topic_counters_equal_what_was_sent_and_received() {
     assert_eq!(versions(ApiKey::Fetch), BTreeMap::from([(11, 1), (16, 1)]));
     assert_eq!(errors(&host, ApiKey::Produce), [(ErrorCode::NONE, 15)], "acks=0 has no response");
     assert_eq!(errors(&host, ApiKey::Fetch), [(ErrorCode::NONE, 16)]);
-    assert_eq!(total.flush_time.count(), 7);
+    assert_eq!(total.flush_time.count(), u64::from(setup::shard_count()), "one commit per shard");
 }
 
 #[test]

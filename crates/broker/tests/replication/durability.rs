@@ -144,8 +144,22 @@ fn only_remaining_replica_has_synced_when_its_reassignment_completes() {
 /// Ways in which an operator can remove the data of a broker that is down.
 const REMOVALS: [fn(&dyn Disk); 2] = [
     |disk| assert!(disk.remove_dir_all(Path::new(DIRECTORY)).unwrap()),
-    |disk| assert!(disk.remove_file(Path::new(SEGMENT)).unwrap()),
+    |disk| {
+        assert!(disk.remove_file(Path::new(SEGMENT)).unwrap());
+        ottla_storage::journal::remove_files(disk, Path::new(DIRECTORY).parent().unwrap()).unwrap();
+    },
 ];
+
+#[test]
+fn eligible_replica_leads_if_journal_restores_its_removed_segment() {
+    on_two_replicas(&[], |cluster| {
+        cluster.advance(seconds(6));
+        [2, 1].into_iter().for_each(|id| take_down(cluster, id));
+        assert!(cluster.disk(1).remove_file(Path::new(SEGMENT)).unwrap());
+        [1, 2].into_iter().for_each(|id| cluster.start_trusted(id));
+        assert_recovers(cluster, &["a", "b"]);
+    });
+}
 
 #[test]
 fn eligible_replica_with_removed_log_gives_way_to_intact_one() {

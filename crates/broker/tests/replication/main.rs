@@ -141,14 +141,10 @@ fn state(cluster: &mut Cluster) -> String {
     format!("{} / {}", partition.leader, isr.join(","))
 }
 
-/// Asserts that the logs are byte-identical, ignoring preallocated zeros.
+/// Asserts that the logs are byte-identical.
 #[track_caller]
 fn assert_equal_logs(cluster: &Cluster, brokers: &[i32]) {
-    let records = |mut log: Vec<u8>| {
-        log.truncate(log.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
-        log
-    };
-    let logs: Vec<Vec<u8>> = brokers.iter().map(|id| records(cluster.log(*id, 0))).collect();
+    let logs: Vec<Vec<u8>> = brokers.iter().map(|id| cluster.log(*id, 0)).collect();
     assert!(!logs[0].is_empty(), "there is something to compare");
     for (id, log) in brokers.iter().zip(&logs) {
         assert!(*log == logs[0], "the log of broker {id} differs: {} and {} bytes", log.len(), logs[0].len());

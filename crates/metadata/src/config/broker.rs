@@ -272,6 +272,8 @@ pub struct LogManagerConfig {
     pub cleaner_bytes_per_second_max: f64,
     /// `ottla.disk.reserve.bytes`.
     pub disk_reserve_bytes: u64,
+    /// `ottla.journal.file.bytes`.
+    pub journal_file_bytes: u64,
     /// `replica.alter.log.dirs.io.max.bytes.per.second`.
     pub move_bytes_per_second_max: i64,
 }

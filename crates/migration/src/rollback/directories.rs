@@ -4,15 +4,23 @@
 //! Kafka is held off by the fence in ZooKeeper, which stays until every node has finished.
 
 use std::path::Path;
+use std::sync::Arc;
 
+use anyhow::ensure;
+use ottla_protocol::time::Now;
+use ottla_protocol::types::Offset;
 use ottla_storage::StorageError;
+use ottla_storage::checkpoint::read_offsets;
 use ottla_storage::clean_shutdown;
 use ottla_storage::io::EntryKind;
+use ottla_storage::journal::{self, JournalContents};
 use ottla_storage::layout::{
     BOOTSTRAP_CHECKPOINT, CLEAN_SHUTDOWN, CLUSTER_METADATA_DIR, INCARNATION, META_PROPERTIES,
-    REMOTE_LOG_INDEX_CACHE, ReplicaDirName,
+    RECOVERY_POINT_CHECKPOINT, REMOTE_LOG_INDEX_CACHE, ReplicaDirName,
 };
+use ottla_storage::log::{Log, OpenContext, ScanDepth};
 use ottla_storage::log_dir::MetaProperties;
+use ottla_storage::recovery::OnCorruption;
 
 use super::checkpoints;
 use super::node::LocalNode;
@@ -37,6 +45,48 @@ pub(super) fn review(node: &LocalNode) -> Result<Vec<Problem>, StorageError> {
         }
     }
     Ok(problems)
+}
+
+/// Checks that Kafka will find every acknowledged record. It does not read the journal.
+///
+/// Errors: after a power loss, a log lacks records that the journal has; or the journal is corrupt.
+pub(super) fn check_journals(node: &LocalNode) -> anyhow::Result<()> {
+    // After a clean shutdown, a journal is stale.
+    for dir in
+        node.log_dirs.iter().filter(|dir| !node.disk.exists(&dir.join(CLEAN_SHUTDOWN)).unwrap_or(false))
+    {
+        let JournalContents { logs, corruption, .. } = JournalContents::read(&*node.disk, dir)?;
+        corruption.first().map_or(Ok(()), |corrupt| Err(StorageError::from(corrupt)))?;
+        let recovery_points =
+            read_offsets(&*node.disk, &dir.join(RECOVERY_POINT_CHECKPOINT)).unwrap_or_default();
+        for (name, batches) in logs {
+            let path = dir.join(&name);
+            let Some(name) = ReplicaDirName::parse(&name) else { continue };
+            if !node.disk.exists(&path)? {
+                continue;
+            }
+            let context = OpenContext {
+                topic_id: None,
+                recovery_point: recovery_points.get(&name.topic_partition).copied().unwrap_or(Offset::ZERO),
+                log_start_offset: Offset::ZERO,
+                was_compacted: false,
+                had_clean_shutdown: false,
+                on_corruption: OnCorruption::Truncate,
+                journaled: Some(Arc::new(batches)),
+                now: Now::default(),
+                seed: 0,
+            };
+            let found = Log::inspect(&node.disk, &path, &Arc::default(), &context, ScanDepth::Quick)?;
+            ensure!(
+                !found.open_result.is_ok_and(|report| report.bytes_replayed > 0),
+                "after a power loss, {} lacks acknowledged records that only Ottla's journal has\n  Start node {} \
+                 once, and stop it cleanly.",
+                path.display(),
+                node.id
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Returns `true` if Kafka can run on the directories of `node` as they are now.
@@ -64,6 +114,7 @@ pub(super) fn restore(
         restore_meta_properties(node, cluster_id, dir)?;
     }
     for dir in &node.log_dirs {
+        journal::remove_files(disk, dir)?;
         checkpoints::mark_log_starts(disk, dir, placement)?;
         placement.rename(node, dir)?;
         placement.write_topic_ids(node, dir, topics)?;

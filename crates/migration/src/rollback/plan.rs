@@ -7,10 +7,10 @@ use ottla_metadata::image::Endpoint;
 use ottla_protocol::types::BrokerId;
 use ottla_storage::layout::CLUSTER_METADATA_DIR;
 
-use super::Options;
 use super::node::{FORMED_BY_OTTLA, LocalNode, Metadata};
 use super::progress::{Export, PROGRESS_PATH, Progress, fingerprint};
 use super::replicas::Placement;
+use super::{Options, directories};
 use crate::claim::{CLAIM_PATH, Claim, NodeRegistration, Origin, ROOT_PATH};
 use crate::export::{self, Draft, KafkaVersion, Operation, TOPIC_IDS_PATH, Target, Topics, operations};
 use crate::import::abbreviated;
@@ -120,6 +120,7 @@ pub(super) fn plan(tree: Tree, claim: &Claim, node: &LocalNode, options: &Option
     if progress.is_finishing {
         ensure!(!progress.skipped.contains(&node.id.0), left_behind(node));
     } else {
+        directories::check_journals(node)?;
         add_nodes(&mut progress, &stages.draft.tree, node, options)?;
         let exported = select_export(&mut progress, node, options)?;
         is_exporting = exported.is_some();

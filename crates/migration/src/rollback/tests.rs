@@ -457,3 +457,34 @@ fn refusals_change_no_file() {
     let _lock = node.disk.lock(Path::new("/b/.lock")).unwrap();
     assert!(node.refusal(&tree, &[]).contains("a broker is running on /b"));
 }
+
+/// Kafka ignores the journal.
+#[test]
+fn records_that_are_only_in_the_journal_hold_back_the_rollback() {
+    use ottla_protocol::record::{BatchBuilder, BatchOptions};
+    use ottla_protocol::time::Now;
+    use ottla_protocol::types::{LeaderEpoch, Offset};
+    use ottla_storage::append::FollowerContext;
+    use ottla_storage::journal::{Journal, JournalContents};
+    use ottla_storage::log::Log;
+
+    let after_crash = |mode| {
+        let node = Node::of_kafka(1, &[]).taken_over(Vec::new());
+        let (disk, dir, now) = (node.disk.shared(), Path::new("/a/kept-0"), Now::default());
+        let mut log = Log::create(disk, dir, <_>::default(), original("kept"), Offset::ZERO, now, 0).unwrap();
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        batch.append(Timestamp(0), None, Some(b"acknowledged"), &[]).unwrap();
+        log.append_as_follower(&batch.build(), &FollowerContext { leader_epoch: LeaderEpoch(0), now })
+            .unwrap();
+        let journal = Journal::new(node.disk.shared(), Path::new("/a"), 4096, JournalContents::default());
+        journal.commit(vec![log.journal_ticket().unwrap()], 1).unwrap();
+        node.disk.crash(mode);
+        node
+    };
+    let refusal = after_crash(CrashMode::LoseUnsynced).refusal(&claimed_tree(false), &[]);
+    assert!(refusal.contains("/a/kept-0 lacks acknowledged records"), "{refusal}");
+
+    let killed = after_crash(CrashMode::ProcessKill);
+    killed.run(&mut claimed_tree(false), &[]);
+    assert_eq!(JournalContents::read(&killed.disk, Path::new("/a")).unwrap().files, []);
+}

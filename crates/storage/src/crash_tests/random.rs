@@ -64,15 +64,17 @@ impl Producers {
 
 fn workload(seed: u64) -> (Run, LogConfig) {
     let mut dice = Dice(Random::new(seed));
-    let config = small_segments(400 + dice.below(1200) as u32);
+    let config = small_segments(400 + dice.below(2000) as u32);
     let mut run = Run::new(config.clone());
     let (mut epoch, mut producers) = (0, Producers::next());
     for _ in 0..12 + dice.below(20) {
         let (start, end) = (run.log.log().log_start_offset().0, run.log.log().log_end_offset().0);
-        let step = match dice.below(24) {
+        let step = match dice.below(29) {
             0..8 => plain(epoch, dice.below(250) as usize),
             8..14 => producers.step(&mut dice, epoch),
-            14..17 => Step::Flush,
+            14 => Step::Flush,
+            15..17 | 24..28 => Step::Commit,
+            28 => Step::Trim,
             17..19 => Step::Checkpoint,
             19 => Step::Roll,
             20 => Step::Retain,

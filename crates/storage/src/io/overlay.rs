@@ -221,7 +221,7 @@ impl Disk for OverlayDisk {
     fn stat(&self, path: &Path) -> Result<Option<FileStat>, StorageError> {
         match find(&self.differences(), path) {
             Location::Here(Node::File(content)) => Ok(Some(content.stat())),
-            Location::Here(Node::Dir(_)) => Ok(Some(FileStat { size: 0, modified: Timestamp(0) })),
+            Location::Here(Node::Dir(_)) => Ok(Some(FileStat { size: 0, modified: Timestamp(0), device: 0 })),
             Location::Here(Node::Gone) => Ok(None),
             Location::Below(at) => self.below.stat(&at),
         }

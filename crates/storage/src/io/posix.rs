@@ -116,6 +116,7 @@ impl Disk for PosixDisk {
                 modified: Timestamp(
                     to_i64(stat.st_mtime).saturating_mul(1000) + to_i64(stat.st_mtime_nsec) / 1_000_000,
                 ),
+                device: stat.st_dev,
             })),
             Err(Errno::NOENT | Errno::NOTDIR) => Ok(None),
             Err(errno) => Err(StorageError::new(Operation::Stat, path, errno)),

@@ -66,6 +66,12 @@ impl SimulatedDisk {
         self.state().faults.operations()
     }
 
+    /// Returns the number of syncs so far: of files, of directories and of the whole disk.
+    #[must_use]
+    pub fn sync_count(&self) -> u64 {
+        self.state().faults.sync_count()
+    }
+
     /// Fails the operation with this number and all later ones. If it is a write, its first `torn` bytes
     /// reach the page cache.
     pub fn lose_power_at(&self, operation: u64, torn: usize) {
@@ -247,7 +253,11 @@ impl Disk for SimulatedDisk {
     fn sync_all(&self, dir: &Path) -> Result<(), StorageError> {
         self.run(Operation::Sync, dir, |state| {
             state.sync_all();
-            Ok(())
+            // As on Linux, the loss of any file's writes is reported once.
+            match std::mem::take(&mut state.has_lost_writes) {
+                true => Err(io::Error::other("an earlier write to the file system was lost")),
+                false => Ok(()),
+            }
         })
     }
 

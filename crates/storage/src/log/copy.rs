@@ -16,7 +16,7 @@ impl Log {
     /// Returns a counter of truncations and renames. A copy is a prefix of the log only while the counter is
     /// unchanged.
     #[must_use]
-    pub const fn generation(&self) -> u32 {
+    pub fn generation(&self) -> u32 {
         self.sync.generation()
     }
 

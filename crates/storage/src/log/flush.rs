@@ -1,9 +1,11 @@
 //! Flushing a log to disk on another thread.
 //!
 //! Indexes and producer snapshots must be durable only before the recovery point passes their segment; until
-//! then, recovery rebuilds them. Flushing the active segment therefore syncs a single file.
+//! then, recovery rebuilds them. Flushing the active segment therefore syncs a single file, or none at
+//! all if the new batches go to the [journal](super::journal).
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ottla_protocol::planted::{Bug, has_bug};
@@ -21,20 +23,24 @@ use crate::leader_epochs::EpochEntry;
 /// Number of syncs from which one sync of the whole file system is cheaper than individual ones.
 const FILES_MAX: usize = 32;
 
-/// A log counts as frequently flushed if fewer bytes than this are appended between two flushes.
-const FREQUENT_BYTES_MAX: u32 = 32 << 10;
-
 /// Tracks which parts of a log are durable.
 #[derive(Debug)]
 pub(super) struct SyncState {
-    /// All records below this offset are durable.
+    /// All records below this offset are durable, in the segments or in the journal.
     recovery_point: Offset,
+    /// All records below this offset are durable in the segments. Invariant: `<= recovery_point`.
+    segments_synced_to: Offset,
+    /// Base offset of the recovery point's segment, and the position in it. `None` if the journal cannot
+    /// continue from there, because other changes may not be durable.
+    durable_position: Option<(Offset, u32)>,
+    /// The directory is a link to another file system, which a trim of the journal does not sync.
+    is_on_other_device: bool,
     /// The log start offset that the leader epochs on disk confirm.
     log_start_offset: Offset,
     /// The highest log start offset that must survive a crash even if no checkpoint has it.
     deleted_before: Offset,
     /// Number of truncations and renames. A ticket from an earlier generation is ignored.
-    generation: u32,
+    generation: Arc<AtomicU32>,
     /// The active segment was truncated, and the truncation may not be durable yet.
     has_unsynced_truncation: bool,
     /// Number of changes to the directory's entries, and the number of those that are synced.
@@ -42,15 +48,15 @@ pub(super) struct SyncState {
     dir_changes_synced: u64,
     /// The directory's entry in its parent, and its `partition.metadata`, may not be durable yet.
     is_new: bool,
+    /// The directory's entry in its parent is durable. A commit to the journal ensures this much.
+    is_listed: bool,
     /// Current version of the leader epochs, and the version in their checkpoint.
     epochs_version: u64,
     epochs_written: u64,
     /// The entries of the current version, or `None` if the checkpoint's content is unknown.
     epochs: Option<Vec<EpochEntry>>,
-    /// Base offset and size of the active segment when the last ticket was created.
+    /// Base offset and size of the active segment when the last [`FlushTicket`] was created.
     ticket_at: (Offset, u32),
-    /// Few bytes were appended between the last two tickets.
-    is_frequent: bool,
     /// The version that a ticket wrote last. The lock is held during the write, so that there is only one
     /// writer.
     epochs_writer: Arc<Mutex<u64>>,
@@ -60,24 +66,24 @@ impl SyncState {
     pub(super) fn new(recovery_point: Offset, is_new: bool) -> Self {
         Self {
             recovery_point,
+            segments_synced_to: recovery_point,
+            // A replay creates a missing first segment at offset 0.
+            durable_position: (is_new && recovery_point == Offset::ZERO).then_some((recovery_point, 0)),
+            is_on_other_device: false,
             log_start_offset: Offset::ZERO,
             deleted_before: Offset::ZERO,
-            generation: 0,
+            generation: Arc::default(),
             has_unsynced_truncation: false,
             dir_changes: u64::from(is_new),
             dir_changes_synced: 0,
             is_new,
+            is_listed: !is_new,
             epochs_version: 0,
             epochs_written: 0,
             epochs: None,
             ticket_at: (recovery_point, 0),
-            is_frequent: false,
             epochs_writer: Arc::default(),
         }
-    }
-
-    pub(super) const fn is_frequent(&self) -> bool {
-        self.is_frequent
     }
 
     /// Returns the number of bytes written to the active segment, which ends at `end`, since the last ticket
@@ -91,8 +97,30 @@ impl SyncState {
         self.recovery_point
     }
 
-    pub(super) const fn set_recovery_point(&mut self, recovery_point: Offset) {
+    pub(super) const fn segments_synced_to(&self) -> Offset {
+        self.segments_synced_to
+    }
+
+    /// Sets the offsets that are durable when the log is opened.
+    pub(super) fn set_recovery_point(&mut self, recovery_point: Offset, segments_synced_to: Offset) {
         self.recovery_point = recovery_point;
+        self.segments_synced_to = segments_synced_to.min(recovery_point);
+    }
+
+    pub(super) fn durable_position(&self) -> Option<(Offset, u32)> {
+        self.durable_position.filter(|_| !self.is_on_other_device)
+    }
+
+    pub(super) const fn set_durable_position(&mut self, position: Option<(Offset, u32)>) {
+        self.durable_position = position;
+    }
+
+    pub(super) const fn set_on_other_device(&mut self, is_on_other_device: bool) {
+        self.is_on_other_device = is_on_other_device;
+    }
+
+    pub(super) const fn is_listed(&self) -> bool {
+        self.is_listed
     }
 
     pub(super) const fn log_start_offset(&self) -> Offset {
@@ -111,8 +139,18 @@ impl SyncState {
         self.deleted_before = self.deleted_before.max(offset);
     }
 
-    pub(super) const fn generation(&self) -> u32 {
-        self.generation
+    pub(super) fn generation(&self) -> u32 {
+        self.generation.load(Ordering::SeqCst)
+    }
+
+    /// Returns the generation for a job that must notice a truncation while it reads the segment.
+    pub(super) fn shared_generation(&self) -> Arc<AtomicU32> {
+        Arc::clone(&self.generation)
+    }
+
+    fn begin_generation(&mut self) {
+        self.generation.fetch_add(1, Ordering::SeqCst);
+        self.durable_position = None;
     }
 
     /// Records that the checkpoint holds these epochs.
@@ -134,8 +172,8 @@ impl SyncState {
     }
 
     /// Returns `true` if the directory's entries are unchanged since the log was opened.
-    pub(super) const fn is_as_opened(&self) -> bool {
-        self.generation == 0 && self.dir_changes == 0 && self.epochs_version == 0
+    pub(super) fn is_as_opened(&self) -> bool {
+        self.generation() == 0 && self.dir_changes == 0 && self.epochs_version == 0
     }
 
     pub(super) const fn mark_dir_changed(&mut self) {
@@ -143,8 +181,9 @@ impl SyncState {
     }
 
     pub(super) fn on_truncation(&mut self, offset: Offset) {
-        self.generation += 1;
+        self.begin_generation();
         self.recovery_point = self.recovery_point.min(offset);
+        self.segments_synced_to = self.segments_synced_to.min(offset);
         self.log_start_offset = self.log_start_offset.min(offset);
     }
 
@@ -156,13 +195,14 @@ impl SyncState {
         self.has_unsynced_truncation = has_unsynced_truncation;
     }
 
-    pub(super) const fn on_rename(&mut self) {
-        self.generation += 1;
+    pub(super) fn on_rename(&mut self) {
+        self.begin_generation();
     }
 
     /// Records that the directory or its `partition.metadata` may not be durable.
     pub(super) const fn mark_new(&mut self) {
         self.is_new = true;
+        self.is_listed = false;
         self.dir_changes += 1;
     }
 }
@@ -198,10 +238,17 @@ struct EpochsWrite {
 #[derive(Debug)]
 pub struct Flushed {
     up_to: Offset,
-    log_start_offset: Offset,
-    /// Base offset of the segment that was active when the ticket was created.
-    active_base: Offset,
+    /// Base offset and size of the segment that was active when the ticket was created.
+    position: (Offset, u32),
     generation: u32,
+    /// `None` if the batches went to the journal.
+    files: Option<SyncedFiles>,
+}
+
+/// The state of a log's files that a [`FlushTicket`] makes durable.
+#[derive(Debug)]
+pub(super) struct SyncedFiles {
+    log_start_offset: Offset,
     dir_changes: u64,
     epochs_version: u64,
     includes_new: bool,
@@ -212,6 +259,10 @@ impl Flushed {
     #[must_use]
     pub const fn up_to(&self) -> Offset {
         self.up_to
+    }
+
+    pub(super) const fn generation(&self) -> u32 {
+        self.generation
     }
 }
 
@@ -324,7 +375,7 @@ impl FlushTicket {
 }
 
 impl Log {
-    /// Returns the offset below which all records are durable.
+    /// Returns the offset below which all records are durable, in the segments or in the journal.
     #[must_use]
     pub const fn recovery_point(&self) -> Offset {
         self.sync.recovery_point
@@ -360,24 +411,25 @@ impl Log {
         if self.is_synced() {
             return Ok(None);
         }
-        let ticket_at = (self.active().base_offset, self.active().size);
-        let before = std::mem::replace(&mut self.sync.ticket_at, ticket_at);
-        self.sync.is_frequent =
-            before.0 == ticket_at.0 && ticket_at.1.abs_diff(before.1) < FREQUENT_BYTES_MAX;
+        self.sync.ticket_at = (self.active().base_offset, self.active().size);
         self.ticket(false).map(Some)
     }
 
     /// Advances the recovery point after a ticket has run. A ticket from before a truncation has no effect.
     pub fn mark_flushed(&mut self, flushed: &Flushed) {
-        if flushed.generation != self.sync.generation {
+        if flushed.generation != self.sync.generation() {
             return;
         }
         let sync = &mut self.sync;
         sync.recovery_point = sync.recovery_point.max(flushed.up_to);
-        sync.log_start_offset = sync.log_start_offset.max(flushed.log_start_offset);
-        sync.dir_changes_synced = sync.dir_changes_synced.max(flushed.dir_changes);
-        sync.epochs_written = sync.epochs_written.max(flushed.epochs_version);
-        sync.is_new &= !flushed.includes_new;
+        sync.is_listed |= flushed.files.as_ref().is_none_or(|files| files.includes_new);
+        sync.durable_position = (flushed.up_to == sync.recovery_point).then_some(flushed.position);
+        let Some(files) = &flushed.files else { return };
+        sync.segments_synced_to = sync.segments_synced_to.max(flushed.up_to);
+        sync.log_start_offset = sync.log_start_offset.max(files.log_start_offset);
+        sync.dir_changes_synced = sync.dir_changes_synced.max(files.dir_changes);
+        sync.epochs_written = sync.epochs_written.max(files.epochs_version);
+        sync.is_new &= !files.includes_new;
         sync.has_unsynced_truncation = false;
         self.maybe_unmark_gapless();
         let closed = self.segments.len() - 1;
@@ -386,7 +438,7 @@ impl Log {
                 break;
             }
             // The ticket did not sync the indexes of the segment that was active.
-            if self.segments[index].base_offset < flushed.active_base {
+            if self.segments[index].base_offset < flushed.position.0 {
                 self.segments[index].is_synced = true;
                 self.segments[index].release();
             }
@@ -438,15 +490,7 @@ impl Log {
             log_start_marker: None,
             syncs_dir: false,
             syncs_parent: false,
-            flushed: Flushed {
-                up_to: self.log_end_offset,
-                log_start_offset: self.log_start_offset,
-                active_base: self.active().base_offset,
-                generation: self.sync.generation,
-                dir_changes: self.sync.dir_changes,
-                epochs_version: self.sync.epochs_version,
-                includes_new: false,
-            },
+            flushed: self.flushed_to_end(Some(self.synced_files(false))),
         }
     }
 
@@ -508,15 +552,18 @@ impl Log {
             log_start_marker: needs_marker.then_some(self.log_start_offset),
             syncs_dir: is_closing || sync.dir_changes > sync.dir_changes_synced,
             syncs_parent: sync.is_new,
-            flushed: Flushed {
-                up_to: self.log_end_offset,
-                log_start_offset: self.log_start_offset,
-                active_base: self.active().base_offset,
-                generation: sync.generation,
-                dir_changes: sync.dir_changes,
-                epochs_version: sync.epochs_version,
-                includes_new: sync.is_new,
-            },
+            flushed: self.flushed_to_end(Some(self.synced_files(sync.is_new))),
         })
+    }
+
+    /// Returns the result of a ticket for everything that is written now.
+    pub(super) fn flushed_to_end(&self, files: Option<SyncedFiles>) -> Flushed {
+        let position = (self.active().base_offset, self.active().size);
+        Flushed { up_to: self.log_end_offset, position, generation: self.sync.generation(), files }
+    }
+
+    const fn synced_files(&self, includes_new: bool) -> SyncedFiles {
+        let SyncState { dir_changes, epochs_version, .. } = self.sync;
+        SyncedFiles { log_start_offset: self.log_start_offset, dir_changes, epochs_version, includes_new }
     }
 }

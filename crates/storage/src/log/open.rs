@@ -20,6 +20,7 @@ use crate::checkpoint::{CheckpointError, read_epochs};
 use crate::config::LogConfig;
 use crate::error::{Operation, StorageError};
 use crate::io::{Disk, OpenMode};
+use crate::journal::JournaledBatches;
 use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, parse_roll_marker};
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_metadata::{self, PartitionMetadata};
@@ -44,6 +45,9 @@ pub struct OpenContext {
     pub had_clean_shutdown: bool,
     /// Policy for a corrupt batch that is followed by valid ones.
     pub on_corruption: OnCorruption,
+    /// The log's batches in the journal, after an unclean shutdown. Those that the segments lack are
+    /// appended.
+    pub journaled: Option<Arc<JournaledBatches>>,
     /// The current time.
     pub now: Now,
     /// Seed of this log's roll jitter.
@@ -154,9 +158,12 @@ impl Log {
         let marked_start = log_start::marked(&entries).zip(log.epochs.entries().first());
         let marked_start =
             marked_start.map_or(Offset::ZERO, |(marked, first)| marked.min(first.start_offset));
+        let durable_to = truncated_at.map_or(context.recovery_point, |it| it.min(context.recovery_point));
+        let journaled = context.journaled.as_deref();
+        let journaled = journaled.filter(|it| log.topic_id.is_none_or(|id| id == it.topic_id()));
         let context = &OpenContext {
-            recovery_point: truncated_at
-                .map_or(context.recovery_point, |offset| offset.min(context.recovery_point)),
+            // A power loss may have torn the batches that only the journal has made durable.
+            recovery_point: journaled.map_or(durable_to, |it| it.segments_synced_to(durable_to)),
             log_start_offset: checkpointed_start.max(marked_start),
             ..context.clone()
         };
@@ -169,7 +176,8 @@ impl Log {
         if log.log_end_offset < context.log_start_offset {
             log.start_over(context.log_start_offset, context.now.wall, &mut report)?;
         }
-        log.sync.set_recovery_point(recovery_point.min(log.log_end_offset));
+        let recovery_point = recovery_point.min(log.log_end_offset);
+        log.sync.set_recovery_point(recovery_point, recovery_point);
         log.log_start_offset = context.log_start_offset.max(log.segments[0].base_offset);
         log.sync.set_log_start_offset(log.log_start_offset);
         if marked_start > checkpointed_start && !context.had_clean_shutdown {
@@ -177,15 +185,7 @@ impl Log {
             log.sync.set_log_start_offset(checkpointed_start);
             log.sync.on_deletion(marked_start);
         }
-        if log.log_end_offset < context.recovery_point {
-            report.lacks_synced_records = true;
-            // Until the checkpoint is rewritten, it must not cover the records that replace the missing ones.
-            log.truncation_markers.add(&*log.disk, dir, log.log_end_offset, context.recovery_point)?;
-        }
         if !context.had_clean_shutdown {
-            // The killed process may have left an unsynced truncation. If a power loss restored that tail, no
-            // later recovery scan would cover it.
-            log.sync.set_unsynced_truncation(recovery_point >= log.log_end_offset);
             // The killed process may have created directory entries that are not durable yet.
             if context.recovery_point == Offset::ZERO {
                 log.sync.mark_new();
@@ -204,6 +204,24 @@ impl Log {
             log.rebuild_producers(context.now.wall)?;
         }
         log.producers.forget_replicated(log.log_start_offset);
+        if let Some(journaled) = journaled {
+            report.bytes_replayed = log.replay(journaled, context.now)?;
+            log.sync.set_recovery_point(durable_to.min(log.log_end_offset), recovery_point);
+        }
+        if log.log_end_offset < durable_to {
+            report.lacks_synced_records = true;
+            // Until the checkpoint is rewritten, it must not cover the records that replace the missing ones.
+            log.truncation_markers.add(&*log.disk, dir, log.log_end_offset, durable_to)?;
+        }
+        if !context.had_clean_shutdown {
+            // The killed process may have left an unsynced truncation. If a power loss restored that tail, no
+            // later recovery scan would cover it.
+            log.sync.set_unsynced_truncation(log.recovery_point() >= log.log_end_offset);
+        }
+        log.sync.set_on_other_device(is_on_other_device(&*log.disk, dir)?);
+        if context.had_clean_shutdown && report.is_clean() {
+            log.sync.set_durable_position(Some((log.active().base_offset, log.active().size)));
+        }
         if extent != Extent::Whole && report == RecoveryReport::default() {
             log.opened_clean_at = Some(log.log_end_offset);
         }
@@ -355,4 +373,10 @@ impl Log {
         report.started_over = true;
         Ok(())
     }
+}
+
+/// Returns `true` if `dir` is on another file system than its parent: a mount point, or a link to one.
+fn is_on_other_device(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
+    let device = |path| disk.stat(path).map(|stat| stat.map(|stat| stat.device));
+    Ok(device(dir)? != device(dir.parent().unwrap_or(dir))?)
 }

@@ -27,7 +27,7 @@ impl Log {
         }
         let closing = self.active().base_offset;
         let may_have_gaps = self.config.cleanup_policy.compact || self.cleaned_up_to.is_some();
-        if may_have_gaps && self.recovery_point() < next_base && !self.is_marked_gapless(closing) {
+        if may_have_gaps && self.sync.segments_synced_to() < next_base && !self.is_marked_gapless(closing) {
             self.set_gapless_from(Some(closing))?;
         }
         Ok(())
@@ -41,7 +41,7 @@ impl Log {
 
     /// Removes the marker once all closed segments are synced.
     pub(super) fn maybe_unmark_gapless(&mut self) {
-        if self.recovery_point() >= self.active().base_offset {
+        if self.sync.segments_synced_to() >= self.active().base_offset {
             // If the removal fails, the marker is still correct, and the next flush retries.
             let _ = self.set_gapless_from(None);
         }

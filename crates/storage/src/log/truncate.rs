@@ -86,7 +86,7 @@ impl Log {
         segment.size = position;
         segment.written_from = segment.written_from.min(position);
         segment.verified = None;
-        (segment.reserved_to, segment.allocated_to) = (0, 0);
+        segment.allocated_to = 0;
         segment.cached_max_timestamp = None;
         segment.is_synced = false;
         if position == 0 {

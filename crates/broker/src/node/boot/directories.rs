@@ -14,6 +14,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, TopicId};
 use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
+use ottla_storage::journal::Journal;
 use ottla_storage::layout::{
     CLUSTER_METADATA_DIR, FileKind, FileName, ReplicaDirKind, ReplicaDirName, TopicPartition,
 };
@@ -22,6 +23,7 @@ use ottla_storage::meta_properties::check_agreement;
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
 use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_points, repair_topic_id};
+use super::journal::read_journal;
 use super::version_check::{check_compatibility, reject_tiered_replicas};
 use super::{AutoFormat, BootError, NodeSetup};
 use crate::message::{BootedLogDir, ReplicaDir};
@@ -259,11 +261,12 @@ pub(in crate::node) fn inventory_or_offline(
 pub(in crate::node) fn take_inventory(
     directory: &Directory,
     image: &MetadataImage,
-    node_id: BrokerId,
+    config: &BrokerConfig,
     clean_shutdown: Option<CleanShutdown>,
     random: &mut Random,
 ) -> Result<Inventory, StorageError> {
-    let dir = &directory.dir;
+    let (dir, node_id) = (&directory.dir, config.node.id);
+    let mut journaled = read_journal(&**dir.disk(), dir.path(), image, clean_shutdown.is_some())?;
     let mut checkpoints = dir.checkpoints()?;
     let replica_dirs = dir.replicas()?.dirs;
     if clean_shutdown.is_none() {
@@ -317,9 +320,12 @@ pub(in crate::node) fn take_inventory(
         forget(dir, &mut checkpoints, is_stray)?;
         missing.retain(|(partition, _)| !is_stray(partition));
     }
-    for (_, from, to) in &strays {
+    for (name, from, to) in &strays {
         dir.disk().rename(from, to)?;
+        journaled.logs.remove(name.as_str());
     }
+    let file_size = config.log_manager.journal_file_bytes;
+    let journal = Journal::new(Arc::clone(dir.disk()), dir.path(), file_size, journaled);
     let booted = BootedLogDir {
         index: directory.index,
         path: dir.path().to_path_buf(),
@@ -329,6 +335,7 @@ pub(in crate::node) fn take_inventory(
         replicas,
         copies,
         missing,
+        journal: Some(Arc::new(journal)),
     };
     Ok(Inventory { booted, checkpoints, to_remove })
 }

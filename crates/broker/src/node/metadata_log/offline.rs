@@ -60,6 +60,7 @@ pub fn read_stored(
         was_compacted: false,
         had_clean_shutdown: false,
         on_corruption: OnCorruption::Fail,
+        journaled: None,
         now,
         seed: 0,
     };

@@ -294,6 +294,7 @@ fn open_log(
         was_compacted: false,
         had_clean_shutdown: false,
         on_corruption: OnCorruption::Fail,
+        journaled: None,
         now,
         seed: options.seed,
     };

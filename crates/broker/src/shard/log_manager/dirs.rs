@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_protocol::types::{DirectoryId, Offset, TopicId};
 use ottla_storage::io::{Disk, DiskSpace, StorageError};
+use ottla_storage::journal::Journal;
 
 use crate::message::{BootedLogDir, ReplicaDir};
 use crate::request::ShardId;
@@ -30,6 +31,8 @@ pub struct LogDirState {
     pub is_cordoned: bool,
     /// Whether the broker stopped cleanly before this start.
     pub clean_shutdown: bool,
+    /// The journal that all shards share; `None` if the directory was offline at startup.
+    pub journal: Option<Arc<Journal>>,
     /// Number of replicas in the directory.
     pub replica_count: usize,
 }
@@ -93,6 +96,7 @@ impl LogDirs {
                 is_stalled: false,
                 is_cordoned: false,
                 clean_shutdown: dir.clean_shutdown,
+                journal: dir.journal.clone(),
                 replica_count: 0,
             });
             let found = |replica: &ReplicaDir| FoundReplica {
@@ -270,6 +274,7 @@ mod tests {
             replicas: Vec::new(),
             copies: Vec::new(),
             missing: Vec::new(),
+            journal: None,
         };
         let mut dirs = LogDirs::new(&(0..replicas.len()).map(dir).collect::<Vec<_>>());
         for (dir_index, count) in replicas.iter().enumerate() {

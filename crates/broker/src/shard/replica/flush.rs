@@ -8,11 +8,11 @@ use std::time::Duration;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::StorageError;
-use ottla_storage::log::Flushed;
+use ottla_storage::log::{Flushed, Log};
 
 use super::ReplicaManager;
 use crate::shard::context::ShardContext;
-use crate::shard::log_manager::flush_limiter::FlushOwner;
+use crate::shard::log_manager::flush::FlushOwner;
 use crate::shard::rpc::fetch::ReaderKind;
 
 /// Delay of the checkpoint after a recovered log is flushed, so that several logs share one.
@@ -69,7 +69,7 @@ impl ReplicaManager {
         result: Result<Flushed, StorageError>,
         now: Now,
     ) {
-        if self.logs.flush_limiter().end(id) == FlushOwner::DeletedLog {
+        if self.logs.end_flush(id) == FlushOwner::DeletedLog {
             // The partition's new log, if there is one, may be waiting to flush.
             self.mark_changed(id);
             return;
@@ -93,6 +93,46 @@ impl ReplicaManager {
                     partition.abandon_flush();
                 }
             }
+        }
+    }
+
+    /// Handles the result of a commit to the journal of the directory at `dir_index`.
+    pub(crate) fn on_committed(
+        &mut self,
+        cx: &mut ShardContext,
+        dir_index: usize,
+        partitions: &[PartitionId],
+        result: Result<Vec<Option<Flushed>>, StorageError>,
+        now: Now,
+    ) {
+        let results = result.inspect_err(|error| self.fail_log_dir(cx, dir_index, error));
+        let mut results = results.unwrap_or_default().into_iter();
+        for &id in partitions {
+            if let Some(flushed) = results.next().flatten() {
+                self.on_flushed(cx, id, Ok(flushed), now);
+                continue;
+            }
+            if self.logs.end_flush(id) == FlushOwner::CurrentLog
+                && let Some(partition) = self.partitions.get_mut(&id)
+            {
+                partition.abandon_flush();
+                partition.log_if_open().map(Log::bypass_journal);
+            }
+            self.mark_changed(id);
+        }
+        self.logs.end_commit(cx, dir_index);
+    }
+
+    /// Handles the result of a trim of the journal of the directory at `dir_index`.
+    pub(crate) fn on_journal_trimmed(
+        &mut self,
+        cx: &mut ShardContext,
+        dir_index: usize,
+        result: Result<(), StorageError>,
+    ) {
+        self.logs.end_trim();
+        if let Err(error) = result {
+            self.fail_log_dir(cx, dir_index, &error);
         }
     }
 

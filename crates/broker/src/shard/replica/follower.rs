@@ -131,7 +131,7 @@ impl ReplicaManager {
             must_flush || partition.log_if_open().is_some_and(|log| log.has_unsynced_deletion());
         partition.limit_unflushed();
         if partition.is_fetcher_waiting && partition.needs_flush() {
-            self.logs.flush_or_enqueue(cx, &mut self.partitions, id);
+            self.logs.flush(cx, &mut self.partitions, id);
         }
         if must_flush { Readiness::Flushing } else { Readiness::At(position) }
     }

@@ -203,6 +203,7 @@ impl ReplicaManager {
             // crash.
             had_clean_shutdown: false,
             on_corruption: OnCorruption::Fail,
+            journaled: None,
             now,
             seed: cx.random.next_u64(),
         }

@@ -203,6 +203,9 @@ impl ReplicaManager {
             was_compacted: found.as_ref().is_some_and(|found| found.cleaned_up_to.is_some()),
             had_clean_shutdown: self.logs.dirs().get(log_dir).clean_shutdown,
             on_corruption: OnCorruption::Fail,
+            journaled: found.as_ref().and_then(|_| {
+                self.logs.journaled_batches(id, log_dir, format!("{}-{}", topic.name, id.partition))
+            }),
             now,
             seed: cx.random.next_u64(),
         };
@@ -254,7 +257,7 @@ impl ReplicaManager {
         let Some(mut partition) = self.partitions.remove(&id) else { return };
         // A reassignment can bring the same partition back, with a new log, before these jobs have ended.
         if partition.is_flushing() {
-            self.logs.flush_limiter().orphan(id);
+            self.logs.orphan_flush(id);
         }
         self.logs.cleaner().cancel(id);
         self.unfollow(id);

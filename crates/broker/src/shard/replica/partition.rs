@@ -12,7 +12,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
-use ottla_storage::log::{FlushTicket, Flushed, Log, OpenContext};
+use ottla_storage::log::{FlushTicket, Flushed, JournalTicket, Log, OpenContext};
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport, unsynced_size};
 
 use super::verification::Verifications;
@@ -680,10 +680,6 @@ impl Partition {
 }
 
 impl ManagedLog for Partition {
-    fn topic(&self) -> &str {
-        &self.topic
-    }
-
     fn name(&self) -> String {
         self.name()
     }
@@ -710,6 +706,13 @@ impl ManagedLog for Partition {
 
     fn start_flush(&mut self) -> Result<Option<FlushTicket>, StorageError> {
         self.start_flush()
+    }
+
+    fn start_commit(&mut self) -> Option<JournalTicket> {
+        let LogState::Open(log) = &self.log else { return None };
+        let ticket = log.journal_ticket()?;
+        self.is_flush_in_flight = true;
+        Some(ticket)
     }
 }
 
@@ -772,6 +775,7 @@ mod tests {
             was_compacted: false,
             had_clean_shutdown: false,
             on_corruption: OnCorruption::Fail,
+            journaled: None,
             now,
             seed: 0,
         };

@@ -403,6 +403,7 @@ impl Keys<'_> {
             cleaner_load_factor: self.double("log.cleaner.io.buffer.load.factor"),
             cleaner_bytes_per_second_max: self.double("log.cleaner.io.max.bytes.per.second"),
             disk_reserve_bytes: u64::try_from(self.long("ottla.disk.reserve.bytes")).unwrap_or(0),
+            journal_file_bytes: self.long("ottla.journal.file.bytes").unsigned_abs(),
             move_bytes_per_second_max: self.long("replica.alter.log.dirs.io.max.bytes.per.second"),
         }
     }

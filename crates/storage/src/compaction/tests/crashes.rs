@@ -63,6 +63,7 @@ fn open(disk: &SimulatedDisk, log: &Fixture, stage: &Stage) -> Fixture {
         was_compacted: false,
         had_clean_shutdown: false,
         on_corruption: OnCorruption::Fail,
+        journaled: None,
         ..log.open.clone()
     };
     let config = Arc::clone(&log.config);

@@ -38,7 +38,7 @@ impl Content {
 
     pub(super) fn stat(&self) -> FileStat {
         let bytes = self.bytes();
-        FileStat { size: bytes.len, modified: bytes.modified }
+        FileStat { size: bytes.len, modified: bytes.modified, device: 0 }
     }
 
     pub(super) fn set_modified(&self, modified: Timestamp) {

@@ -18,6 +18,7 @@ impl State {
             return;
         }
         self.losses += 1;
+        self.has_lost_writes = false;
         let cutoff = match mode {
             CrashMode::ProcessKill | CrashMode::LoseUnsynced => 0,
             CrashMode::KeepPrefix | CrashMode::KeepSectors { .. } => self.draw(self.faults.operations() + 2),

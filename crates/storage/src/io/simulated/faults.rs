@@ -56,6 +56,7 @@ pub struct Fault {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Faults {
     operations: u64,
+    sync_count: u64,
     power_loss: Option<(u64, usize)>,
     pending: Vec<Fault>,
     torn: usize,
@@ -66,6 +67,10 @@ pub(super) struct Faults {
 impl Faults {
     pub(super) const fn operations(&self) -> u64 {
         self.operations
+    }
+
+    pub(super) const fn sync_count(&self) -> u64 {
+        self.sync_count
     }
 
     pub(super) fn lose_power_at(&mut self, operation: u64, torn: usize) {
@@ -112,6 +117,7 @@ impl Faults {
 
     pub(super) fn begin(&mut self, operation: Operation) -> io::Result<()> {
         self.operations += 1;
+        self.sync_count += u64::from(matches!(operation, Operation::Sync | Operation::SyncDir));
         self.torn = 0;
         if let Some((at, torn)) = self.power_loss
             && self.operations >= at

@@ -126,6 +126,8 @@ pub(super) struct State {
     pub(super) boot: u32,
     /// Number of crashes that may have lost data.
     pub(super) losses: u32,
+    /// A failed sync has dropped data, and no sync of the whole disk has reported that yet.
+    pub(super) has_lost_writes: bool,
     pub(super) locks: BTreeSet<PathBuf>,
     pub(super) files: BTreeMap<InodeId, File>,
     pub(super) current: Tree,
@@ -145,6 +147,7 @@ impl State {
             now: Timestamp(0),
             boot: 0,
             losses: 0,
+            has_lost_writes: false,
             locks: BTreeSet::new(),
             files: BTreeMap::new(),
             current: Tree::from([(ROOT, Directory::new())]),
@@ -253,6 +256,7 @@ impl State {
         let inode = self.find(path)?;
         let file = self.files.get(&inode);
         Some(FileStat {
+            device: 0,
             size: file.map_or(0, |file| file.current.len() as u64),
             modified: file.map_or(Timestamp::NONE, |file| file.modified),
         })
@@ -339,6 +343,7 @@ impl State {
     pub(super) fn forget_file(&mut self, inode: InodeId) {
         if !self.faults.is_powered_off() {
             self.file(inode).changes.clear();
+            self.has_lost_writes = true;
         }
     }
 
@@ -357,6 +362,7 @@ impl State {
             && let Some(inode) = self.find(dir)
         {
             self.entry_changes.retain(|change| !change.touches(inode));
+            self.has_lost_writes = true;
         }
     }
 

@@ -53,6 +53,7 @@ fn start_shard(id: ShardId, authorizer: Option<&str>) -> Shard {
         replicas: Vec::new(),
         copies: Vec::new(),
         missing: Vec::new(),
+        journal: None,
     };
     let configs = [
         ("node.id", "1"),

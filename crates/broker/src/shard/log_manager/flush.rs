@@ -1,0 +1,183 @@
+//! Starting flushes: through the log directory's journal if they are small, and otherwise log by log.
+//!
+//! A shard has one commit in flight per directory. The logs that need a flush meanwhile wait, and share the
+//! next one. So the number of syncs depends on neither the number of partitions nor that of requests.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use ottla_protocol::types::PartitionId;
+use ottla_storage::journal::{Journal, JournaledBatches};
+use rustc_hash::FxHashSet;
+
+use super::{LogEvent, LogManager, Logs, ManagedLog};
+use crate::shard::context::ShardContext;
+use crate::shard::job::Job;
+use crate::shard::rpc::ShardEffect;
+
+/// Size in bytes from which a commit takes no further log. It bounds the commit's memory and duration.
+const COMMIT_SIZE_MAX: usize = 4 << 20;
+
+/// The flushes of a shard's logs.
+#[derive(Default)]
+pub(super) struct Flushes {
+    /// By index in `LogDirs`.
+    queues: Vec<CommitQueue>,
+    /// Partitions whose log was deleted while its flush was in flight.
+    orphaned: BTreeSet<PartitionId>,
+    /// Partitions with batches in the journal of an earlier process, until their logs have been opened. Each
+    /// has its journal, and the name of its directory.
+    unreplayed: Vec<(PartitionId, Arc<Journal>, String)>,
+    trims_in_flight: usize,
+}
+
+/// The logs of one directory that wait for a commit.
+#[derive(Default)]
+struct CommitQueue {
+    /// In order of arrival.
+    waiting: VecDeque<PartitionId>,
+    /// The members of `waiting`.
+    members: FxHashSet<PartitionId>,
+    is_commit_in_flight: bool,
+}
+
+/// The log that a completed flush belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FlushOwner {
+    CurrentLog,
+    DeletedLog,
+}
+
+impl Flushes {
+    pub(super) fn new(dir_count: usize) -> Self {
+        let queues = std::iter::repeat_with(CommitQueue::default).take(dir_count).collect();
+        Self { queues, ..Self::default() }
+    }
+
+    pub(super) const fn is_trimming(&self) -> bool {
+        self.trims_in_flight > 0
+    }
+}
+
+impl LogManager {
+    /// Starts the flush that a partition needs, or queues it for the next commit to the journal.
+    pub(crate) fn flush(&mut self, cx: &mut ShardContext, logs: &mut Logs<impl ManagedLog>, id: PartitionId) {
+        let Some(partition) = logs.get_mut(&id).filter(|_| !self.flushes.orphaned.contains(&id)) else {
+            return;
+        };
+        let dir_index = partition.log_dir();
+        let has_journal = self.log_dirs.get(dir_index).journal.is_some();
+        if has_journal && partition.log_if_open().is_some_and(|log| log.fits_journal()) {
+            let queue = &mut self.flushes.queues[dir_index];
+            if queue.members.insert(id) {
+                queue.waiting.push_back(id);
+            }
+            return;
+        }
+        match partition.start_flush() {
+            Ok(Some(ticket)) => cx.rpc.push(ShardEffect::Run(Job::Flush { partition: id, ticket })),
+            Ok(None) => {}
+            Err(error) => self.events.push_back(LogEvent::Failed { id, error }),
+        }
+    }
+
+    /// Starts a commit in each directory that has waiting logs and none in flight.
+    pub(crate) fn start_commits(&mut self, cx: &mut ShardContext, logs: &mut Logs<impl ManagedLog>) {
+        for dir_index in 0..self.flushes.queues.len() {
+            let queue = &self.flushes.queues[dir_index];
+            if !queue.waiting.is_empty() && !queue.is_commit_in_flight {
+                self.start_commit(cx, logs, dir_index);
+            }
+        }
+    }
+
+    fn start_commit(&mut self, cx: &mut ShardContext, logs: &mut Logs<impl ManagedLog>, dir_index: usize) {
+        let Some(journal) = self.log_dirs.get(dir_index).journal.clone() else { return };
+        let (mut partitions, mut tickets, mut size) = (Vec::new(), Vec::new(), 0);
+        while size < COMMIT_SIZE_MAX
+            && let Some(id) = self.flushes.queues[dir_index].waiting.pop_front()
+        {
+            self.flushes.queues[dir_index].members.remove(&id);
+            // The partition may have been deleted meanwhile, or flushed for another reason.
+            let Some(partition) = logs.get_mut(&id).filter(|partition| partition.needs_flush()) else {
+                continue;
+            };
+            let may_commit = partition.log_dir() == dir_index && !self.flushes.orphaned.contains(&id);
+            match may_commit.then(|| partition.start_commit()).flatten() {
+                Some(ticket) => {
+                    size += ticket.encoded_size();
+                    partitions.push(id);
+                    tickets.push(ticket);
+                }
+                None => self.flush(cx, logs, id),
+            }
+        }
+        if !tickets.is_empty() {
+            self.flushes.queues[dir_index].is_commit_in_flight = true;
+            let salt = u64::from_be_bytes(cx.secrets.bytes());
+            cx.rpc.push(ShardEffect::Run(Job::Commit { dir_index, journal, salt, partitions, tickets }));
+        }
+    }
+
+    /// Records the end of a commit, which may have filled a file of the journal.
+    pub(crate) fn end_commit(&mut self, cx: &mut ShardContext, dir_index: usize) {
+        self.flushes.queues[dir_index].is_commit_in_flight = false;
+        self.maybe_trim(cx, dir_index);
+    }
+
+    /// Records the end of a partition's flush, or of its part in a commit.
+    pub(crate) fn end_flush(&mut self, id: PartitionId) -> FlushOwner {
+        if self.flushes.orphaned.remove(&id) { FlushOwner::DeletedLog } else { FlushOwner::CurrentLog }
+    }
+
+    /// Marks the flush in flight as that of a deleted log. No other flush of the partition starts until it
+    /// ends, so that the results cannot be confused.
+    pub(crate) fn orphan_flush(&mut self, id: PartitionId) {
+        self.flushes.orphaned.insert(id);
+    }
+
+    /// Returns the batches to replay when a log that was found at startup is opened. `name` is that of its
+    /// directory. The journal keeps them until then.
+    pub(crate) fn journaled_batches(
+        &mut self,
+        id: PartitionId,
+        dir_index: usize,
+        name: String,
+    ) -> Option<Arc<JournaledBatches>> {
+        let journal = self.log_dirs.get(dir_index).journal.as_ref()?;
+        let batches = journal.unreplayed(&name)?;
+        self.flushes.unreplayed.push((id, Arc::clone(journal), name));
+        Some(batches)
+    }
+
+    /// Releases the journaled batches of the logs that have been opened or deleted, and starts the trims that
+    /// are due. Call it periodically.
+    pub(crate) fn trim_journals(&mut self, cx: &mut ShardContext, logs: &mut Logs<impl ManagedLog>) {
+        self.flushes.unreplayed.retain(|(id, journal, name)| {
+            let is_needed = logs.get_mut(id).is_some_and(|partition| partition.log_if_open().is_none());
+            if !is_needed {
+                journal.mark_replayed(name);
+            }
+            is_needed
+        });
+        (0..self.flushes.queues.len()).for_each(|dir_index| self.maybe_trim(cx, dir_index));
+    }
+
+    fn maybe_trim(&mut self, cx: &mut ShardContext, dir_index: usize) {
+        let dir = self.log_dirs.get(dir_index);
+        // After a failure, the journal may have the only copy of records that the page cache has dropped.
+        let Some(journal) = dir.journal.as_ref().filter(|_| !dir.is_offline && !cx.is_stopping) else {
+            return;
+        };
+        if journal.claim_trim() {
+            self.flushes.trims_in_flight += 1;
+            let (journal, salt) = (Arc::clone(journal), u64::from_be_bytes(cx.secrets.bytes()));
+            cx.rpc.push(ShardEffect::Run(Job::TrimJournal { dir_index, journal, salt }));
+        }
+    }
+
+    /// Records the end of a trim.
+    pub(crate) const fn end_trim(&mut self) {
+        self.flushes.trims_in_flight -= 1;
+    }
+}

@@ -1,0 +1,95 @@
+//! The bytes of a journal file. Integers are big-endian.
+//!
+//! ```text
+//! file    commit*  then zeros, or the commits of the file's previous use
+//! commit  salt:u64  size:u32  crc:u32  entry*  zeros up to a multiple of 4096 bytes
+//! entry   name_size:u8  name  topic_id:16  from:i64  end:i64  previous_epoch:i32  size:u32  batch*
+//! ```
+//!
+//! The salt is random for each use of a file, and is part of its name. It distinguishes a commit from those
+//! of the previous use, and from bytes that a client has put into a record to look like one. The CRC-32C
+//! covers the commit's `size` and its entries.
+
+use ottla_protocol::record::checksum::{crc32c, crc32c_append};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
+
+/// Alignment of commits in bytes. A commit never rewrites a page that holds an earlier one, so a torn write
+/// cannot corrupt that, and the kernel never has to read a page in order to write it.
+pub(super) const BLOCK_SIZE: usize = 4096;
+
+/// Size of a commit's header in bytes.
+pub(super) const COMMIT_HEADER_SIZE: usize = 16;
+
+/// The description of the batches that one commit holds for one log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    /// [`TopicId::ZERO`] if the log has none.
+    pub topic_id: TopicId,
+    /// The log end offset before the batches were appended.
+    pub from: Offset,
+    /// The log end offset afterwards.
+    pub end: Offset,
+    /// Leader epoch of the record before `from`, or [`LeaderEpoch::UNKNOWN`].
+    pub previous_epoch: LeaderEpoch,
+}
+
+impl Entry {
+    /// Size in bytes of an entry without its name and its batches.
+    pub(crate) const OVERHEAD: usize = 1 + 16 + 8 + 8 + 4 + 4;
+
+    /// Appends the entry up to its batches, which have `size` bytes. `name` is a directory name, and so has
+    /// at most 255 bytes.
+    pub(crate) fn encode(&self, name: &str, size: u32, out: &mut Vec<u8>) {
+        out.push(u8::try_from(name.len()).expect("a directory name has at most 255 bytes"));
+        out.extend_from_slice(name.as_bytes());
+        out.extend_from_slice(&self.topic_id.0.0);
+        out.extend_from_slice(&self.from.0.to_be_bytes());
+        out.extend_from_slice(&self.end.0.to_be_bytes());
+        out.extend_from_slice(&self.previous_epoch.0.to_be_bytes());
+        out.extend_from_slice(&size.to_be_bytes());
+    }
+
+    /// Takes the first entry from `bytes`, with its name and its batches. Returns `None` if it is malformed.
+    pub(super) fn decode<'a>(bytes: &mut &'a [u8]) -> Option<(&'a str, Self, &'a [u8])> {
+        let [name_size] = take(bytes)?;
+        let name = std::str::from_utf8(bytes.split_off(..usize::from(name_size))?).ok()?;
+        let entry = Self {
+            topic_id: TopicId(Uuid(take(bytes)?)),
+            from: Offset(i64::from_be_bytes(take(bytes)?)),
+            end: Offset(i64::from_be_bytes(take(bytes)?)),
+            previous_epoch: LeaderEpoch(i32::from_be_bytes(take(bytes)?)),
+        };
+        let size = u32::from_be_bytes(take(bytes)?);
+        Some((name, entry, bytes.split_off(..size as usize)?))
+    }
+}
+
+/// Returns the header of a commit whose entries are the concatenation of `parts`.
+pub(super) fn commit_header(salt: u64, parts: &[Vec<u8>]) -> [u8; COMMIT_HEADER_SIZE] {
+    let size = u32::try_from(parts.iter().map(Vec::len).sum::<usize>()).expect("a commit is below 4 GiB");
+    let crc = parts.iter().fold(crc32c(&size.to_be_bytes()), |crc, part| crc32c_append(crc, part));
+    let mut header = [0; COMMIT_HEADER_SIZE];
+    header[..8].copy_from_slice(&salt.to_be_bytes());
+    header[8..12].copy_from_slice(&size.to_be_bytes());
+    header[12..].copy_from_slice(&crc.to_be_bytes());
+    header
+}
+
+/// Returns the entries of the commit that `bytes` begin with, or `None` if there is no valid one.
+pub(super) fn parse_commit(salt: u64, mut bytes: &[u8]) -> Option<&[u8]> {
+    if u64::from_be_bytes(take(&mut bytes)?) != salt {
+        return None;
+    }
+    let (size, crc) = (take::<4>(&mut bytes)?, u32::from_be_bytes(take(&mut bytes)?));
+    let entries = bytes.get(..u32::from_be_bytes(size) as usize)?;
+    (crc32c_append(crc32c(&size), entries) == crc).then_some(entries)
+}
+
+/// Returns the number of bytes that a commit with `entries_size` bytes of entries takes in the file.
+pub(super) const fn commit_size(entries_size: usize) -> usize {
+    (COMMIT_HEADER_SIZE + entries_size).next_multiple_of(BLOCK_SIZE)
+}
+
+fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
+    bytes.split_off(..N)?.try_into().ok()
+}

@@ -1,0 +1,172 @@
+//! Reading the journal files that earlier processes have left.
+//!
+//! A commit is written only after the previous one is synced. So an invalid commit at the end of a file is a
+//! torn write that nothing was acknowledged for, and one that a valid commit follows is corruption.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+
+use ottla_protocol::types::{Offset, TopicId};
+
+use super::format::{BLOCK_SIZE, Entry, commit_header, commit_size, parse_commit};
+use crate::error::StorageError;
+use crate::io::{Disk, OpenMode, read_file};
+use crate::layout::JournalFileName;
+use crate::repair::back_up;
+
+/// The contents of a log directory's journal files.
+#[derive(Debug, Default)]
+pub struct JournalContents {
+    /// The files, oldest first.
+    pub files: Vec<JournalFileName>,
+    /// The batches of each log, by the name of its directory.
+    pub logs: BTreeMap<String, JournaledBatches>,
+    /// The corrupt commits. `logs` lacks their batches, so a broker must not start while there is one.
+    pub corruption: Vec<CorruptCommit>,
+}
+
+/// A byte range of a journal file that holds no valid commit, although a later one is valid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CorruptCommit {
+    /// The journal file.
+    pub path: PathBuf,
+    /// Position of the first corrupt block.
+    pub from: u64,
+    /// Position of the next valid commit.
+    pub to: u64,
+    salt: u64,
+}
+
+/// The batches that a journal holds for one log. Some may have been truncated or deleted since.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct JournaledBatches {
+    /// In offset order, without overlaps, and all of one topic id.
+    entries: Vec<(Entry, Vec<u8>)>,
+}
+
+impl JournalContents {
+    /// Reads the journal files in the log directory `dir`. Blocks on disk I/O.
+    ///
+    /// Errors: the disk fails, or a commit has a valid checksum but an unknown format.
+    pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
+        let mut contents = Self { files: list_files(disk, dir)?, ..Self::default() };
+        for name in contents.files.clone() {
+            let path = name.in_dir(dir);
+            let bytes = read_file(disk, &path, u64::MAX)?.unwrap_or_default();
+            contents.add_file(&path, name.salt, &bytes)?;
+        }
+        Ok(contents)
+    }
+
+    fn add_file(&mut self, path: &Path, salt: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        let (mut position, mut valid_end) = (0, 0);
+        while position < bytes.len() {
+            let Some(mut entries) = parse_commit(salt, &bytes[position..]) else {
+                position += BLOCK_SIZE;
+                continue;
+            };
+            if position > valid_end {
+                let (from, to) = (valid_end as u64, position as u64);
+                self.corruption.push(CorruptCommit { path: path.to_path_buf(), from, to, salt });
+            }
+            valid_end = position + commit_size(entries.len());
+            while !entries.is_empty() {
+                let (name, entry, batches) = Entry::decode(&mut entries).ok_or_else(|| {
+                    StorageError::invalid_data(path, format!("malformed commit at position {position}"))
+                })?;
+                self.logs.entry(name.to_owned()).or_default().push(entry, batches);
+            }
+            position = valid_end;
+        }
+        Ok(())
+    }
+}
+
+impl CorruptCommit {
+    /// Overwrites the range with empty commits, and so gives up the batches that it held. A copy of the file
+    /// is kept with the suffix `.corrupt`. Blocks on disk I/O.
+    pub fn discard(&self, disk: &dyn Disk) -> Result<(), StorageError> {
+        back_up(disk, &self.path)?;
+        let file = disk.open(&self.path, OpenMode::Existing)?;
+        let empty = commit_header(self.salt, &[]);
+        for position in (self.from..self.to).step_by(BLOCK_SIZE) {
+            file.write_at(&[IoSlice::new(&empty)], position)?;
+        }
+        file.sync_data()
+    }
+}
+
+impl From<&CorruptCommit> for StorageError {
+    fn from(CorruptCommit { path, from, to, .. }: &CorruptCommit) -> Self {
+        let reason = format!(
+            "the journal is corrupt from position {from} to {to}, and may have held acknowledged records there; run `ottla doctor` on the log directory"
+        );
+        Self::invalid_data(path, reason)
+    }
+}
+
+impl JournaledBatches {
+    /// Returns the id of the topic that the log belonged to, or [`TopicId::ZERO`] if it had none.
+    #[must_use]
+    pub fn topic_id(&self) -> TopicId {
+        self.entries.last().map_or(TopicId::ZERO, |(entry, _)| entry.topic_id)
+    }
+
+    /// Returns the offset below which the segments themselves are durable, given that segments and journal
+    /// together are durable below `recovery_point`.
+    ///
+    /// Offsets are missing between entries, or after the last one, only where a flush or a trim has synced
+    /// the segments up to there. So only the last run of adjacent entries can hold the only copy of a batch.
+    #[must_use]
+    pub fn segments_synced_to(&self, recovery_point: Offset) -> Offset {
+        let mut entries = self.entries.iter().rev().map(|(entry, _)| entry);
+        let Some(last) = entries.next().filter(|last| last.end >= recovery_point) else {
+            return recovery_point;
+        };
+        let mut from = last.from;
+        for entry in entries {
+            if entry.end != from {
+                break;
+            }
+            from = entry.from;
+        }
+        from.min(recovery_point)
+    }
+
+    /// Returns the entries in offset order, each with its batches.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&Entry, &[u8])> {
+        self.entries.iter().map(|(entry, batches)| (entry, batches.as_slice()))
+    }
+
+    /// Adds the next entry. It replaces those of another topic, and those that it overlaps: they were
+    /// truncated, or belong to a deleted replica.
+    fn push(&mut self, entry: Entry, batches: &[u8]) {
+        let is_replaced = |(earlier, _): &mut (Entry, Vec<u8>)| {
+            earlier.topic_id != entry.topic_id || earlier.end > entry.from
+        };
+        while self.entries.pop_if(is_replaced).is_some() {}
+        self.entries.push((entry, batches.to_vec()));
+    }
+}
+
+impl fmt::Debug for JournaledBatches {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.entries.iter().map(|(entry, _)| entry.from.0..entry.end.0)).finish()
+    }
+}
+
+/// Removes the journal files of the log directory `dir`, without a sync. Every log in it must be complete and
+/// synced. Blocks on disk I/O.
+pub fn remove_files(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+    list_files(disk, dir)?.iter().try_for_each(|name| disk.remove_file(&name.in_dir(dir)).map(drop))
+}
+
+/// Lists the journal files, oldest first.
+fn list_files(disk: &dyn Disk, dir: &Path) -> Result<Vec<JournalFileName>, StorageError> {
+    let mut names: Vec<_> =
+        disk.list(dir)?.iter().filter_map(|it| JournalFileName::parse(&it.name)).collect();
+    names.sort_unstable();
+    Ok(names)
+}

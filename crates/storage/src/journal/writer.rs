@@ -1,0 +1,106 @@
+//! One journal file: appending commits to it, and reusing it after a trim.
+//!
+//! A sync of a file that has grown must also write the file system's own journal, which takes half as long
+//! again. So files are reused, and a file's first use writes zeros ahead of small commits.
+
+use std::io::IoSlice;
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_protocol::planted::{Bug, has_bug};
+
+use super::format::{BLOCK_SIZE, COMMIT_HEADER_SIZE, commit_header, commit_size};
+use crate::error::StorageError;
+use crate::io::{Disk, DiskFile, OpenMode};
+use crate::layout::JournalFileName;
+
+/// A file that must grow for a commit of at most this number of bytes grows by almost all of [`ZEROS`].
+const SMALL_COMMIT_MAX: usize = 32 << 10;
+
+static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
+
+/// A journal file of this process.
+#[derive(Debug)]
+pub(super) struct JournalFile {
+    name: JournalFileName,
+    /// Size in bytes from which the file is full.
+    capacity: u64,
+    /// `None` until the first commit creates the file.
+    file: Option<Arc<dyn DiskFile>>,
+    /// Whether the name is durable. Commits under a name that a crash can undo would be lost, or would look
+    /// like corruption of the previous use.
+    is_name_synced: bool,
+    /// Position of the next commit.
+    position: u64,
+    /// Length of the file in bytes.
+    length: u64,
+}
+
+impl JournalFile {
+    pub(super) const fn new(name: JournalFileName, capacity: u64) -> Self {
+        Self { name, capacity, file: None, is_name_synced: false, position: 0, length: 0 }
+    }
+
+    /// Returns the size of the commits in bytes.
+    pub(super) const fn size(&self) -> u64 {
+        self.position
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.position == 0
+    }
+
+    /// Writes and syncs one commit with the entries in `parts`. If `syncs_dir`, the log directory is synced
+    /// first. After a transient error the next commit takes the same position.
+    pub(super) fn append(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        parts: &[Vec<u8>],
+        syncs_dir: bool,
+    ) -> Result<(), StorageError> {
+        let file = match &self.file {
+            Some(file) => file,
+            None => self.file.insert(disk.open(&self.name.in_dir(dir), OpenMode::Truncate)?),
+        };
+        if (syncs_dir || !self.is_name_synced) && !has_bug(Bug::ForgetDirectorySync) {
+            disk.sync_dir(dir)?;
+            self.is_name_synced = true;
+        }
+        let entries_size: usize = parts.iter().map(Vec::len).sum();
+        let size = commit_size(entries_size);
+        let end = self.position + size as u64;
+        let ahead = if end > self.length && size <= SMALL_COMMIT_MAX { ZEROS.len() - BLOCK_SIZE } else { 0 };
+        let ahead = self.capacity.saturating_sub(end).min(ahead as u64) as usize;
+        let header = commit_header(self.name.salt, parts);
+        let zeros = &ZEROS[..size - COMMIT_HEADER_SIZE - entries_size + ahead];
+        let slices = [&header[..]].into_iter().chain(parts.iter().map(Vec::as_slice)).chain([zeros]);
+        file.write_at(&slices.map(IoSlice::new).collect::<Vec<_>>(), self.position)?;
+        match file.sync_data() {
+            Err(_) if has_bug(Bug::IgnoreFailedSync) => {}
+            synced => synced?,
+        }
+        self.position = end;
+        self.length = self.length.max(end + ahead as u64);
+        Ok(())
+    }
+
+    /// Discards the commits by renaming the file to `name`, whose salt they do not have. A file that has
+    /// grown far beyond its capacity is truncated to it.
+    pub(super) fn reuse(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        name: JournalFileName,
+    ) -> Result<(), StorageError> {
+        disk.rename(&self.name.in_dir(dir), &name.in_dir(dir))?;
+        (self.name, self.is_name_synced, self.position) = (name, false, 0);
+        disk.sync_dir(dir)?;
+        self.is_name_synced = true;
+        if let Some(file) = self.file.as_ref().filter(|_| self.length / 2 > self.capacity) {
+            file.set_len(self.capacity)?;
+            self.length = self.capacity;
+        }
+        Ok(())
+    }
+}
