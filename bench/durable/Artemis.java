@@ -41,7 +41,7 @@ public final class Artemis {
     configuration.addQueueConfiguration(
         QueueConfiguration.of("durable").setRoutingType(RoutingType.ANYCAST).setDurable(true));
     new EmbeddedActiveMQ().setConfiguration(configuration).start();
-    System.out.println("ready journal=" + (isNative ? "asyncio" : "nio") + " buffer-timeout=" + timeout);
+    System.out.println("ready " + (isNative ? "libaio" : "NIO") + ", with a buffer timeout of " + timeout + " ns");
     Thread.currentThread().join();
   }
 

@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use anyhow::Context;
 
-use super::broker::{self, Kind};
+use super::broker::{self, Broker, Kind};
 use super::compare::{self, Contestant};
 use super::figures::Figures;
 use super::report::{Cell, Report};
@@ -49,7 +49,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
             ))?;
             add(name, &["kafka", &broker[0].address, topic], (kind == Kind::Kafka).then(|| broker[0].pid()))?;
         }
-        brokers.push(broker);
+        brokers.extend(broker);
     }
     let port = bench.free_ports()?;
     let artemis = Java::start(bench, &["serve", "artemis", &port.to_string()])?;
@@ -57,8 +57,12 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
 
     report.table(&["case", "messages/s", "p50, ms", "p99, ms", "limit, messages/s"]);
     for (case, producers) in CASES {
-        bench.case(report, case, |report| run_case(bench, report, case, producers, &contestants));
+        bench.case(report, case, |report| run_case(bench, report, case, producers, &contestants, &brokers));
     }
+    report.text(&format!(
+        "Artemis had the journal that `artemis create` would choose here: {}.",
+        artemis.settings
+    ));
     drop(artemis);
     Ok(std::fs::remove_dir_all(bench.dir.join("artemis"))?)
 }
@@ -69,9 +73,11 @@ fn run_case(
     case: &str,
     producers: u64,
     contestants: &[Contestant<RefCell<Java>>],
+    brokers: &[Broker],
 ) -> anyhow::Result<()> {
     let command = format!("{producers} {} {MESSAGE_SIZE}", bench.scaled_seconds(ROUND_SECONDS));
     let medians = compare::measure(bench, report, case, contestants, |contestant, round| {
+        brokers.iter().for_each(Broker::record_longest_step);
         machine::quiesce(0);
         let figures =
             contestant.watch_jit(|| Figures::parse(&contestant.subject.borrow_mut().call(&command)?))?;
@@ -99,6 +105,8 @@ fn run_case(
 struct Java {
     process: Child,
     output: Lines<BufReader<ChildStdout>>,
+    /// The settings that the program printed when it was ready.
+    settings: String,
 }
 
 impl Java {
@@ -109,8 +117,8 @@ impl Java {
         let mut process =
             command.current_dir(&bench.dir).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = BufReader::new(process.stdout.take().context("no output")?).lines();
-        let mut java = Self { process, output };
-        println!("{}: {}", arguments.join(" "), java.line_with("ready")?);
+        let mut java = Self { process, output, settings: String::new() };
+        java.settings = java.line_with("ready")?.trim_start_matches("ready").trim().to_owned();
         Ok(java)
     }
 

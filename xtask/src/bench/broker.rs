@@ -264,7 +264,9 @@ impl Broker {
         Ok(serve)
     }
 
-    fn record_longest_step(&self) {
+    /// Adds an Ottla node's longest step to the suite's maximum. The metric covers only the last minute or
+    /// two, so a longer suite calls this between its rounds. Stopping a node also calls it.
+    pub fn record_longest_step(&self) {
         // A wrapper such as valgrind distorts the time. A node that has died has no metrics.
         if self.process.is_some() && self.wrapper.is_empty() {
             self.longest_step.record(&self.metric(LONGEST_STEP_METRIC).unwrap_or_default());
@@ -282,7 +284,7 @@ impl Drop for Broker {
     }
 }
 
-/// The longest step of any Ottla shard, in seconds. Nodes record theirs before they are stopped.
+/// The longest step of any Ottla shard, in seconds. See [`Broker::record_longest_step`].
 #[derive(Default)]
 pub struct LongestStep(Mutex<Option<f64>>);
 

@@ -12,9 +12,10 @@ use super::report::Report;
 
 /// A JVM counts as warm once its compiler threads are busy for less than this share of a round.
 const WARM_JIT_SHARE: f64 = 0.03;
-/// Maximum number of warm-up rounds before a contestant's first case, and before each later one.
-const FIRST_WARM_UP_ROUNDS_MAX: u64 = 12;
-const LATER_WARM_UP_ROUNDS_MAX: u64 = 4;
+/// Budget of warm-up rounds: for each node at the start, and in addition for each case. It bounds the
+/// duration of a suite. Rounds that a case does not need remain for the next ones.
+const WARM_UP_ROUNDS_PER_NODE: u64 = 12;
+const WARM_UP_ROUNDS_PER_CASE: u64 = 3;
 
 /// One side of a comparison.
 pub struct Contestant<T> {
@@ -22,15 +23,20 @@ pub struct Contestant<T> {
     pub name: String,
     /// The brokers, or their client.
     pub subject: T,
-    /// The JVMs that take part, which need a warm-up.
-    pub jvm_pids: Vec<u32>,
-    has_run: Cell<bool>,
+    jvm_pids: Vec<u32>,
+    warm_up_rounds_left: Cell<u64>,
 }
 
 impl<T> Contestant<T> {
-    /// Creates a contestant that has not been warmed up.
+    /// Creates a contestant. `jvm_pids` are its brokers and lasting clients that need a warm-up.
     pub fn new(name: &str, subject: T, jvm_pids: Vec<u32>) -> Self {
-        Self { name: name.to_owned(), subject, jvm_pids, has_run: Cell::new(false) }
+        let warm_up_rounds_left = Cell::new(WARM_UP_ROUNDS_PER_NODE);
+        Self { name: name.to_owned(), subject, jvm_pids, warm_up_rounds_left }
+    }
+
+    /// Extends the warm-up for a cluster, whose compilers share the machine's cores.
+    pub fn with_node_count(self, count: u64) -> Self {
+        Self { warm_up_rounds_left: Cell::new(count * WARM_UP_ROUNDS_PER_NODE), ..self }
     }
 
     /// Runs `load`, and adds the figure `jit_share`: the average share of its duration for which the compiler
@@ -80,8 +86,10 @@ pub fn measure<T>(
     mut round: impl FnMut(&Contestant<T>, Round) -> anyhow::Result<Figures>,
 ) -> anyhow::Result<Medians> {
     for contestant in contestants.iter().filter(|contestant| !contestant.jvm_pids.is_empty()) {
-        let has_run = contestant.has_run.replace(true);
-        for _ in 0..bench.scaled(if has_run { LATER_WARM_UP_ROUNDS_MAX } else { FIRST_WARM_UP_ROUNDS_MAX }) {
+        let rounds_left = &contestant.warm_up_rounds_left;
+        rounds_left.update(|count| count + WARM_UP_ROUNDS_PER_CASE);
+        for _ in 0..bench.scaled(rounds_left.get()) {
+            rounds_left.update(|count| count.saturating_sub(1));
             let figures = round(contestant, Round::WarmUp)?;
             report.round(&format!("{case}, {}, warm-up", contestant.name), &figures);
             if figures.get("jit_share") < WARM_JIT_SHARE {

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use rustix::process::Signal;
 
 use super::Bench;
-use super::broker;
+use super::broker::{self, Broker};
 use super::compare::{self, Contestant};
 use super::report::{Cell, Report};
 
@@ -21,7 +21,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         "Three nodes lead six partitions with three replicas and `min.insync.replicas=2`. A producer writes to each\n\
          partition every 10 ms with `acks=all`, and retries after an error or half a second. The pause is the\n\
          longest time between two acknowledgments of any partition. A node that hangs keeps its connections open,\n\
-         like a machine that has lost power or its network.",
+         like a machine that has lost power or its network. The longest step can include the time of a hang.",
     );
     let mut contestants = Vec::new();
     for &kind in &bench.options.kinds {
@@ -45,6 +45,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
                 bench.load(&format!("create {target} --config min.insync.replicas=2"))?;
                 let figures = bench.load(&format!("failover {target} --node {node} --signal {signal}"));
                 nodes.iter().try_for_each(|node| node.signal(Signal::CONT))?;
+                nodes.iter().for_each(Broker::record_longest_step);
                 let figures = figures?;
                 if signal == "kill" {
                     nodes[figures.get("node_index") as usize].kill()?;

@@ -32,7 +32,6 @@ const PLAINTEXT: &[Case] = &[
             Load::Produce(BATCHES_16_KB, Acks::All),
         )
     },
-    Case::new("1 MB batches, acks=1", Load::Produce(BATCHES_1_MB, Acks::One)),
     Case::new("1 MB batches, acks=all", Load::Produce(BATCHES_1_MB, Acks::All)),
     Case::new("one record, 64 connections, acks=1", Load::Produce(ONE_RECORD, Acks::One)),
     Case::new("fetch of 64 KB batches", Load::Fetch(BATCHES_64_KB)),

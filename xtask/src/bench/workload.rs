@@ -20,6 +20,8 @@ const LEAD_IN_SECONDS: f64 = 0.25;
 /// Maximum number of bytes that a round writes, with all replicas. Beyond a tenth of the memory, Linux starts
 /// writeback, and a round would measure the disk even for a broker that does not sync.
 const ROUND_SIZE_MAX: u64 = 2_000_000_000;
+/// Maximum number of requests of a round. It bounds the memory that is prepared for small requests.
+const ROUND_REQUESTS_MAX: u64 = 1_000_000;
 /// Number of bytes that a fetch reads repeatedly. It exceeds the caches of a CPU.
 const FETCHED_SIZE: u64 = 400_000_000;
 const FETCH_SIZE_MAX: u64 = 1 << 20;
@@ -120,18 +122,18 @@ pub struct Testbed<'a> {
 impl<'a> Testbed<'a> {
     /// Starts the nodes of each selected broker.
     pub fn start(bench: &'a Bench<'a>, setup: Setup) -> anyhow::Result<Self> {
-        let mut contestants = Vec::new();
+        let (mut contestants, node_count) = (Vec::new(), if setup == Setup::ThreeNodes { 3 } else { 1 });
         for &kind in &bench.options.kinds {
             // By default a topic's files would be deleted a minute later, in the middle of another round.
             let mut configs = vec!["log.segment.delete.delay.ms=100"];
             configs.extend((kind == Kind::Kafka).then_some("log.initial.task.delay.ms=100"));
-            let mut nodes = bench.nodes(kind, if setup == Setup::ThreeNodes { 3 } else { 1 }, &configs)?;
+            let mut nodes = bench.nodes(kind, node_count as usize, &configs)?;
             if setup == Setup::Tls {
                 add_tls_listener(bench, &mut nodes[0])?;
             }
             broker::start_all(&mut nodes)?;
             let jvm_pids = nodes.iter().filter(|_| kind == Kind::Kafka).map(Broker::pid).collect();
-            contestants.push(Contestant::new(&kind.to_string(), nodes, jvm_pids));
+            contestants.push(Contestant::new(&kind.to_string(), nodes, jvm_pids).with_node_count(node_count));
         }
         Ok(Self { bench, setup, contestants, topic_count: Cell::new(0) })
     }
@@ -146,6 +148,7 @@ impl<'a> Testbed<'a> {
     pub fn measure(&self, report: &Report, case: &Case) -> anyhow::Result<Medians> {
         compare::measure(self.bench, report, case.name, &self.contestants, |contestant, round| {
             let figures = self.round(case, contestant, round)?;
+            contestant.subject.iter().for_each(Broker::record_longest_step);
             let is_ottla = contestant.subject[0].kind == Kind::Ottla;
             let limit = if is_ottla { self.limit(case)? } else { Figures::default() };
             Ok(figures
@@ -164,7 +167,9 @@ impl<'a> Testbed<'a> {
         let (bench, nodes) = (self.bench, &contestant.subject[..]);
         let topic = format!("load{}", self.topic_count.replace(self.topic_count.get() + 1));
         let (partitions, written_size) = match case.load {
-            Load::Produce(shape, _) => (shape.partitions, ROUND_SIZE_MAX),
+            Load::Produce(shape, _) => {
+                (shape.partitions, ROUND_SIZE_MAX.min(ROUND_REQUESTS_MAX * shape.request_size()))
+            }
             Load::Fetch(shape) => (shape.partitions, 0),
             Load::JavaProducer => (6, JAVA_RECORD_COUNT * JAVA_RECORD_SIZE * nodes.len() as u64),
             Load::EndToEnd(_) => (1, 0),
@@ -197,7 +202,7 @@ impl<'a> Testbed<'a> {
             |command: String| bench.load(&format!("{command} --lead-in {lead_in} --seconds {seconds}"));
         let figures = contestant.watch_jit(|| match case.load {
             Load::Produce(shape, acks) => {
-                timed(produce(&target, shape, acks, ROUND_SIZE_MAX / nodes.len() as u64))
+                timed(produce(&target, shape, acks, written_size / nodes.len() as u64))
             }
             Load::Fetch(Shape { connections, .. }) => {
                 timed(format!("fetch {target} --connections {connections} --max-bytes {FETCH_SIZE_MAX}"))
