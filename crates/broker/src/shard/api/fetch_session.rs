@@ -24,6 +24,9 @@ pub const INITIAL_EPOCH: i32 = 0;
 pub const FINAL_EPOCH: i32 = -1;
 /// A session that has not been used for this long may be evicted (`FetchSessionCache`'s 2 minutes).
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
+/// Number of sessions that a consumer's request examines for eviction. While the cache is full, every fetch
+/// of every consumer without a session searches it.
+const EVICTION_SAMPLE_SIZE: usize = 16;
 /// Maximum number of partitions in a session. A client with more must send full requests.
 const PARTITIONS_MAX: usize = 100_000;
 /// Bytes of a session's two maps for one partition, without the topic name.
@@ -250,7 +253,8 @@ impl FetchSessions {
     /// Evicts a session that is idle, or of lower priority than the new one. Returns `false` if there is
     /// none. Source: Kafka `FetchSessionCacheShard.tryEvict`.
     fn evict_for(&mut self, request: &SessionRequest, now: Monotonic) -> bool {
-        let idlest = self.sessions.iter().min_by_key(|(_, session)| session.last_used);
+        let from = self.draw_id();
+        let idlest = self.sample(from, request).min_by_key(|(_, session)| session.last_used);
         let Some((&idlest, session)) = idlest else { return false };
         if now.since(session.last_used) > EVICTABLE_AFTER {
             self.sessions.remove(&idlest);
@@ -260,14 +264,23 @@ impl FetchSessions {
         let evictable = |session: &Session| {
             now.since(session.created) > EVICTABLE_AFTER || (request.is_follower && !session.is_follower)
         };
-        let cheapest =
-            self.sessions.iter().filter(|(_, session)| evictable(session)).min_by_key(|(_, s)| value(s));
+        let cheapest = self
+            .sample(from, request)
+            .filter(|(_, session)| evictable(session))
+            .min_by_key(|(_, s)| value(s));
         let Some((&cheapest, session)) = cheapest else { return false };
         if value(session) >= (request.is_follower, request.targets.len()) {
             return false;
         }
         self.sessions.remove(&cheapest);
         true
+    }
+
+    /// Returns the sessions that `request` may evict, starting at the id `from`. Followers are few, and
+    /// examine all.
+    fn sample(&self, from: i32, request: &SessionRequest) -> impl Iterator<Item = (&i32, &Session)> {
+        let count = if request.is_follower { usize::MAX } else { EVICTION_SAMPLE_SIZE };
+        self.sessions.range(from..).chain(self.sessions.range(..from)).take(count)
     }
 
     /// Returns a random id that is neither in use nor [`NO_SESSION`].
@@ -509,6 +522,19 @@ mod tests {
         let later = AT + EVICTABLE_AFTER + Duration::from_nanos(1);
         let (context, _) = sessions.begin(request(0, INITIAL_EPOCH, vec![target(3, 5)]), later).unwrap();
         assert_ne!(context.session_id(), NO_SESSION, "the follower's was idle");
+    }
+
+    #[test]
+    fn consumers_search_a_full_cache_in_parts_and_find_its_only_idle_session() {
+        let (mut sessions, later) = (cache(1_000), AT + 2 * EVICTABLE_AFTER);
+        let idle = open(&mut sessions, vec![target(0, 5)]);
+        let begin = |sessions: &mut FetchSessions| {
+            sessions.begin(request(0, INITIAL_EPOCH, vec![target(0, 5)]), later).unwrap().0.session_id()
+        };
+        (1..1_000).for_each(|_| assert_ne!(begin(&mut sessions), NO_SESSION));
+        let attempts = (1..10_000).find(|_| begin(&mut sessions) != NO_SESSION);
+        assert!(attempts.is_some_and(|attempts| attempts > 1), "{attempts:?} attempts");
+        assert!(!sessions.sessions.contains_key(&idle));
     }
 
     #[test]
