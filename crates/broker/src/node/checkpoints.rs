@@ -114,14 +114,17 @@ impl CheckpointWriter {
 
     /// Replaces the entries of one shard.
     pub(super) fn update(&mut self, shard: ShardId, entries: Vec<PartitionCheckpoint>) {
-        let name = |entry: &PartitionCheckpoint| (entry.log_dir, Arc::clone(&entry.topic), entry.partition);
-        let names: BTreeSet<_> = entries.iter().map(name).collect();
+        let before = self.by_shard.get(&shard);
+        if before == Some(&entries) {
+            return;
+        }
+        let has_removed_name = before.is_some_and(|before| has_removed_name(before, &entries));
         let was_complete = self.is_complete();
-        let before = self.by_shard.insert(shard, entries).unwrap_or_default();
+        self.by_shard.insert(shard, entries);
         // The entry of a deleted replica or a canceled move must not be applied to a later replica of the
         // same name, so it is removed from the files at once.
-        let has_removed_entry = before.iter().any(|entry| !names.contains(&name(entry)))
-            || (!was_complete && self.is_complete() && self.has_stale_entries());
+        let has_removed_entry =
+            has_removed_name || (!was_complete && self.is_complete() && self.has_stale_entries());
         for file in self.directories.iter_mut().flat_map(|directory| &mut directory.files) {
             file.is_dirty = true;
             if has_removed_entry {
@@ -241,6 +244,19 @@ impl CheckpointWriter {
     }
 }
 
+/// Returns `true` if a log of the report `before` is missing from the report `after`.
+fn has_removed_name(before: &[PartitionCheckpoint], after: &[PartitionCheckpoint]) -> bool {
+    fn name(entry: &PartitionCheckpoint) -> (usize, i32, &str) {
+        (entry.log_dir, entry.partition, &entry.topic)
+    }
+    // A shard reports its logs in the same order until one is added or removed.
+    if before.iter().map(name).eq(after.iter().map(name)) {
+        return false;
+    }
+    let names: BTreeSet<_> = after.iter().map(name).collect();
+    before.iter().any(|entry| !names.contains(&name(entry)))
+}
+
 fn file_entry(kind: CheckpointKind, entry: &PartitionCheckpoint) -> Option<(TopicPartition, Offset)> {
     let offset = match kind {
         CheckpointKind::RecoveryPoint => entry.recovery_point,
@@ -336,6 +352,15 @@ mod tests {
         assert_eq!(stored.high_watermarks, [(key("x"), Offset(9)), (key("z"), Offset(4))].into());
         assert_eq!(stored.cleaned, [(key("x"), Offset(5))].into(), "only x was compacted");
         assert_eq!(read(&writer, 1).high_watermarks, [(key("y"), Offset(1))].into());
+        assert_eq!(writer.deadline(), Monotonic::NEVER);
+    }
+
+    #[test]
+    fn unchanged_report_schedules_no_work() {
+        let mut writer = writer(&SimulatedDisk::new(0));
+        writer.update(ShardId(0), vec![entry(0, "x", [7, 0, 9])]);
+        assert_eq!(run(&mut writer, Monotonic(0) + SECOND * 60), 1);
+        writer.update(ShardId(0), vec![entry(0, "x", [7, 0, 9])]);
         assert_eq!(writer.deadline(), Monotonic::NEVER);
     }
 
