@@ -1,7 +1,5 @@
 //! The read of one partition for a Fetch: its records, offsets, divergence and preferred replica.
 
-use std::sync::Arc;
-
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::{
@@ -82,7 +80,6 @@ pub(super) fn read_one(
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }
     let missing = cx.missing_partition_error(id);
-    let disk = Arc::clone(&cx.disk);
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     partition.check_epoch(target.current_leader_epoch)?;
     let kind = reader.params.reader();
@@ -110,7 +107,7 @@ pub(super) fn read_one(
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     let access = if is_stalled { Access::Overdue } else { reader.access };
     // Opening the log initializes the high watermark.
-    let log = partition.get_or_open_log(&disk, reader.now)?;
+    let log = partition.get_or_open_log(&cx.disk, reader.now)?;
     if let Some(error) = beyond_log_end_error
         && (target.fetch_offset > log.log_end_offset()
             || target.last_fetched_epoch > log.latest_epoch().unwrap_or(LeaderEpoch::UNKNOWN))
@@ -124,7 +121,7 @@ pub(super) fn read_one(
     }
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     let (high_watermark, end) = (partition.high_watermark, partition.readable_end(kind));
-    let log = partition.get_or_open_log(&disk, reader.now)?;
+    let log = partition.get_or_open_log(&cx.disk, reader.now)?;
     let log_start_offset = log.log_start_offset();
     let last_stable_offset = log.last_stable_offset(high_watermark);
     if let Some(diverging_epoch) = diverging_epoch {
@@ -152,7 +149,7 @@ pub(super) fn read_one(
         };
         return Ok(Read::Done(Fetched { partition, end, ..Fetched::default() }));
     }
-    let log = partition.get_or_open_log(&disk, reader.now)?;
+    let log = partition.get_or_open_log(&cx.disk, reader.now)?;
     let upper_bound = match reader.params.isolation {
         _ if kind == ReaderKind::Follower => end,
         Isolation::ReadUncommitted => high_watermark,
@@ -182,7 +179,7 @@ pub(super) fn read_one(
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         // The job would keep the file open while it is queued. The client fetches again.
-        Ok(CachedRead::Cold(_)) if disk.files().is_exhausted() => None,
+        Ok(CachedRead::Cold(_)) if cx.disk.files().is_exhausted() => None,
         Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
         Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
         Err(ReadError::Storage(error)) => {

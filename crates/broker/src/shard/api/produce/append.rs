@@ -73,7 +73,6 @@ fn append_to(
         return Err(Rejection::Unverified(error, operation));
     }
     let verifies = apis.cx.config.transactions.is_partition_verification_enabled;
-    let disk = Arc::clone(&apis.cx.disk);
     let missing = apis.cx.missing_partition_error(id);
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
     if !partition.is_leader {
@@ -108,12 +107,13 @@ fn append_to(
         return Err(Rejection::Code(ErrorCode::KAFKA_STORAGE_ERROR));
     }
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
-    partition.get_or_open_log(&disk, now).map_err(Rejection::Code)?;
+    partition.get_or_open_log(&apis.cx.disk, now).map_err(Rejection::Code)?;
     if header.attributes.is_transactional() {
         check_verified(partition, &header, verifies, verification_result)?;
     }
     let topic = Arc::clone(&partition.topic);
-    let is_empty = partition.get_or_open_log(&disk, now).map_err(Rejection::Code)?.log_end_offset().0 == 0;
+    let is_empty =
+        partition.get_or_open_log(&apis.cx.disk, now).map_err(Rejection::Code)?.log_end_offset().0 == 0;
     // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the
     // producers of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
     if is_empty && header.has_producer_id() && header.base_sequence != 0 && !apis.replicas.was_deleted(&topic)
@@ -121,7 +121,7 @@ fn append_to(
         return Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
     }
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
-    let log = partition.get_or_open_log(&disk, now).map_err(Rejection::Code)?;
+    let log = partition.get_or_open_log(&apis.cx.disk, now).map_err(Rejection::Code)?;
     let rolled = match log.append_as_leader(std::slice::from_mut(&mut batch), &context) {
         Ok(written) => written.rolled,
         Err(error) => {
