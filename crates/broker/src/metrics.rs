@@ -32,6 +32,10 @@ pub struct ShardMetrics {
     pub failed_isr_updates: u64,
     /// The time from the start of a flush job to its result.
     pub flush_time: Histogram,
+    /// Messages sent to the broker's other shards.
+    pub shard_messages: u64,
+    /// Bytes of produced records that were copied because their partitions belong to other shards.
+    pub shard_copied_bytes: u64,
     /// The connections of each listener that has had any.
     pub listeners: BTreeMap<Arc<str>, ListenerCounters>,
     /// The delayed operations at the time of the copy.
@@ -95,6 +99,8 @@ impl ShardMetrics {
         self.invalid_crc_batches += other.invalid_crc_batches;
         self.failed_isr_updates += other.failed_isr_updates;
         self.flush_time.add(&other.flush_time);
+        self.shard_messages += other.shard_messages;
+        self.shard_copied_bytes += other.shard_copied_bytes;
         for (name, other) in &other.listeners {
             let own = self.listener_mut(name);
             own.opened += other.opened;

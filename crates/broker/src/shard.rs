@@ -337,6 +337,8 @@ impl Shard {
             self.api.metered.on_response(&self.cx, request, response, self.round_ended_at);
             self.api.measured.on_response(&mut self.cx, request, response, self.round_ended_at);
             api::pipeline::complete(&mut self.api, request, Dispatch::Deferred);
+        } else if let ShardEffect::ToShard { .. } = effect {
+            self.cx.metrics.shard_messages += 1;
         } else if let ShardEffect::Run(Job::Flush { partition, .. }) = effect {
             self.flushes.insert(partition, self.round_ended_at);
         } else if let ShardEffect::Run(Job::Commit { partitions, .. }) = &effect {

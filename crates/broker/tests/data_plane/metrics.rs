@@ -32,6 +32,17 @@ fn errors(host: &BrokerHost, api: ApiKey) -> Vec<(ErrorCode, u64)> {
 }
 
 #[test]
+fn produce_costs_two_messages_per_other_shard_and_one_copy_of_its_batches() {
+    let mut host = BrokerHost::start(Options { topics: vec![WIDE], shard_count: 7, ..Options::default() });
+    host.connect();
+    let records = batch(host.now, &["a"]);
+    let before = host.metrics().0.shard_messages;
+    host.send(9, &produce_all(1, &records)).response();
+    let total = host.metrics().0;
+    assert_eq!((total.shard_messages - before, total.shard_copied_bytes), (12, 6 * records.len() as u64));
+}
+
+#[test]
 fn topic_counters_equal_what_was_sent_and_received() {
     let mut host = setup::start(Options { topics: vec![WIDE, PAYMENTS], ..Options::default() });
     let records = batch(host.now, &["a", "b", "c"]);

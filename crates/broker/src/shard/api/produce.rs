@@ -142,6 +142,7 @@ pub(crate) fn handle(
         let (response, pending) = match allowed {
             Err(error) => (Rejection::Code(error).response(apis.cx, apis.replicas, id), Pending::Nothing),
             Ok(()) if !apis.cx.is_owner(id) => {
+                apis.cx.metrics.shard_copied_bytes += records.len() as u64;
                 let records = Bytes::copy_from_slice(records);
                 by_shard.entry(apis.cx.owner(id)).or_default().push(ShardBatch {
                     index: request_index,

@@ -104,6 +104,8 @@ fn write_connections(out: &mut Writer, monitor: &Monitor, now: &Reading) {
     for (index, shard) in now.shards.iter().enumerate() {
         out.add(Metric::ShardBusy, &[&index], shard.busy_time.as_secs_f64());
         out.add(Metric::ShardLongestStep, &[&index], shard.metrics.longest_step.as_secs_f64());
+        out.add(Metric::ShardMessages, &[&index], shard.metrics.shard_messages);
+        out.add(Metric::ShardCopiedBytes, &[&index], shard.metrics.shard_copied_bytes);
         let mut listeners = shard.metrics.listeners.clone();
         for (listener, count) in std::mem::take(&mut failed_handshakes) {
             listeners.entry(listener).or_default().failed_logins += count;

@@ -100,6 +100,12 @@ metrics! {
         RequestHandlerIdle: Gauge "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent" []
             "kafka.server:type=KafkaRequestHandlerPool,name=RequestHandlerAvgIdlePercent"
             "The same share, because shards are both the network threads and the request handlers.";
+        ShardMessages: Counter "ottla_shard_messages_total" ["shard"]
+            ""
+            "Messages that a shard has sent to the node's other shards.";
+        ShardCopiedBytes: Counter "ottla_shard_copied_bytes_total" ["shard"]
+            ""
+            "Bytes of produced records that a shard has copied for the shards of their partitions.";
         ShardBusy: Counter "ottla_shard_busy_seconds_total" ["shard"]
             ""
             "Time in which a shard's thread was working.";
