@@ -7,6 +7,7 @@
 mod artemis;
 mod broker;
 mod compare;
+mod connections;
 mod failover;
 mod figures;
 mod generator;
@@ -14,8 +15,11 @@ mod machine;
 mod partitions;
 mod report;
 mod run;
+mod segments;
+mod shards;
 mod start;
 mod throughput;
+mod trash;
 mod workload;
 
 use std::path::PathBuf;
@@ -49,6 +53,9 @@ const SUITES: &[Suite] = &[
     Suite { name: "start", title: "Start-up and idle memory", run: start::run },
     Suite { name: "artemis", title: "Comparison with ActiveMQ Artemis", run: artemis::run },
     // Ottla alone.
+    Suite { name: "shards", title: "More cores", run: shards::run },
+    Suite { name: "connections", title: "Many connections", run: connections::run },
+    Suite { name: "segments", title: "Many segments", run: segments::run },
     Suite { name: "partitions", title: "Many partitions", run: partitions::run },
 ];
 
@@ -123,6 +130,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         }
     }
     run.write_page()?;
+    trash::empty()?;
     ensure!(failed.is_empty(), "cases failed in {}; repeat these suites with --resume", failed.join(", "));
     Ok(())
 }

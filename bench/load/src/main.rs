@@ -4,13 +4,16 @@
 //! prints one line of JSON.
 
 mod arguments;
+mod clients;
 mod connection;
 mod drive;
 mod exchange;
 mod failover;
 mod latency;
 mod limits;
+mod probe;
 mod report;
+mod segments;
 mod stream;
 mod topic;
 mod wire;
@@ -29,6 +32,18 @@ ottla-load fetch    --broker HOST:PORT --topic T --partitions P --connections C 
 ottla-load api      --broker HOST:PORT --connections C --depth D --requests N [--rate REQUESTS/S] [--pid BROKER]
                     these three also take [--tls-ca PEM_FILE], to connect with TLS, and [--seconds S], to end
                     after that time at the latest, not counting an unmeasured [--lead-in SECONDS]
+ottla-load probe    --broker HOST:PORT --topic T --operation produce|tail|offset|time --requests N --pid BROKER
+                    [--connections C] [--partitions P] [--each K] [--records R] [--first-timestamp MS]
+                    [--timestamp-step MS] [--segments S] [--distance SEGMENTS]
+                    measure one request at a time; `offset` and `time` seek in a log that `fill` has written
+ottla-load cpu      --pid BROKER --seconds S
+                    measure the broker's CPU time without sending requests
+ottla-load clients  --broker HOST:PORT --topic T --partitions P --each K --seconds S --pid BROKER [--parked C]
+                    measure K producers and K long-polling consumers on each partition
+ottla-load idle     --broker HOST:PORT --connections C --pid BROKER
+                    measure the broker's memory for an idle connection
+ottla-load fill     --dir PARTITION_DIR --segments S --first-timestamp MS
+                    write small segments in place of the records of a partition of a stopped broker
 ottla-load create   --broker HOST:PORT --topic T --partitions P [--config KEY=VALUE,...]
                     create a topic, and wait until every partition accepts a record
 ottla-load writable --broker HOST:PORT --topic T --partitions P
@@ -67,6 +82,11 @@ fn main() -> ExitCode {
 fn run(command: &str, arguments: &Arguments) -> Outcome {
     match command {
         "produce" | "fetch" | "api" => drive::run(command, arguments),
+        "probe" => probe::run(arguments),
+        "cpu" => probe::cpu(arguments),
+        "clients" => clients::run(arguments),
+        "idle" => clients::idle(arguments),
+        "fill" => segments::fill(arguments),
         "create" => topic::create(arguments),
         "writable" => topic::writable(arguments),
         "delete" => topic::delete(arguments),

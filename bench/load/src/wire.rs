@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 const PRODUCE: (i16, i16) = (0, 7);
 const FETCH: (i16, i16) = (1, 4);
+const LIST_OFFSETS: (i16, i16) = (2, 1);
 const METADATA: (i16, i16) = (3, 1);
 const API_VERSIONS: (i16, i16) = (18, 0);
 const CREATE_TOPICS: (i16, i16) = (19, 2);
@@ -94,6 +95,14 @@ pub fn batch(count: usize, size: usize) -> Vec<u8> {
     batch.0
 }
 
+/// Sets the timestamp of every record of a batch from [`batch`].
+pub fn set_timestamp(batch: &mut [u8], timestamp_ms: i64) {
+    batch[27..35].copy_from_slice(&timestamp_ms.to_be_bytes());
+    batch[35..43].copy_from_slice(&timestamp_ms.to_be_bytes());
+    let crc = crc32c::crc32c(&batch[21..]);
+    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+}
+
 /// Builds a Produce request with the same batch for each of `partitions`.
 pub fn produce(
     topic: &str,
@@ -127,8 +136,13 @@ pub fn produce_error(response: &[u8]) -> Option<i16> {
 
 /// Builds a Fetch request for one partition.
 pub fn fetch(topic: &str, partition: i32, offset: i64, bytes_max: i32) -> Vec<u8> {
+    long_poll(topic, partition, offset, bytes_max, 500)
+}
+
+/// Like [`fetch`], with a maximum wait for records.
+pub fn long_poll(topic: &str, partition: i32, offset: i64, bytes_max: i32, wait_ms: i32) -> Vec<u8> {
     let mut request = Request::new(FETCH);
-    request.i32(-1).i32(500).i32(1).i32(bytes_max).bytes(&[0]);
+    request.i32(-1).i32(wait_ms).i32(1).i32(bytes_max).bytes(&[0]);
     request.i32(1).string(topic).i32(1).i32(partition).i64(offset).i32(bytes_max);
     request.finish()
 }
@@ -173,6 +187,24 @@ pub fn fetched(response: &[u8]) -> Option<Fetched> {
         rest = &rest[length..];
     }
     Some(Fetched { error, high_watermark, next_offset, records })
+}
+
+/// Builds a ListOffsets request for one partition.
+pub fn list_offset(topic: &str, partition: i32, timestamp_ms: i64) -> Vec<u8> {
+    let mut request = Request::new(LIST_OFFSETS);
+    request.i32(-1).i32(1).string(topic).i32(1).i32(partition).i64(timestamp_ms);
+    request.finish()
+}
+
+/// Returns the offset of a ListOffsets response for one partition, or `None` if it has an error.
+pub fn listed_offset(response: &[u8]) -> Option<i64> {
+    let mut reader = Reader(response);
+    reader.skip(4)?;
+    reader.string()?;
+    reader.skip(8)?;
+    reader.i16().filter(|error| *error == 0)?;
+    reader.skip(8)?;
+    reader.i64()
 }
 
 /// Builds an ApiVersions request, the cheapest round trip.

@@ -16,7 +16,7 @@ use anyhow::{Context, bail, ensure};
 use clap::ValueEnum;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::Bench;
+use super::{Bench, trash};
 
 const CLUSTER_ID: &str = "b3R0bGEtYmVuY2htYXJrcw";
 /// Maximum time for a start, a stop or a scrape.
@@ -87,6 +87,7 @@ impl Bench<'_> {
                 address,
                 configs: all,
                 wrapper: Vec::new(),
+                has_many_files: false,
                 ready_seconds: f64::NAN,
                 ottla: self.ottla.clone(),
                 process: None,
@@ -119,6 +120,8 @@ pub struct Broker {
     pub configs: Vec<String>,
     /// A program and its arguments that run the node at the next start, such as `valgrind`; or empty.
     pub wrapper: Vec<String>,
+    /// If set, the directory is deleted at the end of the run instead of when the node is dropped.
+    pub has_many_files: bool,
     /// Seconds from the last process start to the first Metadata response that listed the whole cluster.
     pub ready_seconds: f64,
     ottla: PathBuf,
@@ -280,7 +283,7 @@ impl Drop for Broker {
         for result in [self.ensure_running(), self.kill()] {
             result.unwrap_or_else(|error| eprintln!("{error:#}"));
         }
-        let _ = fs::remove_dir_all(&self.dir);
+        let _ = if self.has_many_files { trash::add(&self.dir) } else { fs::remove_dir_all(&self.dir) };
     }
 }
 

@@ -1,33 +1,68 @@
-//! The suite with many partitions: creation time, memory and restart time.
+//! The suite `partitions`: creation, memory, idle CPU time and restart of a node with 100,000 partitions.
 
 use std::thread;
 use std::time::Duration;
 
-use super::Bench;
 use super::broker::{Broker, Kind};
-use super::report::{Goal, Report};
+use super::report::Report;
+use super::{Bench, machine};
 
 /// Maximum number of partitions per topic. One request can create at most 10,000, as in Kafka.
 const PARTITIONS_PER_TOPIC_MAX: u64 = 5_000;
+/// Duration of the idle measurement: three intervals of the checkpoints and of the monitor, and one of the
+/// cleaner.
+const IDLE_SECONDS: f64 = 15.0;
+/// Time before the idle measurement, in which the last writes reach the checkpoint of the high watermarks.
+const SETTLE_SECONDS: f64 = 10.0;
 
-/// Measures 5,000 partitions on a fresh broker.
+/// Measures 5,000 and 100,000 partitions, once each, on fresh brokers.
 pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
-    report.table(&["partitions", "create, s", "memory, MB", "idle CPU, %", "restart, s", "goal"]);
-    let count = bench.scaled(5_000);
-    let mut broker = bench.broker(Kind::Ottla, &[])?;
-    let (created, rss_mb) = (all(bench, "create", count, &broker)?, broker.rss_mb()?);
-    let (before, seconds) = (broker.cpu_seconds()?, bench.scaled_seconds(5.0));
-    thread::sleep(Duration::from_secs_f64(seconds));
-    let idle_percent = (broker.cpu_seconds()? - before) / seconds * 100.0;
-    broker.stop()?;
-    broker.start()?;
-    let restarted = broker.ready_seconds + all(bench, "writable", count, &broker)?;
-    let goal = Goal::AtMost(1.0).check(restarted);
-    report.row(
-        &count.to_string(),
-        &[created.into(), rss_mb.into(), idle_percent.into(), restarted.into(), goal],
+    report.text(
+        "One round each. Creation and restarts last until every partition has accepted a record; a node\n\
+         responds to clients much earlier, and opens a log when it is first used. Memory is resident memory\n\
+         with every log open; that of an empty node is not counted per partition.",
     );
+    report.table(&[
+        "case",
+        "creation, s",
+        "memory, MB",
+        "per partition, KB",
+        "idle, % of a core",
+        "stop, s",
+        "first response, s",
+        "restart, s",
+        "restart after kill -9, s",
+    ]);
+    for count in [5_000, 100_000].map(|count| bench.scaled(count)) {
+        let case = format!("{count} partitions");
+        bench.case(report, &case, |report| {
+            report.row(&case, &measure(bench, count)?.map(Into::into));
+            Ok(())
+        });
+    }
     Ok(())
+}
+
+/// Returns the figures of one row.
+fn measure(bench: &Bench<'_>, count: u64) -> anyhow::Result<[f64; 8]> {
+    machine::quiesce(0);
+    let mut broker = bench.broker(Kind::Ottla, &[])?;
+    broker.has_many_files = true;
+    let empty_mb = broker.rss_mb()?;
+    let created = all(bench, "create", count, &broker)?;
+    thread::sleep(Duration::from_secs_f64(bench.scaled_seconds(SETTLE_SECONDS)));
+    let (before, seconds) = (broker.cpu_seconds()?, bench.scaled_seconds(IDLE_SECONDS));
+    thread::sleep(Duration::from_secs_f64(seconds));
+    let (idle_percent, rss_mb) = ((broker.cpu_seconds()? - before) / seconds * 100.0, broker.rss_mb()?);
+    let stopped = broker.stop()?;
+    broker.start()?;
+    let ready = broker.ready_seconds;
+    let restarted = ready + all(bench, "writable", count, &broker)?;
+    broker.kill()?;
+    broker.start()?;
+    let recovered = broker.ready_seconds + all(bench, "writable", count, &broker)?;
+    let kb_each = (rss_mb - empty_mb) * 1000.0 / count as f64;
+    Ok([created, rss_mb, kb_each, idle_percent, stopped, ready, restarted, recovered])
 }
 
 /// Runs the load generator's `create` or `writable` for `count` partitions, in as many topics as necessary.
