@@ -100,8 +100,13 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Makes the entries of a directory durable: files created, renamed and removed in it.
     fn sync_dir(&self, dir: &Path) -> Result<(), StorageError>;
     /// Syncs the whole file system that holds `dir` (`syncfs`). This replaces thousands of calls when many
-    /// files are dirty. It fails if any write to the file system was lost since the last call (Linux 5.8).
+    /// files are dirty. It fails if a write was lost that no such call, by any process, has reported yet.
     fn sync_all(&self, dir: &Path) -> Result<(), StorageError>;
+    /// Opens the file system that holds `dir`, for a caller whose syncs must report every write that is lost
+    /// from now on. Returns `None` if this is not a real file system, or `dir` cannot be opened.
+    fn open_file_system(&self, _dir: &Path) -> Option<posix::FileSystem> {
+        None
+    }
     /// Acquires an exclusive lock on a file, creating the file if necessary. Returns `None` if the lock is
     /// held by this or another process, including Apache Kafka. Dropping the value releases the lock.
     fn lock(&self, path: &Path) -> Result<Option<Box<dyn DiskLock>>, StorageError>;

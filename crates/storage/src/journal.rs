@@ -29,6 +29,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::error::{Operation, StorageError};
 use crate::io::Disk;
+use crate::io::posix::FileSystem;
 use crate::layout::JournalFileName;
 use crate::log::{Flushed, JournalTicket};
 pub(crate) use format::Entry;
@@ -46,6 +47,8 @@ const DISK_DIVISOR: u64 = 64;
 pub struct Journal {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    /// `None` unless the disk is a real file system.
+    file_system: Option<FileSystem>,
     /// Size in bytes from which a file is full.
     file_size: u64,
     /// Never held during disk I/O.
@@ -113,6 +116,7 @@ impl Journal {
             ..State::default()
         };
         Self {
+            file_system: disk.open_file_system(dir),
             disk,
             dir: dir.to_path_buf(),
             file_size: file_size.min(share).max(format::BLOCK_SIZE as u64),
@@ -212,7 +216,7 @@ impl Journal {
         name: JournalFileName,
         obsolete: &mut Vec<JournalFileName>,
     ) -> Result<(), StorageError> {
-        self.disk.sync_all(&self.dir)?;
+        self.file_system.as_ref().map_or_else(|| self.disk.sync_all(&self.dir), FileSystem::sync)?;
         while let Some(last) = obsolete.last() {
             self.disk.remove_file(&last.in_dir(&self.dir))?;
             obsolete.pop();
@@ -253,16 +257,20 @@ impl Journal {
 
     /// Takes the file for the next write: the active one, or its successor if that is full and has one.
     fn take_writable(&self, state: &mut State, salt: u64) -> JournalFile {
-        match state.active.take() {
-            Some(file) if file.size() < self.file_size || state.awaits_spare => return file,
-            Some(file) => (state.full, state.awaits_spare) = (Some(file), true),
-            None => {}
+        if let Some(file) = state.active.take_if(|file| file.size() < self.file_size || state.awaits_spare) {
+            return file;
         }
-        self.update_trim_due(state);
-        state.spare.take().unwrap_or_else(|| {
+        let mut next = state.spare.take().unwrap_or_else(|| {
+            let name = JournalFileName { generation: state.next_generation, salt };
             state.next_generation += 1;
-            JournalFile::new(JournalFileName { generation: state.next_generation - 1, salt }, self.file_size)
-        })
+            JournalFile::new(name, self.file_size)
+        });
+        if let Some(full) = state.active.take() {
+            next.follow(&full);
+            (state.full, state.awaits_spare) = (Some(full), true);
+            self.update_trim_due(state);
+        }
+        next
     }
 
     /// Writes and syncs a group. The result is `false` if the journal has no space for it.

@@ -299,7 +299,7 @@ pub enum ReplicaDirKind {
 impl ReplicaDirKind {
     const SUFFIXED: [Self; 3] = [Self::Delete, Self::Stray, Self::Future];
 
-    const fn suffix(self) -> &'static str {
+    pub(crate) const fn suffix(self) -> &'static str {
         match self {
             Self::Current => "",
             Self::Delete => "-delete",

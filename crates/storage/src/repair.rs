@@ -63,9 +63,14 @@ pub fn remove_corrupt_ranges(
     Ok(backup)
 }
 
+/// Returns the path of a file's backup.
+pub(crate) fn backup_path(path: &Path) -> PathBuf {
+    with_suffix(path, BACKUP_SUFFIX)
+}
+
 /// Copies a file to its backup name, syncs the copy, and returns its path.
 pub(crate) fn back_up(disk: &dyn Disk, path: &Path) -> Result<PathBuf, StorageError> {
-    let (original, backup) = (disk.open(path, OpenMode::ReadOnly)?, with_suffix(path, BACKUP_SUFFIX));
+    let (original, backup) = (disk.open(path, OpenMode::ReadOnly)?, backup_path(path));
     let mut copy = Copy::begin(disk, &backup)?;
     copy.copy_from(&original, 0, original.len()?)?;
     copy.file.sync_data()?;
@@ -75,7 +80,7 @@ pub(crate) fn back_up(disk: &dyn Disk, path: &Path) -> Result<PathBuf, StorageEr
 /// Renames a derived file to its backup name, so that it is rebuilt from the batches. Returns the path of the
 /// backup.
 pub fn set_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf, StorageError> {
-    let backup = with_suffix(path, BACKUP_SUFFIX);
+    let backup = backup_path(path);
     disk.rename(path, &backup)?;
     disk.sync_dir(path.parent().unwrap_or(Path::new(".")))?;
     Ok(backup)

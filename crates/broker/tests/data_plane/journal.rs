@@ -9,8 +9,8 @@ use ottla_broker::testkit::requests::{batch, fetch_from, produce_to, produced};
 use ottla_broker::testkit::{BrokerHost, Options, Outcome};
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::produce_request::ProduceRequest;
-use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
+use ottla_storage::io::{Disk, Operation};
 use ottla_storage::journal::JournalContents;
 
 use crate::setup;
@@ -95,6 +95,7 @@ fn journal_of_earlier_process_is_removed_once_its_logs_are_open_or_deleted() {
     host.advance(Duration::from_secs(10));
     host.run_jobs();
     assert_eq!(journal(&host).files, []);
+    host.disk.sync_dir(Path::new("/data")).unwrap();
     host.crash(CrashMode::LoseUnsynced);
     assert_eq!(ends(&mut host, ORDERS), [1]);
 }

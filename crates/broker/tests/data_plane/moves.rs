@@ -307,6 +307,31 @@ fn move_until_power_loss(host: &mut BrokerHost, fail_at: u64) -> (Vec<(i64, Stri
     (acknowledged, current_dirs(host) == [false, true])
 }
 
+/// The copy serves for a moment under its `-future` name. No later write flushes what it acknowledges then.
+#[test]
+fn power_loss_after_move_loses_no_record_written_at_any_step() {
+    let version = newest(ottla_protocol::api::ApiKey::Produce);
+    // The bits of `writes` select the steps of the move before which a record is written.
+    for writes in 0..1 << 6 {
+        let mut host = with_two_dirs();
+        alter(&mut host, "orders", "/more");
+        let mut waiting = Vec::new();
+        for step in 0..6 {
+            waiting.extend((writes >> step & 1 == 1).then(|| write(&mut host, "during").pending()));
+            host.run_jobs_once();
+            assign(&mut host);
+        }
+        finish(&mut host);
+        let responses =
+            waiting.into_iter().map(|id| host.take_response::<ProduceRequest>(id, version).unwrap());
+        let offsets: Vec<_> = responses.map(|response| produced(&response).1).collect();
+        host.crash(CrashMode::LoseUnsynced);
+        for offset in offsets {
+            assert_has(&mut host, offset, "during", &format!("writes {writes:06b}"));
+        }
+    }
+}
+
 #[test]
 fn power_loss_at_any_step_of_move_loses_no_acknowledged_record() {
     let mut fail_at = 0;

@@ -79,7 +79,7 @@ pub(super) fn check_journals(node: &LocalNode) -> anyhow::Result<()> {
             let found = Log::inspect(&node.disk, &path, &Arc::default(), &context, ScanDepth::Quick)?;
             ensure!(
                 !found.open_result.is_ok_and(|report| report.bytes_replayed > 0),
-                "after a power loss, {} lacks acknowledged records that only Ottla's journal has\n  Start node {} \
+                "{} lacks records that only Ottla's journal has, as after a power loss\n  Start node {} \
                  once, and stop it cleanly.",
                 path.display(),
                 node.id

@@ -482,7 +482,7 @@ fn records_that_are_only_in_the_journal_hold_back_the_rollback() {
         node
     };
     let refusal = after_crash(CrashMode::LoseUnsynced).refusal(&claimed_tree(false), &[]);
-    assert!(refusal.contains("/a/kept-0 lacks acknowledged records"), "{refusal}");
+    assert!(refusal.contains("/a/kept-0 lacks records"), "{refusal}");
 
     let killed = after_crash(CrashMode::ProcessKill);
     killed.run(&mut claimed_tree(false), &[]);

@@ -140,9 +140,11 @@ impl Disk for PosixDisk {
     }
 
     fn sync_all(&self, dir: &Path) -> Result<(), StorageError> {
-        open_dir(dir)
-            .and_then(|fd| retry(|| fs::syncfs(&fd)))
-            .map_err(|errno| StorageError::new(Operation::Sync, dir, errno))
+        FileSystem::open(dir)?.sync()
+    }
+
+    fn open_file_system(&self, dir: &Path) -> Option<FileSystem> {
+        FileSystem::open(dir).ok()
     }
 
     fn lock(&self, path: &Path) -> Result<Option<Box<dyn DiskLock>>, StorageError> {
@@ -178,6 +180,28 @@ impl Disk for PosixDisk {
         let stat = fs::statx(fs::CWD, dir, AtFlags::empty(), MOUNT).ok()?;
         let has_mount = stat.stx_mask & MOUNT.bits() != 0;
         has_mount.then(|| format!("{} {}", boot.trim(), stat.stx_mnt_id))
+    }
+}
+
+/// An open directory, which stands for its file system. Linux reports a lost write once to each descriptor
+/// that was open at the time, but to later ones only if it has not been reported yet.
+#[derive(Debug)]
+pub struct FileSystem {
+    fd: OwnedFd,
+    dir: Box<Path>,
+}
+
+impl FileSystem {
+    fn open(dir: &Path) -> Result<Self, StorageError> {
+        let fd = open_dir(dir).map_err(|errno| StorageError::new(Operation::Sync, dir, errno))?;
+        Ok(Self { fd, dir: dir.into() })
+    }
+
+    /// Syncs the whole file system (`syncfs`). Blocks on disk I/O.
+    ///
+    /// Errors: a write to any of its files was lost since the last call. Linux before 5.17 misses some.
+    pub fn sync(&self) -> Result<(), StorageError> {
+        retry(|| fs::syncfs(&self.fd)).map_err(|errno| StorageError::new(Operation::Sync, &self.dir, errno))
     }
 }
 

@@ -2,13 +2,15 @@
 //!
 //! ```text
 //! file    commit*  then zeros, or the commits of the file's previous use
-//! commit  salt:u64  size:u32  crc:u32  entry*  zeros up to a multiple of 4096 bytes
-//! entry   name_size:u8  name  topic_id:16  from:i64  end:i64  previous_epoch:i32  size:u32  batch*
+//! commit  salt:u64  crc:u32  previous_salt:u64  previous_size:u64  size:u32  entry*  zeros up to 4096 × n
+//! entry   name_size:u8  name  topic_id:16  from:i64  end:i64  previous_epoch:i32  begins_segment:u8
+//!         size:u32  batch*
 //! ```
 //!
 //! The salt is random for each use of a file, and is part of its name. It distinguishes a commit from those
 //! of the previous use, and from bytes that a client has put into a record to look like one. The CRC-32C
-//! covers the commit's `size` and its entries.
+//! covers everything after it. `previous_salt` and `previous_size` identify the file that the process had
+//! filled before, or are 0.
 
 use ottla_protocol::record::checksum::{crc32c, crc32c_append};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
@@ -18,7 +20,15 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 pub(super) const BLOCK_SIZE: usize = 4096;
 
 /// Size of a commit's header in bytes.
-pub(super) const COMMIT_HEADER_SIZE: usize = 16;
+pub(super) const COMMIT_HEADER_SIZE: usize = 32;
+
+/// The file that precedes another. All its commits were synced before the other's first one was written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Predecessor {
+    pub salt: u64,
+    /// Size of its commits in bytes.
+    pub size: u64,
+}
 
 /// The description of the batches that one commit holds for one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,11 +41,13 @@ pub(crate) struct Entry {
     pub end: Offset,
     /// Leader epoch of the record before `from`, or [`LeaderEpoch::UNKNOWN`].
     pub previous_epoch: LeaderEpoch,
+    /// Whether the first batch is also the first of its segment.
+    pub begins_segment: bool,
 }
 
 impl Entry {
     /// Size in bytes of an entry without its name and its batches.
-    pub(crate) const OVERHEAD: usize = 1 + 16 + 8 + 8 + 4 + 4;
+    pub(crate) const OVERHEAD: usize = 1 + 16 + 8 + 8 + 4 + 1 + 4;
 
     /// Appends the entry up to its batches, which have `size` bytes. `name` is a directory name, and so has
     /// at most 255 bytes.
@@ -46,6 +58,7 @@ impl Entry {
         out.extend_from_slice(&self.from.0.to_be_bytes());
         out.extend_from_slice(&self.end.0.to_be_bytes());
         out.extend_from_slice(&self.previous_epoch.0.to_be_bytes());
+        out.push(self.begins_segment.into());
         out.extend_from_slice(&size.to_be_bytes());
     }
 
@@ -58,6 +71,7 @@ impl Entry {
             from: Offset(i64::from_be_bytes(take(bytes)?)),
             end: Offset(i64::from_be_bytes(take(bytes)?)),
             previous_epoch: LeaderEpoch(i32::from_be_bytes(take(bytes)?)),
+            begins_segment: take(bytes)? != [0],
         };
         let size = u32::from_be_bytes(take(bytes)?);
         Some((name, entry, bytes.split_off(..size as usize)?))
@@ -65,24 +79,31 @@ impl Entry {
 }
 
 /// Returns the header of a commit whose entries are the concatenation of `parts`.
-pub(super) fn commit_header(salt: u64, parts: &[Vec<u8>]) -> [u8; COMMIT_HEADER_SIZE] {
+pub(super) fn commit_header(salt: u64, previous: Predecessor, parts: &[Vec<u8>]) -> [u8; COMMIT_HEADER_SIZE] {
     let size = u32::try_from(parts.iter().map(Vec::len).sum::<usize>()).expect("a commit is below 4 GiB");
-    let crc = parts.iter().fold(crc32c(&size.to_be_bytes()), |crc, part| crc32c_append(crc, part));
     let mut header = [0; COMMIT_HEADER_SIZE];
     header[..8].copy_from_slice(&salt.to_be_bytes());
-    header[8..12].copy_from_slice(&size.to_be_bytes());
-    header[12..].copy_from_slice(&crc.to_be_bytes());
+    header[12..20].copy_from_slice(&previous.salt.to_be_bytes());
+    header[20..28].copy_from_slice(&previous.size.to_be_bytes());
+    header[28..].copy_from_slice(&size.to_be_bytes());
+    let crc = parts.iter().fold(crc32c(&header[12..]), |crc, part| crc32c_append(crc, part));
+    header[8..12].copy_from_slice(&crc.to_be_bytes());
     header
 }
 
-/// Returns the entries of the commit that `bytes` begin with, or `None` if there is no valid one.
-pub(super) fn parse_commit(salt: u64, mut bytes: &[u8]) -> Option<&[u8]> {
+/// Returns the predecessor and the entries of the commit that `bytes` begin with, or `None` if there is no
+/// valid one.
+pub(super) fn parse_commit(salt: u64, mut bytes: &[u8]) -> Option<(Predecessor, &[u8])> {
     if u64::from_be_bytes(take(&mut bytes)?) != salt {
         return None;
     }
-    let (size, crc) = (take::<4>(&mut bytes)?, u32::from_be_bytes(take(&mut bytes)?));
-    let entries = bytes.get(..u32::from_be_bytes(size) as usize)?;
-    (crc32c_append(crc32c(&size), entries) == crc).then_some(entries)
+    let crc = u32::from_be_bytes(take(&mut bytes)?);
+    let covered = bytes;
+    let salt = u64::from_be_bytes(take(&mut bytes)?);
+    let previous = Predecessor { salt, size: u64::from_be_bytes(take(&mut bytes)?) };
+    let size = u32::from_be_bytes(take(&mut bytes)?) as usize;
+    let entries = bytes.get(..size)?;
+    (crc32c(&covered[..covered.len() - bytes.len() + size]) == crc).then_some((previous, entries))
 }
 
 /// Returns the number of bytes that a commit with `entries_size` bytes of entries takes in the file.

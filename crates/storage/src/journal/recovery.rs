@@ -1,7 +1,8 @@
 //! Reading the journal files that earlier processes have left.
 //!
 //! A commit is written only after the previous one is synced. So an invalid commit at the end of a file is a
-//! torn write that nothing was acknowledged for, and one that a valid commit follows is corruption.
+//! torn write that nothing was acknowledged for, and one that a valid commit follows is corruption. That
+//! commit may be in the next file.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,11 +11,11 @@ use std::path::{Path, PathBuf};
 
 use ottla_protocol::types::{Offset, TopicId};
 
-use super::format::{BLOCK_SIZE, Entry, commit_header, commit_size, parse_commit};
+use super::format::{BLOCK_SIZE, Entry, Predecessor, commit_header, commit_size, parse_commit};
 use crate::error::StorageError;
 use crate::io::{Disk, OpenMode, read_file};
 use crate::layout::JournalFileName;
-use crate::repair::back_up;
+use crate::repair::{back_up, backup_path};
 
 /// The contents of a log directory's journal files.
 #[derive(Debug, Default)]
@@ -34,7 +35,7 @@ pub struct CorruptCommit {
     pub path: PathBuf,
     /// Position of the first corrupt block.
     pub from: u64,
-    /// Position of the next valid commit.
+    /// Position of the next valid commit, or the end of the file's commits.
     pub to: u64,
     salt: u64,
 }
@@ -52,24 +53,40 @@ impl JournalContents {
     /// Errors: the disk fails, or a commit has a valid checksum but an unknown format.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
         let mut contents = Self { files: list_files(disk, dir)?, ..Self::default() };
+        let mut valid_sizes = BTreeMap::new();
         for name in contents.files.clone() {
             let path = name.in_dir(dir);
             let bytes = read_file(disk, &path, u64::MAX)?.unwrap_or_default();
-            contents.add_file(&path, name.salt, &bytes)?;
+            let (previous, valid_size) = contents.add_file(&path, name.salt, &bytes)?;
+            if let Some((path, from)) =
+                valid_sizes.remove(&previous.salt).filter(|(_, it)| *it < previous.size)
+            {
+                contents.corruption.push(CorruptCommit {
+                    path,
+                    from,
+                    to: previous.size,
+                    salt: previous.salt,
+                });
+            }
+            valid_sizes.insert(name.salt, (path, valid_size));
         }
         Ok(contents)
     }
 
-    fn add_file(&mut self, path: &Path, salt: u64, bytes: &[u8]) -> Result<(), StorageError> {
-        let (mut position, mut valid_end) = (0, 0);
+    /// Adds the commits of a file. Returns its predecessor, and the position at which its last commit ends.
+    fn add_file(&mut self, path: &Path, salt: u64, bytes: &[u8]) -> Result<(Predecessor, u64), StorageError> {
+        let (mut position, mut valid_end, mut predecessor) = (0, 0, Predecessor::default());
         while position < bytes.len() {
-            let Some(mut entries) = parse_commit(salt, &bytes[position..]) else {
+            let Some((previous, mut entries)) = parse_commit(salt, &bytes[position..]) else {
                 position += BLOCK_SIZE;
                 continue;
             };
             if position > valid_end {
                 let (from, to) = (valid_end as u64, position as u64);
                 self.corruption.push(CorruptCommit { path: path.to_path_buf(), from, to, salt });
+            }
+            if previous.size > 0 {
+                predecessor = previous;
             }
             valid_end = position + commit_size(entries.len());
             while !entries.is_empty() {
@@ -80,7 +97,7 @@ impl JournalContents {
             }
             position = valid_end;
         }
-        Ok(())
+        Ok((predecessor, valid_end as u64))
     }
 }
 
@@ -88,9 +105,12 @@ impl CorruptCommit {
     /// Overwrites the range with empty commits, and so gives up the batches that it held. A copy of the file
     /// is kept with the suffix `.corrupt`. Blocks on disk I/O.
     pub fn discard(&self, disk: &dyn Disk) -> Result<(), StorageError> {
-        back_up(disk, &self.path)?;
+        // The repair of another range may have made the copy, and changed the file since.
+        if !disk.exists(&backup_path(&self.path))? {
+            back_up(disk, &self.path)?;
+        }
         let file = disk.open(&self.path, OpenMode::Existing)?;
-        let empty = commit_header(self.salt, &[]);
+        let empty = commit_header(self.salt, Predecessor::default(), &[]);
         for position in (self.from..self.to).step_by(BLOCK_SIZE) {
             file.write_at(&[IoSlice::new(&empty)], position)?;
         }
@@ -121,18 +141,15 @@ impl JournaledBatches {
     /// the segments up to there. So only the last run of adjacent entries can hold the only copy of a batch.
     #[must_use]
     pub fn segments_synced_to(&self, recovery_point: Offset) -> Offset {
-        let mut entries = self.entries.iter().rev().map(|(entry, _)| entry);
-        let Some(last) = entries.next().filter(|last| last.end >= recovery_point) else {
-            return recovery_point;
-        };
-        let mut from = last.from;
-        for entry in entries {
-            if entry.end != from {
-                break;
-            }
-            from = entry.from;
-        }
-        from.min(recovery_point)
+        let reaches = self.entries.last().is_some_and(|(last, _)| last.end >= recovery_point);
+        self.last_run().filter(|_| reaches).map_or(recovery_point, |(from, _)| from.min(recovery_point))
+    }
+
+    /// Returns the offset at which the last run of adjacent entries begins, and the size of its batches in
+    /// bytes.
+    pub(crate) fn last_run(&self) -> Option<(Offset, usize)> {
+        let run = self.entries.chunk_by(|(earlier, _), (later, _)| earlier.end == later.from).next_back()?;
+        Some((run[0].0.from, run.iter().map(|(_, batches)| batches.len()).sum()))
     }
 
     /// Returns the entries in offset order, each with its batches.

@@ -6,16 +6,18 @@ use std::sync::{Arc, Barrier};
 use ottla_protocol::record::BatchMut;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 
-use super::format::{BLOCK_SIZE, commit_header};
+use super::format::{BLOCK_SIZE, Predecessor, commit_header};
 use super::{Journal, JournalContents};
 use crate::config::{CleanupPolicy, LogConfig};
 use crate::io::simulated::{CrashMode, Fault, FaultKind, SimulatedDisk};
-use crate::io::{Disk, Operation};
-use crate::log::{Log, OpenContext};
+use crate::io::{Disk, OpenMode, Operation};
+use crate::log::{Log, OpenContext, ScanDepth};
 use crate::recovery::{OpenError, RecoveryReport};
+use crate::repair::remove_corrupt_ranges;
 use crate::testing::*;
 
 const LOG_DIR: &str = "/data";
+const SEGMENT: &str = "00000000000000000000.log";
 const BLOCK: u64 = BLOCK_SIZE as u64;
 
 /// A log directory with the logs `orders-0` and so on.
@@ -222,6 +224,73 @@ fn trim_keeps_journal_if_segment_writes_were_lost() {
     assert_eq!(format!("{:?}", dir.contents().logs["orders-0"]), "[0..1, 1..2]");
 }
 
+/// The kernel keeps pages that it has failed to write, and treats them as clean.
+#[test]
+fn lost_segment_writes_are_repeated_after_restart_of_process() {
+    let mut dir = Directory::new(1, 1 << 20);
+    dir.write("a");
+    dir.logs[0].append(&batch(0, &["b"]));
+    dir.logs[0].flush();
+    dir.write("c");
+    dir.fail_next(Operation::Sync, FaultKind::Io { torn: 0 });
+    let segment = dir.disk.open(&dir.logs[0].path(SEGMENT), OpenMode::Existing).unwrap();
+    segment.sync_data().unwrap_err();
+    dir.disk.sync_all(Path::new(LOG_DIR)).unwrap_err();
+    dir.crash(CrashMode::ProcessKill);
+    dir.open(0).unwrap();
+    dir.maybe_trim();
+    assert_eq!(dir.contents().files, []);
+    dir.disk.sync_dir(Path::new(LOG_DIR)).unwrap();
+    assert_eq!(dir.values_after_power_loss(), ["a", "b", "c"]);
+}
+
+#[test]
+fn corrupt_end_of_full_file_is_reported_if_next_file_has_commits() {
+    let mut dir = Directory::new(1, 2 * BLOCK);
+    ["a", "b", "c"].iter().for_each(|value| _ = dir.write(value));
+    let path = dir.file(0);
+    for size in [BLOCK, 0] {
+        dir.disk.corrupt(&path, |bytes| bytes.truncate(size as usize));
+        let [corrupt] = &dir.contents().corruption[..] else { panic!("{:?}", dir.contents()) };
+        assert_eq!((&corrupt.path, corrupt.from, corrupt.to), (&path, size, 2 * BLOCK));
+        corrupt.discard(&dir.disk).unwrap();
+        assert_eq!(dir.contents().corruption, []);
+    }
+}
+
+#[test]
+fn repair_of_corrupt_batch_leaves_journaled_hole_to_replay() {
+    let (mut dir, value) = (Directory::new(1, 1 << 20), "v".repeat(2000));
+    (0..3).for_each(|_| _ = dir.logs[0].append(&batch(0, &[&value])));
+    dir.logs[0].flush();
+    (0..3).for_each(|_| _ = dir.write(&value));
+    let path = dir.logs[0].path(SEGMENT);
+    dir.crash(CrashMode::ProcessKill);
+    dir.disk.corrupt(&path, |bytes| {
+        bytes[3000] ^= 1;
+        bytes[8704..10240].fill(0);
+    });
+    let context = OpenContext { journaled: dir.journal.unreplayed("orders-0"), ..dir.logs[0].open.clone() };
+    let (disk, config) = (dir.disk.shared(), &dir.logs[0].config);
+    let found = Log::inspect(&disk, Path::new(DIR), config, &context, ScanDepth::Quick).unwrap();
+    remove_corrupt_ranges(&*disk, &path, &found.corruption).unwrap();
+    dir.open(0).unwrap();
+    assert_eq!(dir.values(0).len(), 5, "only the corrupt batch is lost");
+}
+
+#[test]
+fn truncated_batches_are_not_replayed_after_deleted_replacements() {
+    let mut dir = Directory::new(1, 1 << 20);
+    ["kept", "truncated", "truncated too"].iter().for_each(|value| _ = dir.write(value));
+    drop(dir.logs[0].log().truncate_to(Offset(1), at(0).wall).unwrap());
+    dir.logs[0].epoch = 2;
+    dir.logs[0].append(&batch(0, &["replacement"]));
+    dir.logs[0].log().delete_records_before(Offset(2));
+    dir.logs[0].flush();
+    dir.crash(CrashMode::ProcessKill);
+    assert_eq!(dir.open(0).unwrap().bytes_replayed, 0);
+}
+
 #[test]
 fn files_of_earlier_process_stay_until_every_log_is_replayed() {
     let mut dir = Directory::new(2, 1 << 20);
@@ -234,6 +303,7 @@ fn files_of_earlier_process_stay_until_every_log_is_replayed() {
     dir.open(1).unwrap();
     dir.maybe_trim();
     assert_eq!(dir.contents().files, []);
+    dir.disk.sync_dir(Path::new(LOG_DIR)).unwrap();
     dir.crash(CrashMode::LoseUnsynced);
     for index in 0..2 {
         assert_eq!(dir.open(index).unwrap().bytes_replayed, 0);
@@ -283,7 +353,7 @@ fn discarded_commit_ends_log_without_gap() {
 fn commits_of_previous_use_or_with_other_salt_are_ignored() {
     let mut dir = Directory::new(1, 1 << 20);
     dir.write("a");
-    let forged = commit_header(dir.contents().files[0].salt + 1, &[]);
+    let forged = commit_header(dir.contents().files[0].salt + 1, Predecessor::default(), &[]);
     dir.disk.corrupt(&dir.file(0), |bytes| bytes[2 * BLOCK_SIZE..][..forged.len()].copy_from_slice(&forged));
     assert_eq!(dir.contents().corruption, []);
 }
@@ -361,7 +431,7 @@ fn hole_that_journal_does_not_cover_is_corruption() {
     }
     dir.logs[0].flush();
     dir.write("b");
-    dir.disk.corrupt(&dir.logs[0].path("00000000000000000000.log"), |bytes| bytes[512..1536].fill(0));
+    dir.disk.corrupt(&dir.logs[0].path(SEGMENT), |bytes| bytes[512..1536].fill(0));
     dir.crash(CrashMode::LoseUnsynced);
     assert!(matches!(dir.open(0), Err(OpenError::Corrupt(_))));
 }

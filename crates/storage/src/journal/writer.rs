@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ottla_protocol::planted::{Bug, has_bug};
 
-use super::format::{BLOCK_SIZE, COMMIT_HEADER_SIZE, commit_header, commit_size};
+use super::format::{BLOCK_SIZE, COMMIT_HEADER_SIZE, Predecessor, commit_header, commit_size};
 use crate::error::StorageError;
 use crate::io::{Disk, DiskFile, OpenMode};
 use crate::layout::JournalFileName;
@@ -30,6 +30,7 @@ pub(super) struct JournalFile {
     /// Whether the name is durable. Commits under a name that a crash can undo would be lost, or would look
     /// like corruption of the previous use.
     is_name_synced: bool,
+    previous: Predecessor,
     /// Position of the next commit.
     position: u64,
     /// Length of the file in bytes.
@@ -37,8 +38,16 @@ pub(super) struct JournalFile {
 }
 
 impl JournalFile {
-    pub(super) const fn new(name: JournalFileName, capacity: u64) -> Self {
-        Self { name, capacity, file: None, is_name_synced: false, position: 0, length: 0 }
+    pub(super) fn new(name: JournalFileName, capacity: u64) -> Self {
+        Self {
+            name,
+            capacity,
+            file: None,
+            is_name_synced: false,
+            previous: Predecessor::default(),
+            position: 0,
+            length: 0,
+        }
     }
 
     /// Returns the size of the commits in bytes.
@@ -48,6 +57,11 @@ impl JournalFile {
 
     pub(super) const fn is_empty(&self) -> bool {
         self.position == 0
+    }
+
+    /// Makes this file the successor of `full`.
+    pub(super) const fn follow(&mut self, full: &Self) {
+        self.previous = Predecessor { salt: full.name.salt, size: full.position };
     }
 
     /// Writes and syncs one commit with the entries in `parts`. If `syncs_dir`, the log directory is synced
@@ -72,7 +86,7 @@ impl JournalFile {
         let end = self.position + size as u64;
         let ahead = if end > self.length && size <= SMALL_COMMIT_MAX { ZEROS.len() - BLOCK_SIZE } else { 0 };
         let ahead = self.capacity.saturating_sub(end).min(ahead as u64) as usize;
-        let header = commit_header(self.name.salt, parts);
+        let header = commit_header(self.name.salt, self.previous, parts);
         let zeros = &ZEROS[..size - COMMIT_HEADER_SIZE - entries_size + ahead];
         let slices = [&header[..]].into_iter().chain(parts.iter().map(Vec::as_slice)).chain([zeros]);
         file.write_at(&slices.map(IoSlice::new).collect::<Vec<_>>(), self.position)?;

@@ -19,7 +19,7 @@ use crate::index::transaction::AbortedTransactionEntry;
 use crate::io::overlay::OverlayDisk;
 use crate::io::{Disk, DiskFile, OpenMode};
 use crate::layout::{FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT};
-use crate::recovery::{OpenError, RecoveryReport, Search};
+use crate::recovery::{OpenError, RecoveryReport, Search, is_lost_write};
 
 /// Amount of a log that an inspection reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -134,7 +134,7 @@ impl Log {
             }
         }
         if is_corrupt {
-            found.corruption = find_corrupt_ranges(&**disk, &files, context.recovery_point)?;
+            found.corruption = find_corrupt_ranges(&**disk, &files, context)?;
         }
         Ok(found)
     }
@@ -206,13 +206,24 @@ fn segment_files(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentFile>, Storag
 fn find_corrupt_ranges(
     disk: &dyn Disk,
     files: &[SegmentFile],
-    recovery_point: Offset,
+    context: &OpenContext,
 ) -> Result<Vec<CorruptRange>, StorageError> {
+    let journaled = context.journaled.as_ref();
+    let recovery_point =
+        journaled.map_or(context.recovery_point, |it| it.segments_synced_to(context.recovery_point));
     let (mut corruption, mut epoch) = (Vec::new(), None);
     for (index, segment) in files.iter().enumerate() {
         let next = files.get(index + 1).map(|next| next.base_offset);
         let file = disk.open(&segment.path, OpenMode::ReadOnly)?;
-        corruption.extend(find_corrupt_ranges_in_segment(&file, segment, next, &mut epoch)?);
+        for range in find_corrupt_ranges_in_segment(&file, segment, next, &mut epoch)? {
+            // Recovery truncates the log at such a hole, and replays the journal. A repair would fill the
+            // hole with an empty batch instead.
+            let is_unsynced = journaled.is_some() && range.offset >= recovery_point;
+            if is_unsynced && is_lost_write(&file, range.from as u32, range.to as u32)? {
+                return Ok(corruption);
+            }
+            corruption.push(range);
+        }
     }
     let is_tail = |range: &CorruptRange| range.resumes_at.is_none() && range.offset >= recovery_point;
     corruption.retain(|range| !is_tail(range));

@@ -1,5 +1,6 @@
 //! A log's use of the [journal](crate::journal): tickets for commits, and the replay after a crash.
 
+use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,10 +12,11 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use super::recover::epoch_of;
 use super::{Flushed, Log};
 use crate::append::{AppendError, FollowerContext};
+use crate::batch_scanner::{Access, ReadFault};
 use crate::error::StorageError;
 use crate::io::{Disk, DiskFile, OpenMode, read_exact_at};
 use crate::journal::{Entry, JournaledBatches};
-use crate::layout::{FileKind, FileName};
+use crate::layout::{FileKind, FileName, ReplicaDirKind};
 
 /// Maximum bytes of one log in one commit. For more, writing them twice costs more than a sync of their own.
 const TICKET_SIZE_MAX: u32 = 256 << 10;
@@ -109,6 +111,7 @@ impl Log {
                 from,
                 end: self.log_end_offset,
                 previous_epoch: self.epoch_before(from),
+                begins_segment: position == 0,
             },
             is_new_log: !self.sync.is_listed(),
             generation: self.sync.shared_generation(),
@@ -127,7 +130,10 @@ impl Log {
         let active = self.active();
         let size = active.size.checked_sub(position)?;
         let fits = base_offset == active.base_offset && (1..=TICKET_SIZE_MAX).contains(&size);
-        (fits && self.is_log_start_known()).then_some((position, size))
+        // Entries go by directory name, and that of a future replica is about to change.
+        let is_future =
+            self.dir.as_os_str().as_encoded_bytes().ends_with(ReplicaDirKind::Future.suffix().as_bytes());
+        (fits && !is_future && self.is_log_start_known()).then_some((position, size))
     }
 
     /// Returns the leader epoch of the record before `offset`, or [`LeaderEpoch::UNKNOWN`] if there is none.
@@ -142,14 +148,21 @@ impl Log {
     /// the logs before it are then equal. So batches that were truncated never follow records that replaced
     /// them, and nothing that is in the log is overwritten, whatever has happened to it since the commit.
     pub(super) fn replay(&mut self, journaled: &JournaledBatches, now: Now) -> Result<u64, StorageError> {
+        self.rewrite_journaled(journaled)?;
         let context = FollowerContext { leader_epoch: LeaderEpoch(i32::MAX), now };
         let mut size = 0;
         for (entry, batches) in journaled.entries() {
             let Some((previous_epoch, batches)) = batches_after(entry, batches, self.log_end_offset) else {
                 continue;
             };
-            let epochs = [previous_epoch, self.epoch_before(self.log_end_offset)];
-            if epochs[0] != epochs[1] && !epochs.contains(&LeaderEpoch::UNKNOWN) {
+            let continues = match (previous_epoch, self.epoch_before(self.log_end_offset)) {
+                (LeaderEpoch::UNKNOWN, _) => true,
+                // Retention may have deleted the segments before. Any other change of the log start offset is
+                // durable only after a flush, which leaves nothing to replay.
+                (_, LeaderEpoch::UNKNOWN) => entry.begins_segment && entry.from == self.log_end_offset,
+                (journaled, recovered) => journaled == recovered,
+            };
+            if !continues {
                 break;
             }
             match self.append_as_follower(batches, &context) {
@@ -164,6 +177,28 @@ impl Log {
             }
         }
         Ok(size)
+    }
+
+    /// Writes the bytes again whose only durable copy may be in the journal. If the kernel has failed to
+    /// write them before the process restarted, they are still in the page cache, but no later sync would
+    /// write them.
+    fn rewrite_journaled(&mut self, journaled: &JournaledBatches) -> Result<(), StorageError> {
+        let Some((from, size)) = journaled.last_run() else { return Ok(()) };
+        let (index, disk, dir) = (self.segment_of(from), Arc::clone(&self.disk), Arc::clone(&self.dir));
+        if !(self.segments[index].base_offset..self.log_end_offset).contains(&from) {
+            return Ok(());
+        }
+        let position = match self.find_batch(index, from, Access::Wait).map_err(ReadFault::into_storage) {
+            Ok(Some(location)) => location.position,
+            Err(error) if !error.is_corruption() => return Err(error),
+            // Readers report the corruption.
+            Ok(None) | Err(_) => return Ok(()),
+        };
+        let segment = &mut self.segments[index];
+        let mut bytes = vec![0; size.min((segment.size - position) as usize)];
+        let file = segment.file(&*disk, &dir)?;
+        read_exact_at(&*file, &mut bytes, position.into())?;
+        file.write_at(&[IoSlice::new(&bytes)], position.into())
     }
 }
 
