@@ -188,17 +188,18 @@ impl ReplicaManager {
         if error != ErrorCode::NONE {
             tracing::warn!(%error, "AlterPartition failed; retrying");
         }
-        let results: Vec<_> = response.into_iter().flat_map(|response| response.topics).collect();
+        let mut results = BTreeMap::new();
+        for topic in response.into_iter().flat_map(|response| response.topics) {
+            let id = |partition| PartitionId { topic_id: TopicId(topic.topic_id), partition };
+            results.extend(topic.partitions.into_iter().map(|result| (id(result.partition_index), result)));
+        }
         let mut is_rejected = false;
         for id in sent {
-            let of_topic = results.iter().filter(|topic| TopicId(topic.topic_id) == id.topic_id);
-            let mut partitions = of_topic.flat_map(|topic| &topic.partitions);
-            let result = partitions.find(|partition| partition.partition_index == id.partition);
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             let leader_epoch = partition.leader_epoch;
             let leading = partition.replicas.as_mut().and_then(|replicas| replicas.leading_mut());
             let Some(leader) = leading else { continue };
-            match accepted_change(result, error, leader_epoch) {
+            match accepted_change(results.get(&id), error, leader_epoch) {
                 Ok(result) => {
                     let isr = result.isr.iter().map(|id| BrokerId(*id)).collect();
                     leader.on_alter_partition_success(result.partition_epoch, isr, now.mono);
