@@ -12,6 +12,7 @@ mod failover;
 mod figures;
 mod generator;
 mod machine;
+mod network;
 mod partitions;
 mod report;
 mod run;
@@ -53,6 +54,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "start", title: "Start-up and idle memory", run: start::run },
     Suite { name: "artemis", title: "Comparison with ActiveMQ Artemis", run: artemis::run },
     // Ottla alone.
+    Suite { name: "network", title: "Replication over links with a delay", run: network::run },
     Suite { name: "shards", title: "More cores", run: shards::run },
     Suite { name: "connections", title: "Many connections", run: connections::run },
     Suite { name: "segments", title: "Many segments", run: segments::run },

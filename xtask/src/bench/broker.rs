@@ -24,7 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// A node's ports are for clients, the controller, TLS and HTTP, in this order.
 const PORTS_PER_NODE: u16 = 4;
 const PORT_RANGE_COUNT: u16 = 50;
-const LONGEST_STEP_METRIC: &str = "ottla_shard_longest_step_seconds";
+/// The name of the gauge with the longest recent step of each shard.
+pub const LONGEST_STEP_METRIC: &str = "ottla_shard_longest_step_seconds";
 
 /// The JVM options of Kafka's `kafka-server-start.sh` and `kafka-run-class.sh`, without JMX and the GC log.
 const KAFKA_JVM_OPTIONS: &str = "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
