@@ -3,17 +3,18 @@
 //! Each log directory has its own pools, so that a disk that hangs cannot occupy the threads of another one.
 //! Threads start on demand and end when they have been idle for a minute, or when the pools are closed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
 use ottla_broker::message::JobQueue;
+use ottla_storage::io::posix::DiskProgress;
 
 /// Threads per log directory for flushes and checkpoints.
 const SYNC_THREADS: usize = 16;
-/// Threads per log directory for cold reads, compaction and replica moves.
+/// Threads per log directory for cold reads, compaction, replica moves, and opening or truncating logs.
 const READ_THREADS: usize = 8;
 /// Threads per log directory for deletions, searches by timestamp and closing logs.
 const BULK_THREADS: usize = 8;
@@ -46,7 +47,8 @@ struct DirPools {
     bulk: Arc<Pool>,
 }
 
-/// Ages of the oldest running jobs, in calls of [`JobPools::tick`]. Jobs of unbounded duration are excluded.
+/// The longest times for which a running job has completed no call to the file system, in calls of
+/// [`JobPools::tick`]. Jobs whose calls may take any time are excluded.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct JobAges {
     /// Indexed by position in `log.dirs`.
@@ -86,7 +88,7 @@ impl JobPools {
         pool.unwrap_or(&self.general)
     }
 
-    /// Ages all running jobs by one tick, and returns the ages of the oldest.
+    /// Ages all running jobs by one tick, and returns the highest ages.
     pub(crate) fn tick(&self) -> JobAges {
         let log_dirs = self.dirs.iter().map(|dir| dir.sync.tick().max(dir.read.tick())).collect();
         JobAges { log_dirs, metadata: self.metadata.tick() }
@@ -122,9 +124,8 @@ struct State {
     /// Threads that are not running a job.
     idle: usize,
     is_closed: bool,
-    ticks: u64,
-    /// Number of running jobs, by the tick at which they started.
-    running: BTreeMap<u64, usize>,
+    /// The progress of each thread that is running a job.
+    running: Vec<DiskProgress>,
 }
 
 impl Pool {
@@ -151,6 +152,7 @@ impl Pool {
     }
 
     fn serve(&self) {
+        let progress = DiskProgress::of_current_thread();
         let mut state = self.lock();
         loop {
             let is_idle = |state: &mut State| state.queue.is_empty() && !state.is_closed;
@@ -162,8 +164,8 @@ impl Pool {
                 self.thread_ended.notify_all();
                 return;
             };
-            let started = state.ticks;
-            *state.running.entry(started).or_default() += 1;
+            progress.reset();
+            state.running.push(progress.clone());
             drop(state);
             // A job that never completes would block its waiters forever. Release builds abort on a panic
             // anyway.
@@ -172,7 +174,7 @@ impl Pool {
             }
             state = self.lock();
             state.idle += 1;
-            *state.running.entry(started).or_default() -= 1;
+            state.running.retain(|running| *running != progress);
         }
     }
 
@@ -183,12 +185,9 @@ impl Pool {
         drop(self.thread_ended.wait_timeout_while(state, CLOSE_TIMEOUT, |state| state.threads > 0));
     }
 
-    /// Ages the running jobs by one, and returns the age of the oldest.
+    /// Ages the running jobs by one, and returns the highest age. Progress resets the age of a job.
     fn tick(&self) -> u64 {
-        let mut state = self.lock();
-        state.ticks += 1;
-        state.running.retain(|_, count| *count > 0);
-        state.running.keys().next().map_or(0, |started| state.ticks - started)
+        self.lock().running.iter().map(DiskProgress::tick).max().unwrap_or(0)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -200,7 +199,32 @@ impl Pool {
 mod tests {
     use std::sync::{RwLock, mpsc};
 
+    use ottla_storage::io::Disk;
+    use ottla_storage::io::posix::PosixDisk;
+
     use super::*;
+
+    /// Issue 30: the flush of thousands of tiny segments took longer than the watchdog's timeout.
+    #[test]
+    fn job_ages_only_while_it_completes_no_call() {
+        let dir = tempfile::tempdir().unwrap();
+        let pools = JobPools::new(&[dir.path().display().to_string()], 1).unwrap();
+        let ((to_job, orders), (to_test, synced)) = (mpsc::channel(), mpsc::channel());
+        let path = dir.path().to_path_buf();
+        pools.pool(JobQueue::Sync(dir.path())).run(move || {
+            for () in orders {
+                to_test.send(PosixDisk.sync_dir(&path)).unwrap();
+            }
+        });
+        let ages = [true, true, false, false, true].map(|syncs| {
+            if syncs {
+                to_job.send(()).unwrap();
+                synced.recv().unwrap().unwrap();
+            }
+            pools.tick().log_dirs[0]
+        });
+        assert_eq!(ages, [1, 1, 2, 3, 1]);
+    }
 
     #[test]
     fn general_pool_has_two_threads_per_cpu_and_at_most_eight() {

@@ -17,6 +17,9 @@ use super::{
     Disk, DiskFile, DiskLock, DiskSpace, Entry, EntryKind, FileStat, OpenFiles, OpenMode, Operation,
     StorageError,
 };
+pub use progress::DiskProgress;
+
+mod progress;
 
 /// Maximum number of slices in one vectored write (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
@@ -63,11 +66,11 @@ impl Disk for PosixDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError> {
-        fs::rename(from, to).map_err(|errno| StorageError::new(Operation::Rename, from, errno))
+        retry(|| fs::rename(from, to)).map_err(|errno| StorageError::new(Operation::Rename, from, errno))
     }
 
     fn remove_file(&self, path: &Path) -> Result<bool, StorageError> {
-        match fs::unlink(path) {
+        match retry(|| fs::unlink(path)) {
             Ok(()) => Ok(true),
             Err(Errno::NOENT) => Ok(false),
             Err(errno) => Err(StorageError::new(Operation::Remove, path, errno)),
@@ -110,7 +113,7 @@ impl Disk for PosixDisk {
     }
 
     fn stat(&self, path: &Path) -> Result<Option<FileStat>, StorageError> {
-        match fs::stat(path) {
+        match retry(|| fs::stat(path)) {
             Ok(stat) => Ok(Some(FileStat {
                 size: u64::try_from(stat.st_size).unwrap_or(0),
                 modified: Timestamp(
@@ -356,11 +359,15 @@ fn open(path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
     }
 }
 
+/// Makes a system call, repeats it if a signal interrupts it, and reports the progress of the thread.
 fn retry<T>(mut call: impl FnMut() -> Result<T, Errno>) -> Result<T, Errno> {
     loop {
         match call() {
             Err(Errno::INTR) => {}
-            result => return result,
+            result => {
+                DiskProgress::report();
+                return result;
+            }
         }
     }
 }
