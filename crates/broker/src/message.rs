@@ -130,7 +130,7 @@ pub struct ProducerIdBlock {
 pub enum JobQueue<'a> {
     /// Flushes. Acknowledgements wait for them, so they must not queue after other work.
     Sync(&'a Path),
-    /// Reads and rewrites of a bounded size.
+    /// Reads, rewrites, and work on a whole log. Each of their calls takes a bounded time.
     Read(&'a Path),
     /// Work that can take arbitrarily long on a healthy disk.
     Bulk(&'a Path),

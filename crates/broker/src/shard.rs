@@ -99,8 +99,8 @@ pub enum ShardInput {
         /// Index in `log.dirs`.
         log_dir: usize,
     },
-    /// A job in a log directory has been running for too long, or no longer is. The host repeats this input
-    /// for as long as the directory is stalled.
+    /// A job in a log directory has made no progress for too long, or does again. The host repeats this
+    /// input for as long as the directory is stalled.
     LogDirStalled {
         /// Index in `log.dirs`.
         log_dir: usize,
@@ -474,7 +474,15 @@ impl Shard {
             ReplicaEvent::WaitersReleased { id, waiters, error } => {
                 delayed::release_waiters(&mut self.apis(), id, waiters, error, now);
             }
-            ReplicaEvent::LogClosed(id) => coordinators.unload(id),
+            ReplicaEvent::LogClosed(id) => {
+                coordinators.unload(id);
+                api::log_wait::resume(&mut self.apis(), id, now);
+            }
+            ReplicaEvent::LogJobEnded(id) => {
+                coordinators.on_log_job_ended(cx, replicas, id, now);
+                share.on_log_job_ended(cx, id);
+                api::log_wait::resume(&mut self.apis(), id, now);
+            }
             ReplicaEvent::LeadershipEnded(id) => share.drop_partition(cx, replicas, id),
             ReplicaEvent::ShareStateLogReopened => {
                 coordinators.reconcile_share_coordinators(cx, replicas, now)
@@ -611,6 +619,7 @@ impl Shard {
             JobDone::JournalTrimmed { dir_index, result } => {
                 replicas.on_journal_trimmed(cx, dir_index, result)
             }
+            JobDone::Log { partition, done } => replicas.on_log_job_done(cx, partition, *done, now),
             JobDone::Closed(result) => replicas.on_logs_closed(result),
             JobDone::Cleaned { partition, bytes, result } => {
                 replicas.on_cleaned(cx, partition, bytes, result, now)

@@ -413,7 +413,8 @@ pub struct ShardFactory {
     /// Number of shards that hold logs.
     pub shard_count: u16,
     identity: Identity,
-    disk: SimulatedDisk,
+    /// The disk of the machine.
+    pub disk: SimulatedDisk,
     config: Arc<StaticConfig>,
     log_levels: Arc<LogLevels>,
     budgets: BrokerBudgets,

@@ -70,6 +70,11 @@ pub struct StorageError {
     pub source: io::Error,
 }
 
+/// The source of [`StorageError::would_block`], which distinguishes it from an `EAGAIN` of the system.
+#[derive(Debug, thiserror::Error)]
+#[error("the log must be synced or scanned first")]
+struct WouldBlock;
+
 impl StorageError {
     /// Creates the error for a failure of `operation` on `path`.
     #[must_use]
@@ -81,6 +86,18 @@ impl StorageError {
     #[must_use]
     pub fn invalid_data(path: &Path, reason: impl fmt::Display) -> Self {
         Self::new(Operation::Read, path, io::Error::new(io::ErrorKind::InvalidData, reason.to_string()))
+    }
+
+    /// Creates the error of a nonblocking log in `dir` for an operation that needs a sync or a scan.
+    pub(crate) fn would_block(dir: &Path) -> Self {
+        Self::new(Operation::Open, dir, io::Error::new(io::ErrorKind::WouldBlock, WouldBlock))
+    }
+
+    /// Returns `true` if a nonblocking log has refused the operation; see
+    /// [`crate::log::Log::set_nonblocking`].
+    #[must_use]
+    pub fn is_would_block(&self) -> bool {
+        self.source.get_ref().is_some_and(|source| source.is::<WouldBlock>())
     }
 
     /// Returns `true` if the path does not exist.
@@ -103,13 +120,14 @@ impl StorageError {
         self.source.raw_os_error().is_some_and(|errno| reasons.contains(&errno))
     }
 
-    /// Returns `true` if the operation can be retried: the disk was full or file descriptors ran out, and no
-    /// earlier write was lost. A sync that fails on a full disk is not transient, because the kernel may have
-    /// dropped the dirty pages.
+    /// Returns `true` if the operation can be retried: it would have blocked, the disk was full or file
+    /// descriptors ran out, and no earlier write was lost. A sync that fails on a full disk is not transient,
+    /// because the kernel may have dropped the dirty pages.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         // A directory sync that gets no descriptor has not started, so it has lost nothing.
         self.is_out_of_files()
+            || self.is_would_block()
             || (self.is_full() && !matches!(self.operation, Operation::Sync | Operation::SyncDir))
     }
 

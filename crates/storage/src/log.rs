@@ -2,7 +2,8 @@
 //!
 //! A log is owned by one thread. Its common operations touch only the page cache. Work that blocks on disk
 //! I/O is returned as a job to run on another thread ([`FlushTicket`], [`JournalTicket`], [`ColdRead`],
-//! [`TimestampLookup`], [`Unlink`]).
+//! [`TimestampLookup`], [`Unlink`]). For rare work, such as a truncation, the owner moves the whole log to
+//! another thread; see [`Log::set_nonblocking`].
 //!
 //! ```text
 //!            log_start_offset          recovery_point                log_end_offset
@@ -22,6 +23,7 @@ mod inspect;
 mod journal;
 mod log_start;
 mod lookup;
+mod nonblocking;
 mod open;
 mod preallocate;
 mod producer_batches;
@@ -59,10 +61,12 @@ use crate::producer_state::{ProducerStates, ProducerSummary, TransactionChange};
 use crate::segment::Segment;
 pub use close::delete_replica;
 use fence::FencedDisk;
+pub use fence::LogFence;
 use flush::SyncState;
 pub use flush::{FlushTicket, Flushed};
 pub use inspect::{CorruptRange, LogInspection, ScanDepth, StaleFile};
 pub use journal::JournalTicket;
+use nonblocking::DeferredWork;
 pub use open::OpenContext;
 pub use read::{AbortedTransaction, CachedRead, ColdRead, ReadError, ReadRequest, Region};
 use recent_batches::RecentBatches;
@@ -127,6 +131,10 @@ pub struct Log {
     /// A failed append could not be rolled back, or a truncation could not be synced. All further writes
     /// fail.
     has_failed: bool,
+    /// Operations fail instead of syncing or scanning a segment; see [`nonblocking`].
+    is_nonblocking: bool,
+    /// The work that the last such operation needed.
+    deferred: Option<DeferredWork>,
     /// Generator of roll jitter.
     random: Random,
     /// Buffer for the transaction changes of one append, reused to avoid allocation.

@@ -170,6 +170,11 @@ impl Segment {
         Ok(true)
     }
 
+    /// Forgets the indexes that [`Self::open_indexes`] has just opened, and the timestamp that it read.
+    pub(crate) fn close_indexes(&mut self) {
+        (self.indexes, self.max_timestamp) = (None, None);
+    }
+
     /// Returns the indexes if they are open.
     pub(crate) fn indexes(&self) -> Option<&Indexes> {
         self.indexes.as_deref()

@@ -26,6 +26,7 @@ use authorization::resources::Amendments;
 use coordinators::CoordinatorFanOut;
 use delayed::DelayedOperation;
 use fetch_session::FetchSessions;
+use log_wait::LogWaiters;
 use measurement::MeasuredRequests;
 use produce::ValidationQueue;
 use request_memory::RequestMemory;
@@ -57,6 +58,7 @@ mod impersonation;
 pub(crate) mod init_producer_id;
 mod list_config_resources;
 pub(crate) mod list_offsets;
+pub(crate) mod log_wait;
 pub(crate) mod measurement;
 pub(crate) mod metadata;
 mod offset_for_leader_epoch;
@@ -81,6 +83,7 @@ pub(crate) struct ApiState {
     pub measured: MeasuredRequests,
     pub amendments: Amendments,
     validation_queue: ValidationQueue,
+    log_waiters: LogWaiters,
     /// Transactional writes that wait for verification.
     pending_verifications: PendingVerifications,
     sessions: FetchSessions,
@@ -119,6 +122,7 @@ impl ApiState {
             measured: MeasuredRequests::default(),
             amendments: Amendments::default(),
             validation_queue: ValidationQueue::default(),
+            log_waiters: LogWaiters::default(),
             pending_verifications: PendingVerifications::default(),
             sessions: FetchSessions::new(slots, session_bytes_max, &cx.budgets, seed),
             share_sessions: ShareSessions::new(session_bytes_max, &cx.budgets),

@@ -384,6 +384,11 @@ impl<C: Coordinator> CoordinatorTable<C> {
         self.slots.values_mut().map(|slot| &mut slot.coordinator)
     }
 
+    fn awaits_log_job(&self, partition: PartitionId) -> bool {
+        let slot = self.slots.get(&partition.partition).filter(|slot| slot.partition == partition);
+        slot.is_some_and(|slot| matches!(&slot.state, CoordinatorState::Loading(it, _) if it.awaits_log_job))
+    }
+
     fn find_deadline(&self) -> Monotonic {
         let deadlines = self.slots.values().map(|slot| match &slot.state {
             CoordinatorState::Loading(loader, _) if loader.is_reading => Monotonic::NEVER,
@@ -745,7 +750,11 @@ impl CoordinatorRuntime {
         let CoordinatorState::Loading(loader, deleted) = &mut slot.state else { return Ok(true) };
         let id = slot.partition;
         let Some(partition) = replicas.partition_mut(id) else { return Ok(false) };
-        if let Err(error) = partition.get_or_open_log(&cx.disk, now) {
+        if let Err(error) = partition.get_or_open_log(cx, now) {
+            if partition.has_log_job() {
+                loader.await_log_job();
+                return Ok(true);
+            }
             // The cause may be transient, such as too many open files. If the log is offline, another replica
             // will lead.
             return if matches!(partition.log_state(), LogState::Offline) {
@@ -757,6 +766,13 @@ impl CoordinatorRuntime {
         let Some(log) = partition.log_if_open() else { return Ok(false) };
         match loader.step(&mut slot.coordinator, log)? {
             Step::More => {}
+            Step::Deferred(error) => {
+                partition.maybe_run_deferred_work(cx, now);
+                if !partition.has_log_job() {
+                    return Err(error.into());
+                }
+                loader.await_log_job();
+            }
             Step::Read(read) => {
                 cx.rpc.push(ShardEffect::Run(Job::Load { partition: id, read }));
             }
@@ -833,6 +849,22 @@ impl CoordinatorRuntime {
             self.on_load_read_of::<ShareStateCoordinator>(cx, replicas, id, result, now);
         } else {
             self.on_load_read_of::<GroupCoordinator>(cx, replicas, id, result, now);
+        }
+    }
+
+    /// Continues to load the coordinator of a partition, if it waited for the job that had the log.
+    pub(crate) fn on_log_job_ended(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        id: PartitionId,
+        now: Now,
+    ) {
+        if self.groups.awaits_log_job(id)
+            || self.transactions.awaits_log_job(id)
+            || self.share_states.awaits_log_job(id)
+        {
+            self.on_load_read(cx, replicas, id, Ok(None), now);
         }
     }
 
@@ -933,7 +965,7 @@ impl CoordinatorRuntime {
         let header = *leader_batch.header();
         let is_transactional_data = header.attributes.is_transactional() && !header.attributes.is_control();
         let is_verified = partition.verifications.sequence_min(header.producer_id).is_some();
-        let log = partition.get_or_open_log(&cx.disk, now)?;
+        let log = partition.get_or_open_log(cx, now)?;
         if is_transactional_data
             && verifies
             && !is_verified

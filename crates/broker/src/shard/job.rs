@@ -1,6 +1,6 @@
 //! Jobs: work that waits for the disk or takes long, and runs on other threads so that it blocks no shard.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_coordinator::group::ResolvedRegexes;
@@ -9,7 +9,7 @@ use ottla_storage::compaction::{CleanError, Cleaning, CleaningStep};
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::journal::Journal;
 use ottla_storage::log::{
-    ColdRead, FlushTicket, Flushed, JournalTicket, TimestampLookup, TimestampedOffset, Unlink,
+    ColdRead, FlushTicket, Flushed, JournalTicket, Log, TimestampLookup, TimestampedOffset, Unlink,
 };
 
 use crate::message::JobQueue;
@@ -20,6 +20,7 @@ use dead_letters::{CopyRecords, DeadLetterBatch};
 use describe_configs::DescribeConfigsJob;
 use list_transactions::TransactionListing;
 use load::LoadRead;
+use log::{LogJob, LogJobDone};
 use regexes::RegexResolution;
 use replica_copy::{Copied, CopyError, CopyTask};
 use validation::{Validated, ValidationJob};
@@ -28,6 +29,7 @@ pub(crate) mod dead_letters;
 pub(crate) mod describe_configs;
 pub(crate) mod list_transactions;
 pub(crate) mod load;
+pub(crate) mod log;
 pub(crate) mod regexes;
 pub(crate) mod replica_copy;
 pub(crate) mod validation;
@@ -64,14 +66,21 @@ pub enum Job {
         /// A secret random number, for the reused file.
         salt: u64,
     },
-    /// Flush the closed logs of one log directory.
+    /// Open, truncate or repair a log.
+    Log {
+        /// The partition.
+        partition: PartitionId,
+        /// The work.
+        job: Box<LogJob>,
+    },
+    /// Close and flush logs of one log directory.
     Close {
         /// The file system.
         disk: Arc<dyn Disk>,
         /// The log directory.
         path: PathBuf,
-        /// One ticket per log.
-        tickets: Vec<FlushTicket>,
+        /// The logs.
+        logs: Vec<Log>,
     },
     /// Read the data that a Fetch needs into the page cache.
     Warm {
@@ -205,6 +214,13 @@ pub enum JobDone {
         /// The result of the trim.
         result: Result<(), StorageError>,
     },
+    /// The work on a log ended.
+    Log {
+        /// The partition.
+        partition: PartitionId,
+        /// The log, and the result of the work.
+        done: Box<LogJobDone>,
+    },
     /// The logs of a directory are closed.
     Closed(Result<(), StorageError>),
     /// A delayed Fetch can be retried.
@@ -315,6 +331,7 @@ impl Job {
             Self::Commit { journal, .. } => JobQueue::Sync(journal.dir()),
             Self::TrimJournal { journal, .. } => JobQueue::Bulk(journal.dir()),
             Self::SyncDir { path, .. } => JobQueue::Sync(path),
+            Self::Log { job, .. } => JobQueue::Read(job.path()),
             Self::Warm { read, .. } | Self::WarmShare { read, .. } => JobQueue::Read(read.path()),
             Self::Load { read, .. } => JobQueue::Read(read.path()),
             Self::CopyDeadLetters { copy, .. } => JobQueue::Read(copy.read.path()),
@@ -343,9 +360,8 @@ impl Job {
             Self::TrimJournal { dir_index, journal, salt } => {
                 JobDone::JournalTrimmed { dir_index, result: journal.trim(salt) }
             }
-            Self::Close { disk, path, tickets } => {
-                JobDone::Closed(FlushTicket::run_all(&*disk, &path, tickets).map(drop))
-            }
+            Self::Log { partition, job } => JobDone::Log { partition, done: Box::new(job.run()) },
+            Self::Close { disk, path, logs } => JobDone::Closed(close_logs(&*disk, &path, logs)),
             Self::Warm { waiter, read } => JobDone::Warmed { waiter, result: read.run() },
             Self::WarmShare { waiter, read } => JobDone::ShareWarmed { waiter, is_read: read.run().is_ok() },
             Self::CopyDeadLetters { number, copy } => {
@@ -395,6 +411,15 @@ impl Job {
             }
         }
     }
+}
+
+/// Closes and flushes logs of the log directory at `path`. If one cannot be closed, the others are still
+/// flushed.
+fn close_logs(disk: &dyn Disk, path: &Path, logs: Vec<Log>) -> Result<(), StorageError> {
+    let mut failure = None;
+    let closed = logs.into_iter().filter_map(|log| log.close().map_err(|error| failure = Some(error)).ok());
+    FlushTicket::run_all(disk, path, closed.collect())?;
+    failure.map_or(Ok(()), Err)
 }
 
 /// Indexes of a topic and of a partition in the response.

@@ -7,7 +7,7 @@
 //!
 //! Source: Kafka `LogManager`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ottla_metadata::config::LogManagerConfig;
@@ -43,6 +43,8 @@ pub(crate) trait ManagedLog {
     fn high_watermark(&self) -> Offset;
     /// Returns the log if it is open.
     fn log_if_open(&mut self) -> Option<&mut Log>;
+    /// Returns `true` while a job opens the log or has it.
+    fn has_log_job(&self) -> bool;
     /// Returns `true` if a flush is required and none is in flight.
     fn needs_flush(&self) -> bool;
     /// Begins a flush of everything that is written; `None` if there is nothing to flush.
@@ -72,9 +74,11 @@ pub(crate) struct LogManager {
     /// Files that are removed once their readers have had time to close them.
     removals: Removals,
     next_retention: Monotonic,
+    /// Logs whose retention check is repeated when their job ends.
+    postponed_retention: BTreeSet<PartitionId>,
     /// Both clocks at the last retention check.
     retention_clock: ClockWatch,
-    /// Number of jobs in flight that flush closed logs.
+    /// Number of jobs in flight that close logs.
     closing: usize,
     events: VecDeque<LogEvent>,
 }
@@ -88,6 +92,7 @@ impl LogManager {
             cleaner: LogCleaner::new(now.mono, config),
             removals: Removals::default(),
             next_retention: now.mono + millis(config.initial_task_delay_ms),
+            postponed_retention: BTreeSet::new(),
             retention_clock: ClockWatch::new(now),
             closing: 0,
             events: VecDeque::new(),
@@ -116,14 +121,14 @@ impl LogManager {
         self.next_retention.min(self.cleaner.next_deadline()).min(removal)
     }
 
-    /// Starts the job that flushes closed logs in the directory at index `at`.
-    pub fn flush_closed(&mut self, cx: &mut ShardContext, at: usize, tickets: Vec<FlushTicket>) {
+    /// Starts the job that closes and flushes logs in the directory at index `at`.
+    pub fn close_logs(&mut self, cx: &mut ShardContext, at: usize, logs: Vec<Log>) {
         let (disk, path) = (Arc::clone(&cx.disk), self.log_dirs.get(at).path.clone());
         self.closing += 1;
-        cx.rpc.push(ShardEffect::Run(Job::Close { disk, path, tickets }));
+        cx.rpc.push(ShardEffect::Run(Job::Close { disk, path, logs }));
     }
 
-    /// Records the end of a job of [`Self::flush_closed`].
+    /// Records the end of a job of [`Self::close_logs`].
     pub fn on_closed_flushed(&mut self) {
         self.closing -= 1;
     }

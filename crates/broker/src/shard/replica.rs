@@ -36,6 +36,7 @@ pub(crate) mod future_replicas;
 pub(crate) mod lag;
 mod leader;
 mod log_failure;
+mod log_jobs;
 mod metadata;
 pub(crate) mod partition;
 mod producer_limit;
@@ -48,7 +49,7 @@ pub(crate) mod status;
 mod tiered;
 pub(crate) mod verification;
 
-/// Number of logs that are opened in the background per tick.
+/// Maximum number of logs that are opened in the background per tick, and at a time.
 const OPEN_SLICE: usize = 16;
 
 /// A change of a replica that other components must handle.
@@ -58,6 +59,8 @@ pub(crate) enum ReplicaEvent {
     WaitersReleased { id: PartitionId, waiters: PartitionWaiters, error: ErrorCode },
     /// The log is deleted or offline: a coordinator on it must be unloaded.
     LogClosed(PartitionId),
+    /// A job has ended that opened the log or had it: the requests that wait for the log can be retried.
+    LogJobEnded(PartitionId),
     /// The leader epoch that share partitions were loaded in has ended.
     LeadershipEnded(PartitionId),
     /// A log of `__share_group_state` is online again: its coordinator can be loaded.
@@ -79,6 +82,8 @@ pub(crate) struct ReplicaManager {
     producer_entries: ProducerEntries,
     /// Partitions whose log has not been opened yet.
     unopened: VecDeque<PartitionId>,
+    /// Partitions from `unopened` whose job has not ended.
+    opening: BTreeSet<PartitionId>,
     /// Set until every log is recovered after an unclean shutdown.
     is_recovering: bool,
     /// Partitions whose directory or recovery was reported to the controller and is not in the metadata yet.
@@ -91,6 +96,8 @@ pub(crate) struct ReplicaManager {
     deleted_topic_names: VecDeque<Arc<str>>,
     /// The checkpoint entries at the time of the shutdown.
     last_report: Vec<PartitionCheckpoint>,
+    /// Set once a stopping shard has handed its logs to the jobs that close them.
+    has_closed_logs: bool,
     /// Cleared if a log could not be closed cleanly, so that the next start runs recovery.
     is_close_clean: bool,
 }
@@ -108,6 +115,7 @@ impl ReplicaManager {
             moves: ReplicaMoves::default(),
             producer_entries: ProducerEntries::new(&cx.budgets),
             unopened: VecDeque::new(),
+            opening: BTreeSet::new(),
             is_recovering: false,
             unconfirmed: BTreeSet::new(),
             flush_deadlines: BTreeSet::new(),
@@ -115,6 +123,7 @@ impl ReplicaManager {
             deleted_logs: DeletedLogs::default(),
             deleted_topic_names: VecDeque::new(),
             last_report: Vec::new(),
+            has_closed_logs: false,
             is_close_clean: true,
         }
     }
@@ -129,10 +138,6 @@ impl ReplicaManager {
 
     pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
         self.partitions.values()
-    }
-
-    pub fn partitions_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
-        self.partitions.values_mut()
     }
 
     pub fn log_dirs(&self) -> &LogDirs {
@@ -186,7 +191,7 @@ impl ReplicaManager {
 
     /// Returns the time of the next call to [`Self::tick`].
     pub fn next_deadline(&self, cx: &ShardContext) -> Monotonic {
-        let opening = if self.unopened.is_empty() { Monotonic::NEVER } else { Monotonic(0) };
+        let opening = if self.may_open_unused_log() { Monotonic(0) } else { Monotonic::NEVER };
         let replication =
             self.isr_changes.deadline().min(self.next_fetch(cx)).min(self.moves.next_deadline());
         opening
@@ -209,6 +214,7 @@ impl ReplicaManager {
         }
         self.maybe_resume_fetching(id);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
+        partition.maybe_run_deferred_work(cx, now);
         if partition.replicas.as_ref().is_some_and(|replicas| replicas.wants_change()) {
             self.isr_changes.want(id);
         }
@@ -224,7 +230,7 @@ impl ReplicaManager {
 
     /// Runs the periodic tasks that are due. Returns `true` if the checkpoint interval has elapsed.
     pub(crate) fn tick(&mut self, cx: &mut ShardContext, now: Now) -> bool {
-        self.open_unused_logs(cx, OPEN_SLICE, now);
+        self.open_unused_logs(cx, now);
         self.maybe_report_recovered(cx);
         let is_checkpoint_due = self.next_checkpoint <= now.mono;
         if is_checkpoint_due {

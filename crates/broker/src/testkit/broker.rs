@@ -166,7 +166,8 @@ impl<T: Debug> Outcome<T> {
 /// The shards of one broker on a simulated disk, and client connections to them.
 ///
 /// The host delivers messages between shards. All other effects are queued in its public fields, so the
-/// caller decides when jobs run and how the control plane and other brokers respond.
+/// caller decides when jobs run and how the control plane and other brokers respond. A sync during a step of
+/// a shard panics.
 pub struct BrokerHost {
     /// The configuration for the next boot.
     pub options: Options,
@@ -178,6 +179,9 @@ pub struct BrokerHost {
     pub image: Arc<MetadataImage>,
     /// Jobs that have not run, each with its shard.
     pub jobs: Vec<(ShardId, Job)>,
+    /// Whether a [`Job::Log`] is queued in `jobs`. By default it runs at the end of the round, because most
+    /// tests are not concerned with the thread that opens a log.
+    pub queues_log_jobs: bool,
     /// Messages to the control plane.
     pub to_node: Vec<NodeMessage>,
     /// Requests to other brokers, each with its shard.
@@ -193,6 +197,8 @@ pub struct BrokerHost {
     /// Empty while the broker is down.
     shards: Vec<Shard>,
     stopped_count: usize,
+    /// Number of log jobs that have run without being queued.
+    log_job_count: u64,
     /// Open connections, each with the sequence number of its next request.
     connections: BTreeMap<ConnectionId, (ConnectionState, u64)>,
     opened_count: u64,
@@ -216,6 +222,7 @@ impl BrokerHost {
             now,
             image: Arc::default(),
             jobs: Vec::new(),
+            queues_log_jobs: false,
             to_node: Vec::new(),
             to_peers: Vec::new(),
             responses: Vec::new(),
@@ -224,6 +231,7 @@ impl BrokerHost {
             request_time: Duration::ZERO,
             shards: Vec::new(),
             stopped_count: 0,
+            log_job_count: 0,
             connections: BTreeMap::new(),
             opened_count: 0,
             current: ConnectionId(0),
@@ -408,6 +416,7 @@ impl BrokerHost {
 impl BrokerHost {
     /// Passes an input to one shard without ending the round.
     pub fn handle_in_round(&mut self, shard: ShardId, input: ShardInput) {
+        let _no_syncs = self.disk.forbid_syncs();
         if let Some(shard) = self.shards.get_mut(usize::from(shard.0)) {
             shard.handle_timed(input, self.now, || self.request_time);
         }
@@ -421,12 +430,28 @@ impl BrokerHost {
 
     /// Passes an input to every shard.
     pub fn handle_all(&mut self, input: impl Fn() -> ShardInput) {
+        let no_syncs = self.disk.forbid_syncs();
         self.shards.iter_mut().for_each(|shard| shard.handle(input(), self.now));
+        drop(no_syncs);
         self.drain();
     }
 
-    /// Ends rounds and collects effects until no message between shards is left.
+    /// Ends rounds and collects effects until no message between shards is left, and no log job unless
+    /// [`Self::queues_log_jobs`] is set.
     pub fn drain(&mut self) {
+        self.end_rounds();
+        while !self.queues_log_jobs
+            && let Some(index) = self.jobs.iter().position(|(_, job)| matches!(job, Job::Log { .. }))
+        {
+            let (shard, job) = self.jobs.remove(index);
+            self.log_job_count += 1;
+            self.handle_in_round(shard, ShardInput::JobDone(job.run()));
+            self.end_rounds();
+        }
+    }
+
+    fn end_rounds(&mut self) {
+        let _no_syncs = self.disk.forbid_syncs();
         let mut messages = VecDeque::new();
         loop {
             for (id, shard) in (0..).map(ShardId).zip(&mut self.shards) {
@@ -501,6 +526,7 @@ impl BrokerHost {
 
     /// Ticks only the shards whose deadline has expired, without ending the round.
     pub fn tick_expired(&mut self) {
+        let _no_syncs = self.disk.forbid_syncs();
         let expired = self.shards.iter_mut().filter(|shard| shard.poll_deadline() <= self.now.mono);
         expired.for_each(|shard| shard.handle(ShardInput::Tick, self.now));
     }
@@ -642,6 +668,7 @@ impl BrokerHost {
         let request = RequestId { connection, sequence: *sequence };
         *sequence += 1;
         let mut sink = ResponseSink::default();
+        let _no_syncs = self.disk.forbid_syncs();
         let shard = &mut self.shards[usize::from(connection.shard().0)];
         (request, shard.request_timed(state, request, frame, &mut sink, self.now, || self.request_time), sink)
     }
@@ -658,14 +685,14 @@ impl BrokerHost {
 
     /// Sends a request frame, and ends the round.
     pub fn send_frame(&mut self, frame: &[u8]) -> Outcome<Vec<u8>> {
-        let outcome = self.send_in_round(frame);
+        let (outcome, log_job_count) = (self.send_in_round(frame), self.log_job_count);
         self.drain();
+        let may_have_waited = self.shards.len() > 1 || self.log_job_count > log_job_count;
         let api = frame.first_chunk().and_then(|api| ApiKey::try_from(i16::from_be_bytes(*api)).ok());
         let is_always_deferred = api.is_some_and(|api| DEFERRED_APIS.contains(&api));
         match outcome {
-            // A request that involves another shard is deferred, but a client cannot observe that.
-            Outcome::Pending(id) if self.shards.len() > 1 && !is_always_deferred => match self.take_frame(id)
-            {
+            // A client cannot observe that a request was deferred for another shard or a log job.
+            Outcome::Pending(id) if may_have_waited && !is_always_deferred => match self.take_frame(id) {
                 Some(frame) if frame.is_empty() => Outcome::NoResponse,
                 Some(frame) => Outcome::Response(frame),
                 None if self.closed.contains(&id.connection) => Outcome::Closed,

@@ -401,6 +401,8 @@ fn too_many_open_files_rejects_write_and_takes_nothing_offline() {
     host.restart();
     host.disk.inject(too_many);
     assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["b"])))), (STORAGE_ERROR, -1));
+    // The backoff after a failed log job.
+    host.advance(std::time::Duration::from_millis(100));
     assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["b"])))), (0, 1));
     host.advance(std::time::Duration::from_secs(60));
     assert!(failed_dirs(&host).is_empty());

@@ -15,6 +15,7 @@ mod journal;
 mod large_requests;
 mod lenient_input;
 mod listeners;
+mod log_jobs;
 mod metrics;
 mod moves;
 mod offsets;

@@ -13,6 +13,7 @@ use ottla_broker::peer::{PeerChannel, PeerError, PeerRequest, PeerResponse};
 use ottla_broker::request::response::Dispatch;
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
 use ottla_broker::shard::ShardInput;
+use ottla_broker::shard::job::Job;
 use ottla_broker::testkit::requests::TOPIC;
 use ottla_broker::testkit::wire::{self, PeerCall};
 use ottla_broker::testkit::{BrokerHost, Options, START, advanced};
@@ -65,6 +66,8 @@ pub struct Cluster {
     pub loses_assignments: bool,
     /// While set, an ApiVersions request has no effect on the long poll before it, as with Kafka's leaders.
     pub ignores_interrupts: bool,
+    /// The jobs that [`Self::hold_log_jobs`] has kept from running.
+    pub held_log_jobs: Vec<(ShardId, Job)>,
     /// Number of requests between brokers, by API.
     pub delivered: BTreeMap<ApiKey, usize>,
     /// Timeout of the latest request between brokers, by API.
@@ -94,6 +97,7 @@ impl Cluster {
             batches_requests: false,
             loses_assignments: false,
             ignores_interrupts: false,
+            held_log_jobs: Vec::new(),
             delivered: BTreeMap::new(),
             timeouts: BTreeMap::new(),
             start_count: 0,
@@ -232,6 +236,19 @@ impl Cluster {
         self.run_until_idle();
     }
 
+    /// Keeps the jobs that open or truncate a broker's logs from running. Only one broker may do so.
+    pub fn hold_log_jobs(&mut self, id: i32) {
+        self.broker(id).queues_log_jobs = true;
+    }
+
+    /// Ends [`Self::hold_log_jobs`], and runs the held jobs.
+    pub fn release_log_jobs(&mut self, id: i32) {
+        let jobs = take(&mut self.held_log_jobs);
+        self.broker(id).jobs.extend(jobs);
+        self.broker(id).queues_log_jobs = false;
+        self.run_until_idle();
+    }
+
     /// Expires a broker's session with the controller.
     pub fn expire_session(&mut self, id: i32) {
         let now = self.now.mono;
@@ -320,7 +337,10 @@ impl Cluster {
     fn perform_effects(&mut self, id: i32) -> bool {
         let broker = self.brokers.get_mut(&id).unwrap();
         broker.drain();
-        broker.run_jobs();
+        while !broker.jobs.is_empty() {
+            self.held_log_jobs.extend(broker.jobs.extract_if(.., |(_, job)| matches!(job, Job::Log { .. })));
+            broker.run_jobs_once();
+        }
         assert_eq!(broker.closed, [], "broker {id} closes connections");
         let is_busy = !broker.to_node.is_empty();
         self.network.extend(broker.to_peers.drain(..).map(|(shard, it)| Packet::Request(id, shard, it)));

@@ -29,6 +29,8 @@ fn deletion_survives_power_loss_of_all_replicas_and_leader_change() {
         (1..=3).for_each(|id| cluster.kill(id, Some(CrashMode::LoseUnsynced)));
         (1..=3).for_each(|id| cluster.fence(id));
         (1..=3).for_each(|id| cluster.start(id));
+        // A follower backs off if its first fetch finds that the leader is still opening the log.
+        cluster.advance(millis(10));
         assert_eq!(state(cluster), "3 / 1,2,3");
         assert_eq!(list_offsets(cluster, 3, -2), (0, 2));
         cluster.advance(seconds(2));

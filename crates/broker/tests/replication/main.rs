@@ -8,6 +8,7 @@ mod failover;
 mod follower;
 mod groups;
 mod leader;
+mod log_jobs;
 mod long_polls;
 #[path = "../../../metadata/tests/scenario/mod.rs"]
 mod scenario;

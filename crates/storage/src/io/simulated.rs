@@ -10,6 +10,7 @@
 mod crash;
 mod faults;
 mod state;
+mod sync_guard;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use std::fmt;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::Path;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ottla_protocol::time::Timestamp;
@@ -27,12 +29,15 @@ use super::{
 };
 pub use faults::{CrashMode, Fault, FaultKind};
 use state::{InodeId, State};
+pub use sync_guard::SyncGuard;
 
 /// An in-memory file system. Clones share their state.
 #[derive(Clone)]
 pub struct SimulatedDisk {
     state: Arc<Mutex<State>>,
     files: Arc<OpenFiles>,
+    /// Number of [`SyncGuard`]s that exist.
+    sync_guard_count: Arc<AtomicUsize>,
 }
 
 impl fmt::Debug for SimulatedDisk {
@@ -45,7 +50,11 @@ impl SimulatedDisk {
     /// Creates an empty disk. The same seed and the same operations give the same crashes.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self { state: Arc::new(Mutex::new(State::new(seed))), files: Arc::default() }
+        Self::of(State::new(seed))
+    }
+
+    fn of(state: State) -> Self {
+        Self { state: Arc::new(Mutex::new(state)), files: Arc::default(), sync_guard_count: Arc::default() }
     }
 
     /// Returns this disk as a trait object.
@@ -184,6 +193,7 @@ impl SimulatedDisk {
         path: &Path,
         call: impl FnOnce(&mut State) -> io::Result<T>,
     ) -> Result<T, StorageError> {
+        self.assert_allowed(operation, path);
         let mut state = self.state();
         state.fork(operation, None);
         state
@@ -308,7 +318,7 @@ impl DiskFork {
         }
         state.reseed(seed);
         state.crash(mode);
-        SimulatedDisk { state: Arc::new(Mutex::new(state)), files: Arc::default() }
+        SimulatedDisk::of(state)
     }
 }
 

@@ -13,10 +13,11 @@ use crate::layout::{FileKind, ReplicaDirKind, ReplicaDirName};
 impl Log {
     /// Writes the indexes and the producer snapshot, and closes the files. The log is durable once the
     /// returned ticket has run (see [`FlushTicket::run_all`]); only then may the clean shutdown marker be
-    /// written.
+    /// written. May block on disk I/O, even if the log is nonblocking.
     ///
     /// Errors: the disk fails, or the log has failed earlier. The next open must then recover the log.
     pub fn close(mut self) -> Result<FlushTicket, StorageError> {
+        self.set_nonblocking(false);
         self.check_usable()?;
         self.restore_transaction_indexes()?;
         if self.is_untouched() {

@@ -9,8 +9,48 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use ottla_protocol::time::Timestamp;
 
+use super::Log;
 use crate::error::{Operation, StorageError};
 use crate::io::{Disk, DiskFile, DiskLock, DiskSpace, Entry, FileStat, OpenFiles, OpenMode};
+
+/// A handle with which the owner of a log fences it while another thread has the log, or is opening it.
+/// Handles are equal if they fence the same log.
+#[derive(Clone, Debug)]
+pub struct LogFence(Arc<FencedDisk>);
+
+impl LogFence {
+    /// Creates the fence of a log that is yet to be opened on [`Self::disk`].
+    #[must_use]
+    pub fn new(disk: Arc<dyn Disk>) -> Self {
+        Self(Arc::new(FencedDisk::new(disk)))
+    }
+
+    /// Returns the disk behind the fence.
+    #[must_use]
+    pub fn disk(&self) -> Arc<dyn Disk> {
+        Arc::clone(&self.0) as Arc<dyn Disk>
+    }
+
+    /// Makes every later path operation of the log fail with `NotFound`. Waits for one in progress, but never
+    /// for a sync.
+    pub fn close(&self) {
+        *self.0.is_fenced.write().unwrap_or_else(PoisonError::into_inner) = true;
+    }
+}
+
+impl PartialEq for LogFence {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Log {
+    /// Returns the log's fence.
+    #[must_use]
+    pub fn fence(&self) -> LogFence {
+        LogFence(Arc::clone(&self.fence))
+    }
+}
 
 /// The disk as seen by one log and its jobs. After [`Self::fence`], every path operation fails with
 /// `NotFound`. Files that are already open stay usable.

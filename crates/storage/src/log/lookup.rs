@@ -6,6 +6,7 @@ use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::Offset;
 
 use super::Log;
+use super::nonblocking::DeferredWork;
 use super::recover::{BadBatch, BatchBounds, Previous, check_batch, locate_corruption};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, check_crc};
 use crate::error::StorageError;
@@ -215,6 +216,8 @@ impl Log {
         let (disk, dir, config) = (Arc::clone(&self.disk), Arc::clone(&self.dir), Arc::clone(&self.config));
         let is_usable = self.segments[index].open_indexes(&*disk, &dir, end, &config)?;
         if !is_usable || !self.is_time_index_valid(index)? {
+            // Retention must not use the rejected timestamp if the rebuild is deferred.
+            self.segments[index].close_indexes();
             self.rebuild_indexes(index)?;
         }
         Ok(())
@@ -246,6 +249,9 @@ impl Log {
     /// get no entry, so reading them fails but later batches remain reachable. Returns the end offset of the
     /// last batch. Blocks on disk I/O.
     pub(super) fn rebuild_indexes(&mut self, index: usize) -> Result<Offset, StorageError> {
+        if self.segments[index].size > 0 {
+            self.defer_if_nonblocking(DeferredWork::RebuildIndexes(self.segments[index].base_offset))?;
+        }
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let index_interval_bytes = self.config.index_interval_bytes;
         self.index_block = None;

@@ -264,6 +264,8 @@ impl Log {
             transaction_check_from: Offset::ZERO,
             lookups: Arc::default(),
             has_failed: false,
+            is_nonblocking: false,
+            deferred: None,
             random: Random::new(seed),
             changes: Vec::new(),
         }

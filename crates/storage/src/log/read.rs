@@ -199,7 +199,7 @@ impl Log {
 
     /// Like [`Self::read`], but returns a job instead of blocking on uncached index blocks or headers. Never
     /// returns an uncached region, which would block the thread that sends it. A corrupt index is still
-    /// rebuilt immediately.
+    /// rebuilt immediately, unless the log is nonblocking.
     pub fn read_cached(&mut self, request: &ReadRequest) -> Result<CachedRead, ReadError> {
         self.check_in_range(request.offset)?;
         match self.find_region(request, Access::Cached) {
@@ -268,6 +268,8 @@ impl Log {
         if loaded.is_ok_and(|entries| !entries.is_empty()) {
             return Ok(self.segments[index].transactions.loaded());
         }
+        // If the rebuild fails or is deferred, the next reader must not take the index for an empty one.
+        segment.transactions.release();
         self.rebuild_transactions(index)?;
         Ok(self.segments[index].transactions.loaded())
     }

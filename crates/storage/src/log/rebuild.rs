@@ -8,6 +8,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
+use super::nonblocking::DeferredWork;
 use super::recover::epoch_of;
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, read_marker};
 use crate::error::StorageError;
@@ -24,19 +25,7 @@ impl Log {
     /// Rebuilds and writes the transaction index of a segment. Blocks on disk I/O.
     pub(super) fn rebuild_transactions(&mut self, index: usize) -> Result<(), StorageError> {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
-        let (base_offset, end) = (self.segments[index].base_offset, self.segment_end(index));
-        tracing::info!(dir = %dir.display(), %base_offset, "rebuilding transaction index");
-        // Set the current producer state aside, and load the state as of the segment's base offset.
-        let current = std::mem::take(&mut self.producers);
-        let mut entries = Vec::new();
-        let walked = self.load_producers(base_offset, Timestamp(i64::MIN)).and_then(|()| {
-            self.scan_headers(base_offset, end, |log, position, header, file| {
-                entries.extend(log.replay_header(position, header, file)?);
-                Ok(())
-            })
-        });
-        self.producers = current;
-        walked?;
+        let entries = if self.segments[index].size > 0 { self.scan_aborts(index)? } else { Vec::new() };
         self.sync.mark_dir_changed();
         self.segments.mark_aborts(index);
         let segment = &mut self.segments[index];
@@ -51,6 +40,24 @@ impl Log {
         Ok(())
     }
 
+    /// Returns the transactions that the markers in a segment abort. Blocks on disk I/O.
+    fn scan_aborts(&mut self, index: usize) -> Result<Vec<AbortedTransactionEntry>, StorageError> {
+        let (base_offset, end) = (self.segments[index].base_offset, self.segment_end(index));
+        self.defer_if_nonblocking(DeferredWork::RebuildTransactions(base_offset))?;
+        tracing::info!(dir = %self.dir.display(), %base_offset, "rebuilding transaction index");
+        // Set the current producer state aside, and load the state as of the segment's base offset.
+        let current = std::mem::take(&mut self.producers);
+        let mut entries = Vec::new();
+        let walked = self.load_producers(base_offset, Timestamp(i64::MIN)).and_then(|()| {
+            self.scan_headers(base_offset, end, |log, position, header, file| {
+                entries.extend(log.replay_header(position, header, file)?);
+                Ok(())
+            })
+        });
+        self.producers = current;
+        walked.map(|()| entries)
+    }
+
     /// Checks that the next few transaction indexes still have their files, and if one does not, rebuilds all
     /// that have disappeared. Call it periodically; successive calls cycle through the log.
     pub fn check_transaction_indexes(&mut self) -> Result<(), StorageError> {
@@ -59,6 +66,7 @@ impl Log {
         for _ in 0..CHECKED_INDEXES_MAX {
             let Some(index) = next else { break };
             if self.has_lost_transaction_index(index)? {
+                self.defer_if_nonblocking(DeferredWork::RestoreTransactionIndexes)?;
                 return self.restore_transaction_indexes();
             }
             next = self.segments.next_with_aborts(index + 1);
@@ -95,6 +103,7 @@ impl Log {
     /// descriptors.
     pub(super) fn complete_producers(&mut self, now: Timestamp) -> Result<(), StorageError> {
         if self.lacks_producers {
+            self.defer_if_nonblocking(DeferredWork::RebuildProducers)?;
             self.rebuild_producers(now)?;
             self.lacks_producers = false;
         }

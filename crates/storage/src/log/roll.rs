@@ -35,19 +35,12 @@ impl Log {
     /// Starts a new segment at `base_offset`, which is at or after the end of the last batch. Replaces the
     /// active segment if that is empty.
     ///
-    /// Blocks on disk I/O if the active segment has an unflushed truncation. Errors: that sync fails, which
+    /// Blocks on disk I/O if the active segment has an unsynced truncation. Errors: that sync fails, which
     /// is fatal for the log; or the new file cannot be created, which changes nothing.
     pub(super) fn roll_at(&mut self, base_offset: Offset, now: Timestamp) -> Result<(), StorageError> {
         self.trim_preallocation()?;
-        if self.sync.has_unsynced_truncation() {
-            // A crash must not restore the truncated tail in front of the new segment.
-            let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
-            let synced = self.active_mut().file(&*disk, &dir)?.sync_data();
-            // Never retry a failed sync: the retry would succeed even though the data was lost.
-            self.has_failed |= synced.is_err();
-            synced?;
-            self.sync.set_unsynced_truncation(false);
-        }
+        // A crash must not restore the truncated tail in front of the new segment.
+        self.sync_truncation()?;
         self.mark_roll(base_offset)?;
         let jitter_ms = self.draw_jitter_ms();
         let mut segment = Segment::new(base_offset, now, jitter_ms);

@@ -5,6 +5,7 @@ mod checkpoints;
 mod cost;
 mod flush;
 mod inspect;
+mod nonblocking;
 mod open;
 mod power_loss;
 mod read;

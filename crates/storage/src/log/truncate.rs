@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
+use super::nonblocking::DeferredWork;
 use super::{Log, Unlink};
 use crate::batch_scanner::{Access, ReadFault};
 use crate::error::StorageError;
@@ -27,6 +28,7 @@ impl Log {
             self.epochs.truncate_from_end(self.log_end_offset);
             return Ok(Unlink::default());
         }
+        self.check_blocking()?;
         if offset < self.segments[0].base_offset {
             return self.truncate_fully_and_start_at(offset, None, now);
         }
@@ -108,6 +110,7 @@ impl Log {
         now: Timestamp,
     ) -> Result<Unlink, StorageError> {
         self.check_usable()?;
+        self.check_blocking()?;
         self.begin_truncation(offset)?;
         self.hole_from = None;
         let jitter_ms = self.draw_jitter_ms();
@@ -141,6 +144,30 @@ impl Log {
                 Err(error)
             }
         }
+    }
+
+    /// Returns `true` if a power loss may restore a truncated tail of the active segment, so that the next
+    /// roll must sync it first. A flush clears this.
+    #[must_use]
+    pub const fn has_unsynced_truncation(&self) -> bool {
+        self.sync.has_unsynced_truncation()
+    }
+
+    /// Syncs the active segment if it [has an unsynced truncation](Self::has_unsynced_truncation). Blocks on
+    /// disk I/O. Errors: the file cannot be opened; or the sync fails, which is fatal for the log.
+    pub fn sync_truncation(&mut self) -> Result<(), StorageError> {
+        if !self.has_unsynced_truncation() {
+            return Ok(());
+        }
+        self.check_usable()?;
+        self.defer_if_nonblocking(DeferredWork::SyncTruncation)?;
+        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let synced = self.active_mut().file(&*disk, &dir)?.sync_data();
+        // Never retry a failed sync: the retry would succeed even though the data was lost.
+        self.has_failed |= synced.is_err();
+        synced?;
+        self.sync.set_unsynced_truncation(false);
+        Ok(())
     }
 
     /// Prepares a truncation to `offset`: writes a marker for recovery if needed, and invalidates the cached

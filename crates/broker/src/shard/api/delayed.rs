@@ -10,8 +10,8 @@ use ottla_protocol::types::{PartitionId, ProducerId};
 use ottla_storage::StorageError;
 
 use super::{
-    Apis, authentication, delete_records, fetch, init_producer_id, list_offsets, produce, share, split,
-    transactions, verification,
+    Apis, authentication, delete_records, fetch, init_producer_id, list_offsets, log_wait, produce, share,
+    split, transactions, verification,
 };
 use crate::request::{ConnectionId, RequestOrigin};
 use crate::shard::purgatory::DelayedOperationId;
@@ -32,6 +32,8 @@ pub(crate) enum DelayedOperation {
     ListOffsets(Box<list_offsets::DelayedListOffsets>),
     /// A DeleteRecords, until the followers have raised their log start offsets.
     DeleteRecords(Box<delete_records::DelayedDeleteRecords>),
+    /// A request that inspects logs, until no job has one of them.
+    Log(Box<log_wait::WaitingRequest>),
     /// An InitProducerId, until the controller has allocated a block of ids.
     ProducerId(Box<RequestOrigin>),
     /// A request whose partitions belong to several shards, until all have responded.
@@ -77,6 +79,7 @@ fn expire(apis: &mut Apis<'_>, id: DelayedOperationId, now: Now) {
         Some(DelayedOperation::Watch(watch)) => fetch::notify_watcher(apis.cx, watch),
         Some(DelayedOperation::ListOffsets(delayed)) => list_offsets::expire(apis.cx, *delayed),
         Some(DelayedOperation::DeleteRecords(delayed)) => delete_records::expire(apis.cx, &delayed),
+        Some(DelayedOperation::Log(request)) => log_wait::handle(apis, *request, now),
         Some(DelayedOperation::ProducerId(origin)) => init_producer_id::complete_delayed(apis, &origin),
         Some(DelayedOperation::Markers(delayed)) => transactions::markers::expire(apis.cx, *delayed),
         Some(DelayedOperation::Verification(producer_id)) => verification::retry(apis, producer_id, now),

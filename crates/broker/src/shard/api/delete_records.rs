@@ -5,7 +5,6 @@
 //! Source: KIP-107; Kafka `ReplicaManager.deleteRecords`, `Partition.deleteRecordsOnLeader`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
@@ -161,7 +160,6 @@ fn delete(
     now: Now,
 ) -> Result<Offset, ErrorCode> {
     let missing = apis.cx.missing_partition_error(id);
-    let disk = Arc::clone(&apis.cx.disk);
     let partition = apis.replicas.partition_mut(id).ok_or(missing)?;
     if !partition.is_leader {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -174,9 +172,9 @@ fn delete(
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     // Opening the log initializes the high watermark.
-    partition.get_or_open_log(&disk, now)?;
+    partition.get_or_open_log(apis.cx, now)?;
     let high_watermark = partition.high_watermark;
-    let log = partition.get_or_open_log(&disk, now)?;
+    let log = partition.get_or_open_log(apis.cx, now)?;
     let offset = if offset == HIGH_WATERMARK { high_watermark } else { Offset(offset) };
     if offset.0 < 0 || offset > high_watermark {
         let retriable = apis.cx.beyond_log_end_error(now).filter(|_| offset > high_watermark);

@@ -3,14 +3,12 @@
 //! Source: KIP-113, KIP-827; Kafka `ReplicaManager.describeLogDirs`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use ottla_protocol::time::Now;
 
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
@@ -18,10 +16,9 @@ use crate::shard::replica::future_replicas::CopyState;
 use crate::shard::replica::partition::{LogState, Partition};
 
 pub(crate) fn handle(
-    cx: &mut ShardContext,
-    replicas: &mut ReplicaManager,
+    cx: &ShardContext,
+    replicas: &ReplicaManager,
     request: DescribeLogDirsRequest,
-    now: Now,
 ) -> DescribeLogDirsResponse {
     let requested = request.topics.map(|topics| {
         let mut by_name = BTreeMap::<String, BTreeSet<i32>>::new();
@@ -36,11 +33,7 @@ pub(crate) fn handle(
             topics.get(&*partition.topic).is_some_and(|indexes| indexes.contains(&partition.id.partition))
         }
     };
-    // The size of a log is unknown until it is opened. A failure takes it offline, which the response shows.
-    let disk = Arc::clone(&cx.disk);
-    for partition in replicas.partitions_mut().filter(|partition| is_requested(partition)) {
-        let _ = partition.get_or_open_log(&disk, now);
-    }
+    // The request has waited for its logs to be opened; see `log_wait`.
     let mut topics = BTreeMap::<(usize, &str), Vec<DescribeLogDirsPartition>>::new();
     for partition in replicas.partitions().filter(|partition| is_requested(partition)) {
         topics.entry((partition.log_dir, &*partition.topic)).or_default().push(describe(partition));
@@ -86,7 +79,7 @@ fn sorted(mut partitions: Vec<DescribeLogDirsPartition>) -> Vec<DescribeLogDirsP
 fn describe_copy(partition: &Partition, copy: &CopyState) -> DescribeLogDirsPartition {
     let end = match partition.log_state() {
         LogState::Open(log) => log.log_end_offset(),
-        LogState::Closed { .. } | LogState::Offline => copy.end_offset,
+        LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => copy.end_offset,
     };
     DescribeLogDirsPartition {
         partition_index: partition.id.partition,
@@ -102,7 +95,7 @@ fn describe(partition: &Partition) -> DescribeLogDirsPartition {
             let lag = partition.high_watermark.0 - log.log_end_offset().0;
             (i64::try_from(log.size()).unwrap_or(i64::MAX), lag.max(0))
         }
-        LogState::Closed { .. } => (0, 0),
+        LogState::Closed { .. } | LogState::Busy { .. } => (0, 0),
         LogState::Offline => (-1, -1),
     };
     DescribeLogDirsPartition {

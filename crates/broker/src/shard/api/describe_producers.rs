@@ -3,7 +3,6 @@
 //! Source: KIP-664; Kafka `ReplicaManager.activeProducerState`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use ottla_metadata::topic_name;
 use ottla_protocol::error::ErrorCode;
@@ -63,12 +62,11 @@ fn producers(
     now: Now,
 ) -> Result<Vec<ProducerState>, ErrorCode> {
     let missing = cx.missing_partition_error(id);
-    let disk = Arc::clone(&cx.disk);
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     if !partition.is_leader {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    let producers = partition.get_or_open_log(&disk, now)?.producers();
+    let producers = partition.get_or_open_log(cx, now)?.producers();
     let states = producers.into_iter().map(|producer| ProducerState {
         producer_id: producer.producer_id.0,
         producer_epoch: producer.producer_epoch.0.into(),

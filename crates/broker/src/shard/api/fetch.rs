@@ -46,7 +46,8 @@ pub(crate) struct DelayedFetch {
     deadline: Monotonic,
     /// The time at which the replication quota allows more records for throttled replicas.
     refilled_at: Monotonic,
-    /// Set while a job reads records into the page cache. The request is retried when the job ends.
+    /// Set while a job reads records into the page cache, or has a log. The request is retried when the job
+    /// ends.
     is_warming: bool,
 }
 
@@ -75,8 +76,26 @@ struct ReadAll {
     bytes: u64,
     /// Set if the response must be sent at once: it has an error or a divergence, or it is full.
     is_urgent: bool,
+    /// The work that must end before all partitions can be read.
+    cold: Option<Cold>,
+}
+
+/// The disk work that a fetch waits for.
+enum Cold {
     /// The first read that missed the page cache.
-    cold: Option<ColdRead>,
+    Read(ColdRead),
+    /// The job that has the log of this partition.
+    Log(PartitionId),
+}
+
+impl Cold {
+    /// Arranges for [`warmed`] to be called when the work has ended.
+    fn begin(self, apis: &mut Apis<'_>, waiter: DelayedOperationId) {
+        match self {
+            Self::Read(read) => apis.cx.rpc.push(ShardEffect::Run(Job::Warm { waiter, read })),
+            Self::Log(id) => apis.state.log_waiters.add(id, waiter),
+        }
+    }
 }
 
 /// Handles a Fetch.
@@ -167,12 +186,7 @@ impl DelayedFetch {
     }
 }
 
-fn park(
-    apis: &mut Apis<'_>,
-    mut delayed: DelayedFetch,
-    cold: Option<ColdRead>,
-    now: Now,
-) -> DelayedOperationId {
+fn park(apis: &mut Apis<'_>, mut delayed: DelayedFetch, cold: Option<Cold>, now: Now) -> DelayedOperationId {
     delayed.is_warming = cold.is_some();
     let (deadline, reader) = (delayed.next_check(now), delayed.params.reader());
     let (connection, ids) = match &delayed.requester {
@@ -183,8 +197,8 @@ fn park(
         Requester::Shard(..) => (None, Vec::new()),
     };
     let waiter = apis.state.purgatory.park(DelayedOperation::Fetch(Box::new(delayed)), deadline, connection);
-    if let Some(read) = cold {
-        apis.cx.rpc.push(ShardEffect::Run(Job::Warm { waiter, read }));
+    if let Some(cold) = cold {
+        cold.begin(apis, waiter);
     }
     for id in ids {
         if let Some(partition) = apis.replicas.partition_mut(id) {
@@ -203,7 +217,7 @@ fn local_partitions(
     ids.filter(|id| cx.is_owner(*id)).collect()
 }
 
-/// Retries a fetch whose records are now in the page cache.
+/// Retries a fetch whose records are now in the page cache, or whose log is back from a job.
 pub(crate) fn warmed(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
     if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) {
         delayed.is_warming = false;
@@ -238,9 +252,9 @@ pub(crate) fn retry(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -
     };
     let mut delayed = std::mem::replace(&mut **entry, placeholder);
     let mut read = read_all(apis.cx, apis.replicas, &mut delayed, Access::Cached, now);
-    if let Some(read) = read.cold.take() {
+    if let Some(cold) = read.cold.take() {
         delayed.is_warming = true;
-        apis.cx.rpc.push(ShardEffect::Run(Job::Warm { waiter, read }));
+        cold.begin(apis, waiter);
     } else if is_satisfied(&delayed, &read, now) {
         apis.state.purgatory.take(waiter);
         respond(apis, delayed, read, now);
@@ -368,7 +382,9 @@ fn read_all(
     let unknown_max =
         if delayed.params.reader() == ReaderKind::Follower { 0 } else { UNKNOWN_PARTITIONS_MAX };
     let mut unknown = 0;
-    let mut copied = 0;
+    // A follower backs off for the one partition instead, so that its others keep replicating.
+    let awaits_logs = access == Access::Cached && delayed.params.reader() == ReaderKind::Consumer;
+    let (mut copied, mut awaited_log) = (0, None);
     for (index, target) in delayed.targets.iter().enumerate() {
         let is_first = all.bytes == 0;
         let fetched = if let Some(mut fetched) = by_shards.get_mut(index).and_then(Option::take) {
@@ -387,13 +403,19 @@ fn read_all(
             let id = resolve(cx, replicas, target);
             unknown += usize::from(id.is_err());
             let read = id.and_then(|id| read_one(cx, replicas, id, target, &reader));
-            let mut fetched = match read {
-                Ok(Read::Done(fetched)) => fetched,
-                Ok(Read::Cold(cold)) => {
-                    all.cold = all.cold.or(Some(cold));
+            let mut fetched = match (read, id) {
+                (Ok(Read::Done(fetched)), _) => fetched,
+                (Ok(Read::Cold(cold)), _) => {
+                    all.cold = all.cold.or(Some(Cold::Read(cold)));
                     Fetched::default()
                 }
-                Err(error) => failed(cx, replicas, delayed.params.version, target, error),
+                (Err(ErrorCode::KAFKA_STORAGE_ERROR), Ok(id))
+                    if replicas.await_deferred_work(cx, id, now) && awaits_logs =>
+                {
+                    awaited_log = Some(id);
+                    Fetched::default()
+                }
+                (Err(error), _) => failed(cx, replicas, delayed.params.version, target, error),
             };
             fetched.topic_id = id.ok().map(|id| id.topic_id);
             copied += fetched.region.as_ref().map_or(0, |region| region.file.memory_size() as u64);
@@ -410,6 +432,8 @@ fn read_all(
     all.is_urgent |= unknown == count || unknown > unknown_max;
     let held = all.fetched.iter().filter_map(|fetched| fetched.held_until);
     delayed.refilled_at = held.min().unwrap_or(Monotonic::NEVER);
+    // Jobs start in order, so the others have mostly ended when the last one does.
+    all.cold = all.cold.or(awaited_log.map(Cold::Log));
     delayed.params.is_new = false;
     all
 }

@@ -103,7 +103,7 @@ pub(super) fn run(
         }
         ShardApi::DescribeLogDirs => {
             let request = decode(bytes, version)?;
-            respond(sink, context, describe_log_dirs::handle(apis.cx, apis.replicas, request, now))
+            respond(sink, context, describe_log_dirs::handle(apis.cx, apis.replicas, request))
         }
         ShardApi::AlterReplicaLogDirs => {
             let request = decode(bytes, version)?;

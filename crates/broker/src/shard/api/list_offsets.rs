@@ -5,7 +5,6 @@
 //! `Partition.fetchOffsetForTimestamp`.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
@@ -175,7 +174,6 @@ fn find(
     let topic_id = topic_id.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     let id = PartitionId { topic_id, partition: requested.partition_index };
     let missing = cx.missing_partition_error(id);
-    let disk = Arc::clone(&cx.disk);
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;
     // -2 is the debugging consumer, which may read from any replica.
@@ -183,14 +181,14 @@ fn find(
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     // Opening the log initializes the high watermark.
-    partition.get_or_open_log(&disk, now)?;
+    partition.get_or_open_log(cx, now)?;
     let high_watermark = partition.high_watermark;
     // A new leader's high watermark is only a lower bound of the committed offsets.
     let stale_error = (request.replica_id == -1 && !partition.is_high_watermark_current()).then(|| {
         let is_known = origin.context.api_version >= NOT_AVAILABLE_FROM;
         if is_known { ErrorCode::OFFSET_NOT_AVAILABLE } else { ErrorCode::LEADER_NOT_AVAILABLE }
     });
-    let log = partition.get_or_open_log(&disk, now)?;
+    let log = partition.get_or_open_log(cx, now)?;
     let end = match (request.replica_id, request.isolation_level) {
         (-1, 1) => log.last_stable_offset(high_watermark),
         (-1, _) => high_watermark,

@@ -2,8 +2,6 @@
 //!
 //! Source: KIP-101, KIP-320; Kafka `ReplicaManager.lastOffsetForLeaderEpoch`.
 
-use std::sync::Arc;
-
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
@@ -53,14 +51,12 @@ fn find(
     now: Now,
 ) -> Result<(i32, i64), ErrorCode> {
     let missing = cx.missing_partition_error(id);
-    let disk = Arc::clone(&cx.disk);
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;
     if !partition.is_leader {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    let end =
-        partition.get_or_open_log(&disk, now)?.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
+    let end = partition.get_or_open_log(cx, now)?.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
     if let Some(error) = cx.beyond_log_end_error(now).filter(|_| end.is_none() && requested.leader_epoch >= 0)
     {
         return Err(error);

@@ -16,7 +16,9 @@ use super::authorization::resources::{self, Guarded};
 use super::authorization::{Authorization, authorize, is_inter_broker};
 use super::measurement::MeasuredRequest;
 use super::request_memory::{self, Admission};
-use super::{ApiState, Apis, api_versions, authentication, handlers, listener_kind, split, throttling};
+use super::{
+    ApiState, Apis, api_versions, authentication, handlers, listener_kind, log_wait, split, throttling,
+};
 use crate::metrics::RequestKind;
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
@@ -199,6 +201,9 @@ fn handle(
         return Ok(Dispatch::Deferred);
     }
     match handler {
+        Handler::Shard(api) if log_wait::maybe_delay(apis, api, &origin, body.bytes, now)? => {
+            Ok(Dispatch::Deferred)
+        }
         Handler::Shard(api) => handlers::run(apis, api, origin, body, sink, now),
         Handler::Node(_) | Handler::Quorum => {
             handlers::send_to_node(apis, origin, body.bytes);

@@ -43,7 +43,7 @@ mod pending_verification;
 mod validation;
 
 pub(crate) use pending_verification::{UnverifiedBatches, verified};
-pub(crate) use validation::{ValidationQueue, start_validation, validated};
+pub(crate) use validation::{ValidationQueue, resume_appends, start_validation, validated};
 
 /// The client that may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
 const ADMIN_CLIENT: &str = "__admin_client";
@@ -101,7 +101,7 @@ enum Pending {
     Shard,
     /// Verification by the transaction coordinator, before anything is written.
     Verification,
-    /// A validation job, before anything is written.
+    /// A validation job, or the job that has the log, before anything is written.
     Validation,
 }
 

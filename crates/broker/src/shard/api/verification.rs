@@ -13,7 +13,6 @@
 //! Source: KIP-890; Kafka `AddPartitionsToTxnManager`, `ReplicaManager.handleProduceAppend`.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
@@ -221,19 +220,19 @@ fn check_locally(
     if write.operation != Operation::Add && !cx.config.transactions.is_partition_verification_enabled {
         return VerificationResult::Unchecked;
     }
-    let disk = Arc::clone(&cx.disk);
     let Some(partition) = replicas.partition_mut(target.id).filter(|partition| partition.is_leader) else {
         return VerificationResult::Unchecked;
     };
     let (producer_id, producer_epoch) = (write.producer_id, write.producer_epoch);
-    let log = match partition.get_or_open_log(&disk, now) {
-        Ok(log) => log,
-        Err(error) => return VerificationResult::Rejected(error),
-    };
-    if log.producer_epoch(producer_id).is_some_and(|known| producer_epoch < known) {
+    match partition.get_or_open_log(cx, now).map(drop) {
+        // The append waits for the job, and then makes the checks that need the log.
+        Err(error) if !partition.has_log_job() => return VerificationResult::Rejected(error),
+        Ok(()) | Err(_) => {}
+    }
+    if partition.producer_epoch(producer_id).is_some_and(|known| producer_epoch < known) {
         return VerificationResult::Rejected(ErrorCode::INVALID_PRODUCER_EPOCH);
     }
-    if log.has_open_transaction(producer_id, producer_epoch) {
+    if partition.has_open_transaction(producer_id, producer_epoch) {
         return VerificationResult::Open;
     }
     let adds = write.operation == Operation::Add;

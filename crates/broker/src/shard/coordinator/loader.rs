@@ -33,8 +33,10 @@ const DECOMPRESSED_BYTES_MAX: usize = i32::MAX as usize;
 pub(super) struct Loader {
     /// The next offset to replay; `None` before the first slice.
     next: Option<Offset>,
-    /// `true` while a read job is in flight.
+    /// `true` while the loader waits for a job.
     pub is_reading: bool,
+    /// `true` if that job has the log, and is not a read job.
+    pub awaits_log_job: bool,
     /// The bytes that the last read job returned.
     read: Option<Vec<u8>>,
 }
@@ -46,6 +48,8 @@ pub(super) enum Step {
     More,
     /// The next slice is not in the page cache, and needs this read job.
     Read(LoadRead),
+    /// The log has deferred work that the read needs, with this error.
+    Deferred(StorageError),
     /// Everything is replayed.
     Loaded,
 }
@@ -90,13 +94,18 @@ pub(super) enum ReplayError {
 
 impl Loader {
     pub fn new() -> Self {
-        Self { next: None, is_reading: false, read: None }
+        Self { next: None, is_reading: false, awaits_log_job: false, read: None }
     }
 
     /// Stores the result of a read job.
     pub fn read_done(&mut self, bytes: Option<Vec<u8>>) {
-        self.is_reading = false;
+        (self.is_reading, self.awaits_log_job) = (false, false);
         self.read = bytes;
+    }
+
+    /// Suspends the loader until [`Self::read_done`] reports the end of the job that has the log.
+    pub fn await_log_job(&mut self) {
+        (self.is_reading, self.awaits_log_job) = (true, true);
     }
 
     /// Replays a slice. After an error the coordinator must not serve requests.
@@ -116,10 +125,12 @@ impl Loader {
         }
         let request =
             ReadRequest { offset: next, upper_bound: end, max_bytes: SLICE_BYTES, min_one_batch: true };
-        let region = match log.read_cached(&request)? {
-            CachedRead::Region(region) => region,
-            CachedRead::Empty => return Ok(Step::Loaded),
-            CachedRead::Cold(cold) => return Ok(self.wait_for(LoadRead::Index(cold))),
+        let region = match log.read_cached(&request) {
+            Ok(CachedRead::Region(region)) => region,
+            Ok(CachedRead::Empty) => return Ok(Step::Loaded),
+            Ok(CachedRead::Cold(cold)) => return Ok(self.wait_for(LoadRead::Index(cold))),
+            Err(ReadError::Storage(error)) if error.is_would_block() => return Ok(Step::Deferred(error)),
+            Err(error) => return Err(error.into()),
         };
         let mut bytes = vec![0; region.size as usize];
         match region.file.read_cached_at(&mut bytes, region.position)? {

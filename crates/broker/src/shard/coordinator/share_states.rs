@@ -157,7 +157,7 @@ impl CoordinatorRuntime {
 
     /// Deletes the obsolete records before `before` in a share coordinator's log.
     fn delete_share_states(
-        cx: &ShardContext,
+        cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
         id: PartitionId,
         before: Offset,
@@ -167,7 +167,7 @@ impl CoordinatorRuntime {
             return;
         };
         let before = before.min(partition.high_watermark);
-        if let Ok(log) = partition.get_or_open_log(&cx.disk, now)
+        if let Ok(log) = partition.get_or_open_log(cx, now)
             && before > log.log_start_offset()
         {
             log.advance_log_start_offset(before);

@@ -97,6 +97,8 @@ impl CopyTask {
         let end = step.truncate_to.unwrap_or(log.log_end_offset());
         if end < log.log_end_offset() {
             log.truncate_to(end, now.wall)?.run(&*disk)?;
+            // `finish` rolls the copy on the shard.
+            log.sync_truncation()?;
         }
         if log.log_end_offset() < start {
             log.truncate_fully_and_start_at(start, None, now.wall)?.run(&*disk)?;
@@ -127,7 +129,8 @@ pub(crate) fn open(
     context: &OpenContext,
 ) -> Result<Log, StorageError> {
     match Log::open(Arc::clone(disk), partition_dir, Arc::clone(&config), context) {
-        Ok((log, _)) => Ok(log),
+        // `finish` rolls the copy on the shard.
+        Ok((mut log, _)) => log.sync_truncation().map(|()| log),
         Err(OpenError::Storage(error)) if !error.is_corruption() => Err(error),
         Err(error) => {
             tracing::warn!(partition_dir = %partition_dir.display(), %error, "failed to open future replica; recreating it");
@@ -138,8 +141,10 @@ pub(crate) fn open(
     }
 }
 
-/// Copies the remaining records, which must be few, and the state that cannot be derived from batches.
+/// Copies the remaining records, which must be few, and the state that cannot be derived from batches. Runs
+/// on the shard, and leaves the copy nonblocking.
 pub(crate) fn finish(copy: &mut Log, original: &mut Log, now: Now) -> Result<(), CopyError> {
+    copy.set_nonblocking(true);
     let end = original.log_end_offset();
     while copy.log_end_offset() < end {
         let request = ReadRequest {

@@ -436,12 +436,16 @@ impl LogManager {
         };
         match error {
             CleanError::TransactionIndex { ref base_offset } => {
-                if self.cleaner.recovered.insert((id, *base_offset))
-                    && log.recover_transaction_index(*base_offset).is_ok()
-                {
-                    tracing::warn!(partition, %error, "transaction index rebuilt");
+                if self.cleaner.recovered.insert((id, *base_offset)) {
+                    tracing::warn!(partition, %error, "compaction needs a transaction index; rebuilding it");
+                    if let Err(error) = log.recover_transaction_index(*base_offset) {
+                        self.events.push_back(LogEvent::Failed { id, error });
+                    }
                     return;
                 }
+            }
+            CleanError::Storage(error) if error.is_would_block() => {
+                return self.events.push_back(LogEvent::Failed { id, error });
             }
             CleanError::Storage(error) if error.is_full() || error.is_transient() => {
                 tracing::warn!(partition, %error, "compaction failed; will retry");

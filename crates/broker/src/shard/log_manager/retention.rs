@@ -48,6 +48,7 @@ impl LogManager {
             return false;
         }
         self.next_retention = now.mono + millis(cx.config.log_manager.retention_check_interval_ms);
+        self.postponed_retention.clear();
         let jump_ms = self.retention_clock.jump_ms(now);
         if let Some(jump_ms) = jump_ms {
             tracing::warn!(jump_ms, "wall clock jumped; skipping retention until the next check");
@@ -59,25 +60,46 @@ impl LogManager {
     pub(crate) fn retain(&mut self, logs: &mut Logs<impl ManagedLog>, now: Now) {
         let ids: Vec<PartitionId> = logs.keys().copied().collect();
         for id in ids {
-            let is_stalled =
-                logs.get(&id).is_some_and(|partition| self.log_dirs.get(partition.log_dir()).is_stalled);
-            if self.cleaner.is_cleaning(id) || is_stalled {
-                continue;
-            }
-            let Some(partition) = logs.get_mut(&id) else { continue };
-            let high_watermark = partition.high_watermark();
-            let delay = partition.topic_config().log.file_delete_delay;
+            self.retain_log(logs, id, now);
+        }
+    }
 
-            let Some(log) = partition.log_if_open() else { continue };
-            log.expire_producers(now.wall);
-            let checked = log.check_transaction_indexes();
-            match checked.and_then(|()| log.delete_old_segments(high_watermark, now.wall)) {
-                Ok(retained) if retained.dropped.is_empty() => {}
-                Ok(retained) => {
-                    tracing::info!(partition = partition.name(), dropped = ?retained.dropped, "segments deleted");
-                    self.remove_later(retained.unlink, now.mono + delay);
+    /// Applies retention to a log whose job has ended, if the last check had to skip the log.
+    pub(crate) fn resume_retention(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, now: Now) {
+        // The wall clock may have jumped since that check.
+        let mut clock = self.retention_clock;
+        if self.postponed_retention.remove(&id) && clock.jump_ms(now).is_none() {
+            self.retain_log(logs, id, now);
+        }
+    }
+
+    fn retain_log(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, now: Now) {
+        let is_stalled =
+            logs.get(&id).is_some_and(|partition| self.log_dirs.get(partition.log_dir()).is_stalled);
+        if self.cleaner.is_cleaning(id) || is_stalled {
+            return;
+        }
+        let Some(partition) = logs.get_mut(&id) else { return };
+        let high_watermark = partition.high_watermark();
+        let delay = partition.topic_config().log.file_delete_delay;
+
+        if partition.has_log_job() {
+            self.postponed_retention.insert(id);
+        }
+        let Some(log) = partition.log_if_open() else { return };
+        log.expire_producers(now.wall);
+        let checked = log.check_transaction_indexes();
+        match checked.and_then(|()| log.delete_old_segments(high_watermark, now.wall)) {
+            Ok(retained) if retained.dropped.is_empty() => {}
+            Ok(retained) => {
+                tracing::info!(partition = partition.name(), dropped = ?retained.dropped, "segments deleted");
+                self.remove_later(retained.unlink, now.mono + delay);
+            }
+            Err(error) => {
+                if error.is_would_block() {
+                    self.postponed_retention.insert(id);
                 }
-                Err(error) => self.events.push_back(LogEvent::Failed { id, error }),
+                self.events.push_back(LogEvent::Failed { id, error });
             }
         }
     }

@@ -31,7 +31,7 @@ impl ReplicaManager {
     /// Sends the checkpoint entries of every log to the control plane.
     pub(super) fn report_checkpoints(&mut self, cx: &mut ShardContext) {
         self.deleted_logs = DeletedLogs::default();
-        let entries = if cx.is_stopping {
+        let entries = if self.has_closed_logs {
             // The logs are closed. The last report is still valid, except for deleted logs.
             let names = self
                 .partitions
@@ -89,6 +89,7 @@ fn checkpoint(log_dirs: &dirs::LogDirs, partition: &Partition) -> Option<Partiti
         LogState::Open(log) => (log.recovery_point_checkpoint(), log.log_start_checkpoint()),
         LogState::Closed { open, is_new: false, .. } => (open.recovery_point, open.log_start_offset),
         LogState::Closed { .. } => return None,
+        LogState::Busy { recovery_point, log_start_offset, .. } => (*recovery_point, *log_start_offset),
         // The checkpoints of a corrupt log stay valid for its repair.
         LogState::Offline => {
             partition.corrupt_log().map(|open| (open.recovery_point, open.log_start_offset))?
@@ -103,7 +104,7 @@ fn checkpoint(log_dirs: &dirs::LogDirs, partition: &Partition) -> Option<Partiti
         high_watermark: partition.high_watermark,
         cleaned_up_to: match partition.log_state() {
             LogState::Open(log) => log.cleaner_checkpoint(),
-            LogState::Closed { .. } | LogState::Offline => partition.cleaned_up_to,
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => partition.cleaned_up_to,
         },
     })
 }

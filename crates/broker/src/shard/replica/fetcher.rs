@@ -54,7 +54,8 @@ pub(crate) enum Readiness {
     Unusable,
     /// The replica is throttled, and the quota is exhausted until this time.
     Throttled(Monotonic),
-    /// The log must be flushed before the leader may count it. The caller then calls [`Fetcher::on_flushed`].
+    /// The log must be flushed before the leader may count it, or a job has the log. The caller then calls
+    /// [`Fetcher::on_flushed`].
     Flushing,
 }
 

@@ -23,6 +23,7 @@ use super::ReplicaManager;
 use super::fetcher::{Fetcher, Identity, Next, Position, Readiness};
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
+use crate::shard::job::log::Truncation;
 use crate::shard::rpc::outbound::{BoundsRequest, OutboundRequestKind};
 
 /// First version of Fetch that names topics by id.
@@ -112,6 +113,7 @@ impl ReplicaManager {
             Some(until) if self.is_throttled(cx, id) => Readiness::Throttled(until),
             _ => match self.fetch_position(cx, id, now) {
                 Some(position) => self.flush_before_fetch(cx, id, position),
+                None if self.awaits_log_job(id) => Readiness::Flushing,
                 None => Readiness::Unusable,
             },
         }
@@ -165,18 +167,16 @@ impl ReplicaManager {
         }) && !cx.is_in_sync(id, follower)
     }
 
-    /// Returns a partition's fetch position, or `None` if its log is unusable.
+    /// Returns a partition's fetch position, or `None` if its log is unusable or a job has it.
     fn fetch_position(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> Option<Position> {
         let partition = self.partitions.get_mut(&id).filter(|partition| !partition.is_leader)?;
-        partition.get_or_open_log(&cx.disk, now).ok()?;
+        partition.get_or_open_log(cx, now).ok()?;
         let high_watermark = partition.high_watermark;
-        let mut bounds = bounds_of(partition.log_if_open()?, high_watermark);
+        let bounds = bounds_of(partition.log_if_open()?, high_watermark);
         if let Some(truncation_offset) = follower::begin(&bounds) {
             tracing::info!(partition = partition.name(), %truncation_offset, "truncating a log without leader epochs to the high watermark");
-            self.truncate(cx, id, truncation_offset, now)?;
-            let partition = self.partitions.get_mut(&id)?;
-            let high_watermark = partition.high_watermark;
-            bounds = bounds_of(partition.log_if_open()?, high_watermark);
+            partition.begin_truncation(cx, Truncation::To(truncation_offset), now);
+            return None;
         }
         let last_epoch = bounds.latest_epoch.unwrap_or(LeaderEpoch::UNKNOWN);
         // The leader acknowledges a DeleteRecords once its followers report the offset.
@@ -244,6 +244,9 @@ impl ReplicaManager {
         let (leader_epoch, high_watermark) = (partition.leader_epoch, partition.high_watermark);
         let (topic, index) = (Arc::clone(&partition.topic), id.partition);
         let name = || format!("{topic}-{index}");
+        if partition.has_log_job() {
+            return Next::Fetch;
+        }
         let Some(log) = partition.log_if_open() else { return Next::Wait };
         if log.log_end_offset() != position.offset {
             return Next::Fetch;
@@ -282,11 +285,7 @@ impl ReplicaManager {
                     "truncating the log: it diverges from the leader"
                 );
             }
-            return if self.truncate(cx, id, truncation_offset, now).is_some() {
-                Next::Fetch
-            } else {
-                Next::Wait
-            };
+            return self.truncate(cx, id, Truncation::To(truncation_offset), now);
         }
         let mut next = if is_rejected { Next::Wait } else { Next::Fetch };
         if let Some(records) = records.filter(|_| !is_rejected) {
@@ -301,6 +300,8 @@ impl ReplicaManager {
             }
             match appended {
                 Ok(_) => cx.count_replicated_in(id, records.len() as u64),
+                // The remaining records are fetched again after the job.
+                Err(AppendError::Storage(error)) if error.is_would_block() => {}
                 Err(AppendError::Storage(error)) => {
                     self.append_failed(cx, id, &error);
                     next = Next::Wait;
@@ -331,36 +332,19 @@ impl ReplicaManager {
         self.mark_changed(id);
     }
 
-    /// Truncates a follower's log, and lowers its high watermark to the new end. Returns `None` if the disk
-    /// failed.
-    fn truncate(&mut self, cx: &mut ShardContext, id: PartitionId, to: Offset, now: Now) -> Option<()> {
-        self.truncate_with(cx, id, now, |log| log.truncate_to(to, now.wall))
-    }
-
-    fn truncate_with(
-        &mut self,
-        cx: &mut ShardContext,
-        id: PartitionId,
-        now: Now,
-        truncate: impl FnOnce(&mut Log) -> Result<ottla_storage::log::Unlink, ottla_storage::StorageError>,
-    ) -> Option<()> {
-        let partition = self.partitions.get_mut(&id)?;
-        let delay = partition.topic_config.log.file_delete_delay;
-        let high_watermark = partition.high_watermark;
-        match truncate(partition.log_if_open()?) {
-            Ok(unlink) => {
-                let log = partition.log_if_open()?;
-                let bounds = (log.log_start_offset(), log.log_end_offset());
-                partition.follow_high_watermark(follower::high_watermark(high_watermark, bounds));
-                self.logs.remove_later(unlink, now.mono + delay);
-                self.mark_changed(id);
-                Some(())
-            }
-            Err(error) => {
-                self.fail_directory(cx, id, &error);
-                None
-            }
+    /// Truncates a follower's log: in a job, unless only leader epochs without records are removed. The next
+    /// fetch waits for the job.
+    fn truncate(&mut self, cx: &mut ShardContext, id: PartitionId, truncation: Truncation, now: Now) -> Next {
+        let Some(partition) = self.partitions.get_mut(&id) else { return Next::Forget };
+        if let (Truncation::To(offset), Some(log)) = (truncation, partition.log_if_open())
+            && offset >= log.log_end_offset()
+        {
+            let Err(error) = log.truncate_to(offset, now.wall) else { return Next::Fetch };
+            self.fail_directory(cx, id, &error);
+            return Next::Wait;
         }
+        partition.begin_truncation(cx, truncation, now);
+        if partition.has_log_job() { Next::Fetch } else { Next::Wait }
     }
 
     /// Requests the leader's log end offset, or its log start offset if the end is already known.
@@ -430,19 +414,19 @@ impl ReplicaManager {
         let Some(partition) = self.partitions.get_mut(&id) else { return Next::Forget };
         let name = partition.name();
         let Some(end) = partition.log_if_open().map(|log| log.log_end_offset()) else { return Next::Wait };
-        let entered = match follower::out_of_range(end, leader) {
+        let truncation = match follower::out_of_range(end, leader) {
             // The offset is in range again. The cause is unknown, so back off before the next fetch.
             OutOfRange::Continue => return Next::Wait,
             OutOfRange::Truncate(to) => {
                 tracing::warn!(partition = name, from = %end, %to, "truncating the log to match the leader");
-                self.truncate(cx, id, to, now)
+                Truncation::To(to)
             }
             OutOfRange::TruncateFully(start) => {
                 tracing::warn!(partition = name, from = %end, %start, "truncating the whole log: the leader has deleted the next records");
-                self.truncate_with(cx, id, now, |log| log.truncate_fully_and_start_at(start, None, now.wall))
+                Truncation::Fully(start)
             }
         };
-        if entered.is_some() { Next::Fetch } else { Next::Wait }
+        self.truncate(cx, id, truncation, now)
     }
 
     /// Returns the time of the next Fetch. A stopping shard sends none, and a deadline would wake it in a

@@ -23,7 +23,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, Uuid};
 use ottla_storage::io::StorageError;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
-use ottla_storage::log::{CachedRead, FlushTicket, Log, OpenContext, ReadError, ReadRequest, Unlink};
+use ottla_storage::log::{CachedRead, Log, OpenContext, ReadError, ReadRequest, Unlink};
 use ottla_storage::recovery::OnCorruption;
 
 use super::ReplicaManager;
@@ -256,7 +256,7 @@ impl ReplicaManager {
             };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             // An offline replica may come back, so keep its copy.
-            let Ok(original) = partition.get_or_open_log(&cx.disk, now) else { continue };
+            let Some(original) = partition.open_log_at_start(&cx.disk, now) else { continue };
             let is_newer = copy.is_newer_than(original);
             // Either log may have served the last DeleteRecords.
             if is_newer {
@@ -311,6 +311,8 @@ impl ReplicaManager {
         }
         let next = match self.next_step(cx, id, now) {
             Ok(next) => next,
+            // The move continues when the job for the deferred work ends.
+            Err(_) if self.await_deferred_work(cx, id, now) => Next::Wait(now.mono + LONG_PAUSE),
             Err(error) => {
                 tracing::warn!(partition = self.name_of(id), %error, "failed to copy replica; retrying");
                 return self.suspend_move(cx, id, now);
@@ -354,7 +356,7 @@ impl ReplicaManager {
             return Ok(Next::Wait(Monotonic::NEVER));
         };
         let acknowledged = partition.acknowledgeable();
-        let Ok(original) = partition.get_or_open_log(&cx.disk, now) else {
+        let Ok(original) = partition.get_or_open_log(cx, now) else {
             return Ok(Next::Wait(now.mono + LONG_PAUSE));
         };
         let Some(CopyLog::Open(copy)) = &dir_move.copy else { return Ok(Next::Run(Step::default())) };
@@ -474,7 +476,7 @@ impl ReplicaManager {
             }
             Err(error) => self.copy_failed(cx, id, &error, now),
         }
-        if cx.is_stopping {
+        if self.has_closed_logs {
             self.close_moving_logs(cx);
         }
     }
@@ -735,20 +737,20 @@ impl ReplicaManager {
         }
     }
 
-    /// Closes the logs of moves that neither serve requests nor are used by a job. Returns their flush
-    /// tickets, each with the index of its log directory.
-    pub(super) fn take_moving_logs(&mut self) -> Vec<(usize, Result<FlushTicket, StorageError>)> {
-        let mut tickets = Vec::new();
+    /// Takes the logs of moves that neither serve requests nor are used by a job, each with the index of its
+    /// log directory.
+    pub(super) fn take_moving_logs(&mut self) -> Vec<(usize, Log)> {
+        let mut logs = Vec::new();
         for dir_move in self.moves.moves.values_mut() {
             if let Some(CopyLog::Open(copy)) = dir_move.copy.take() {
-                tickets.push((dir_move.log_dir, copy.close()));
+                logs.push((dir_move.log_dir, *copy));
             }
             if let Phase::Retiring(original, _) = std::mem::replace(&mut dir_move.phase, Phase::Renaming) {
                 let from = self.logs.dirs().iter().position(|dir| original.dir().starts_with(&dir.path));
-                tickets.push((from.unwrap_or(dir_move.log_dir), original.close()));
+                logs.push((from.unwrap_or(dir_move.log_dir), *original));
             }
         }
-        tickets
+        logs
     }
 
     pub(super) fn name_of(&self, id: PartitionId) -> String {

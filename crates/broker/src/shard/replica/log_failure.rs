@@ -38,8 +38,12 @@ impl ReplicaManager {
     }
 
     /// Handles a storage error of a partition: every replica in its log directory is offline until the broker
-    /// restarts. A full disk is not a failure: the operation is retried.
+    /// restarts. A full disk is not a failure, nor is an operation that would block: it is retried.
     pub(super) fn fail_directory(&mut self, cx: &mut ShardContext, id: PartitionId, error: &StorageError) {
+        if error.is_would_block() {
+            // The job for the deferred work starts at the end of the round.
+            return self.mark_changed(id);
+        }
         if error.is_full() {
             self.resign(cx, id);
         }

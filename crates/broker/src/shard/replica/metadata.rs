@@ -37,6 +37,7 @@ impl ReplicaManager {
         self.begin_log_checks(cx);
         self.resume_moves(cx, now);
         self.recover_large_logs(cx, now);
+        self.open_coordinator_logs(cx, now);
         self.report_replicas(cx, image.topics.iter());
     }
 
@@ -284,8 +285,10 @@ impl ReplicaManager {
         }
         let delay = partition.topic_config.log.file_delete_delay;
         let unique_id = cx.random.uuid();
+        partition.fence_log_job();
         let deleted = match partition.take_log() {
             LogState::Open(log) => log.delete(unique_id),
+            LogState::Busy { partition_dir, .. } => delete_replica(&*cx.disk, &partition_dir, unique_id),
             LogState::Closed { .. } | LogState::Offline => self.delete_unopened(cx, &partition, unique_id),
         };
         match deleted {

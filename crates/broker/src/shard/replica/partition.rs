@@ -8,12 +8,11 @@ use std::time::Duration;
 use ottla_metadata::config::AckDurability;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::planted::{Bug, has_bug};
-use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
 use ottla_storage::io::{Disk, StorageError};
-use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
-use ottla_storage::log::{FlushTicket, Flushed, JournalTicket, Log, OpenContext};
-use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport, unsynced_size};
+use ottla_storage::log::{FlushTicket, Flushed, JournalTicket, Log, LogFence, OpenContext};
+use ottla_storage::recovery::unsynced_size;
 
 use super::verification::Verifications;
 use crate::config::source::EffectiveTopicConfig;
@@ -23,6 +22,7 @@ use crate::shard::rpc::fetch::ReaderKind;
 use replicas::LeaderLog;
 
 mod log_check;
+mod log_job;
 mod replicas;
 
 pub(crate) use log_check::LogCheck;
@@ -30,7 +30,7 @@ pub(crate) use replicas::Replicas;
 
 /// The state of a partition's log.
 pub(crate) enum LogState {
-    /// Not opened yet.
+    /// Not opened yet. A job may be opening it.
     Closed {
         /// The partition directory.
         partition_dir: PathBuf,
@@ -39,8 +39,16 @@ pub(crate) enum LogState {
         /// `true` if the directory does not exist yet.
         is_new: bool,
     },
-    /// Open.
+    /// Open, in the nonblocking mode.
     Open(Box<Log>),
+    /// Open, but a job has it.
+    Busy {
+        /// The partition directory.
+        partition_dir: PathBuf,
+        /// The checkpoints from before the job. They stay valid, as those on disk do.
+        recovery_point: Offset,
+        log_start_offset: Offset,
+    },
     /// The log directory failed, or the log is unreadable: offline until the broker restarts.
     Offline,
 }
@@ -62,6 +70,10 @@ pub(crate) struct Partition {
     /// The other replicas; `None` if this is the only one.
     pub replicas: Option<Box<Replicas>>,
     log: LogState,
+    /// The fence of the job that opens the log or has it.
+    log_job: Option<LogFence>,
+    /// The earliest time at which such a job may start.
+    next_log_job: Monotonic,
     /// `true` while a flush job is running.
     is_flush_in_flight: bool,
     /// The offset up to which a flush is required.
@@ -138,6 +150,8 @@ impl Partition {
             cleaned_up_to: None,
             replicas: None,
             log,
+            log_job: None,
+            next_log_job: Monotonic(0),
             is_flush_in_flight: false,
             flush_target: Offset::ZERO,
             has_unflushed_recovery: false,
@@ -167,87 +181,6 @@ impl Partition {
         format!("{}-{}", self.topic, self.id.partition)
     }
 
-    /// Returns the log, and opens it first if necessary.
-    ///
-    /// Errors: `KAFKA_STORAGE_ERROR` if it is offline, or cannot be opened and so goes offline; too many open
-    /// files or a full disk take nothing offline.
-    pub fn get_or_open_log(&mut self, disk: &Arc<dyn Disk>, now: Now) -> Result<&mut Log, ErrorCode> {
-        if self.is_tiered() {
-            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
-        }
-        self.last_used = now.mono;
-        if let LogState::Closed { partition_dir, open, is_new } = &self.log {
-            if self.is_quarantined() {
-                return Err(ErrorCode::KAFKA_STORAGE_ERROR);
-            }
-            let on_corruption =
-                if self.may_truncate_corrupt_log { OnCorruption::Truncate } else { open.on_corruption };
-            let open = OpenContext { now, on_corruption, ..open.clone() };
-            let try_open =
-                || Log::open(Arc::clone(disk), partition_dir, Arc::clone(&self.topic_config.log), &open);
-            let opened = match try_open() {
-                // The directory of a deleted topic is left if its rename failed on a full disk.
-                Err(OpenError::InconsistentTopicId { found, .. }) if *is_new => {
-                    let name = TopicPartition::new(&self.topic, self.id.partition);
-                    let stray = ReplicaDirName::suffixed(name, ReplicaDirKind::Stray, found.0);
-                    tracing::warn!(partition = self.name(), %stray, "renaming a directory that belongs to another topic id");
-                    let renamed = disk.rename(partition_dir, &partition_dir.with_file_name(stray.as_str()));
-                    renamed.map_err(OpenError::Storage).and_then(|()| try_open())
-                }
-                opened => opened,
-            };
-            self.log = match opened {
-                Ok((mut log, report)) => {
-                    // Scanned segments are normal after a crash; log only truncations and rebuilt files.
-                    if (RecoveryReport { segments_scanned: 0, ..report.clone() }) != RecoveryReport::default()
-                    {
-                        tracing::info!(partition = self.name(), %report, "log recovered after an unclean shutdown");
-                    }
-                    if let Some(check) = self.log_check.take() {
-                        self.log_check =
-                            check.opened(&open, &report, log.log_end_offset(), self.high_watermark);
-                        if self.is_quarantined() {
-                            if report.lacks_synced_records {
-                                self.disk_failure = log.close_incomplete().err();
-                            }
-                            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
-                        }
-                    }
-                    if let Some(offset) = self.cleaned_up_to {
-                        log.restore_cleaned_up_to(offset);
-                    }
-                    let (start, end) = (log.log_start_offset(), log.log_end_offset());
-                    self.high_watermark = self.high_watermark.clamp(start, end);
-                    if report.segments_scanned > 1 {
-                        self.has_unflushed_recovery = true;
-                        self.flush_target = self.flush_target.max(end);
-                    }
-                    LogState::Open(Box::new(log))
-                }
-                Err(OpenError::Storage(error)) if error.is_transient() => {
-                    tracing::warn!(partition = self.name(), %error, "failed to open log; will retry");
-                    return Err(ErrorCode::KAFKA_STORAGE_ERROR);
-                }
-                Err(error) => {
-                    tracing::error!(partition = self.name(), %error, "failed to open log; the partition is offline");
-                    match error {
-                        OpenError::Storage(error) if !error.is_corruption() => {
-                            self.disk_failure = Some(error)
-                        }
-                        OpenError::Corrupt(_) => self.corrupt = Some(Box::new((partition_dir.clone(), open))),
-                        OpenError::Storage(_) | OpenError::InconsistentTopicId { .. } => {}
-                    }
-                    LogState::Offline
-                }
-            };
-            self.restore_leadership(now.mono);
-        }
-        match &mut self.log {
-            LogState::Open(log) => Ok(log),
-            LogState::Closed { .. } | LogState::Offline => Err(ErrorCode::KAFKA_STORAGE_ERROR),
-        }
-    }
-
     /// Returns `true` if the log lacks records and stays closed until the controller no longer relies on it.
     pub fn is_quarantined(&self) -> bool {
         self.log_check.is_some_and(LogCheck::is_quarantined)
@@ -260,7 +193,7 @@ impl Partition {
         }
         match &mut self.log {
             LogState::Open(log) => Some(log),
-            LogState::Closed { .. } | LogState::Offline => None,
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => None,
         }
     }
 
@@ -283,8 +216,10 @@ impl Partition {
     /// Replaces the log with its copy in another log directory. Returns the previous log, if it was open.
     ///
     /// Panics if a flush is in flight: its result would be applied to the copy.
-    pub fn replace_log(&mut self, copy: Box<Log>, log_dir: usize, now: Monotonic) -> Option<Box<Log>> {
+    pub fn replace_log(&mut self, mut copy: Box<Log>, log_dir: usize, now: Monotonic) -> Option<Box<Log>> {
         assert!(!self.is_flush_in_flight, "a flush of the log is in flight");
+        assert!(!self.has_log_job(), "a job has the log");
+        copy.set_nonblocking(true);
         self.log_dir = log_dir;
         self.copied_up_to = None;
         let end = copy.log_end_offset();
@@ -295,7 +230,7 @@ impl Partition {
         }
         match original {
             LogState::Open(original) => Some(original),
-            LogState::Closed { .. } | LogState::Offline => None,
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => None,
         }
     }
 
@@ -317,6 +252,7 @@ impl Partition {
             replicas.resign();
         }
         self.log = LogState::Offline;
+        self.log_job = None;
         self.corrupt = None;
     }
 
@@ -457,7 +393,7 @@ impl Partition {
                 self.high_watermark.min(log.recovery_point())
             }
             LogState::Open(_) | LogState::Closed { .. } => self.high_watermark,
-            LogState::Offline => Offset::ZERO,
+            LogState::Busy { .. } | LogState::Offline => Offset::ZERO,
         })
     }
 
@@ -535,11 +471,12 @@ impl Partition {
         }
     }
 
-    /// Requests a flush if `flush.messages` requires one, or if replication waits for one.
+    /// Requests a flush if `flush.messages` requires one, if replication waits for one, or if the next roll
+    /// would have to wait for one.
     pub fn limit_unflushed(&mut self) {
         let end = self.readable_end(ReaderKind::Follower);
-        if self.is_flush_due(end) || (self.replicates_only_flushed() && matches!(self.log, LogState::Open(_)))
-        {
+        let LogState::Open(log) = &self.log else { return };
+        if self.is_flush_due(end) || self.replicates_only_flushed() || log.has_unsynced_truncation() {
             self.request_flush(end);
         }
     }
@@ -641,7 +578,7 @@ impl Partition {
     pub fn producer_epoch(&self, producer_id: ProducerId) -> Option<ProducerEpoch> {
         match &self.log {
             LogState::Open(log) => log.producer_epoch(producer_id),
-            LogState::Closed { .. } | LogState::Offline => None,
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => None,
         }
     }
 
@@ -669,7 +606,7 @@ impl Partition {
             LogState::Closed { partition_dir, open, .. } => {
                 unsynced_size(disk, partition_dir, open.recovery_point).unwrap_or(u64::MAX)
             }
-            LogState::Open(_) | LogState::Offline => 0,
+            LogState::Open(_) | LogState::Busy { .. } | LogState::Offline => 0,
         }
     }
 
@@ -700,6 +637,10 @@ impl ManagedLog for Partition {
         self.log_if_open()
     }
 
+    fn has_log_job(&self) -> bool {
+        self.has_log_job()
+    }
+
     fn needs_flush(&self) -> bool {
         self.needs_flush()
     }
@@ -723,10 +664,11 @@ mod tests {
     use ottla_metadata::config::{BrokerConfig, ConfigLayers, StaticConfig};
     use ottla_metadata::image::MetadataImage;
     use ottla_protocol::record::{BatchBuilder, BatchOptions};
-    use ottla_protocol::time::{Monotonic, Timestamp};
+    use ottla_protocol::time::{Monotonic, Now, Timestamp};
     use ottla_protocol::types::TopicId;
     use ottla_storage::append::{AppendContext, AppendOrigin, LeaderBatch};
     use ottla_storage::io::simulated::SimulatedDisk;
+    use ottla_storage::recovery::OnCorruption;
 
     use super::*;
     use crate::shard::purgatory::Purgatory;
@@ -781,16 +723,13 @@ mod tests {
         };
         let log = LogState::Closed { partition_dir, open, is_new: false };
         let mut partition = Partition { log, ..partition() };
-        assert_eq!(
-            partition.get_or_open_log(&disk.shared(), now).err(),
-            Some(ErrorCode::KAFKA_STORAGE_ERROR)
-        );
+        assert!(partition.open_log_at_start(&disk.shared(), now).is_none());
         assert!(
             !partition.is_online() && !partition.set_may_truncate_corrupt_log(false),
             "it may be the only copy"
         );
         assert!(partition.set_may_truncate_corrupt_log(true));
-        assert_eq!(partition.get_or_open_log(&disk.shared(), now).unwrap().log_end_offset(), Offset(1));
+        assert_eq!(partition.open_log_at_start(&disk.shared(), now).unwrap().log_end_offset(), Offset(1));
         assert!(!partition.set_may_truncate_corrupt_log(true), "there is nothing to repair");
     }
 

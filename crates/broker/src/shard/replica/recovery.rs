@@ -1,16 +1,18 @@
 //! Log recovery after an unclean shutdown. Logs with much unflushed data are recovered before the shard
-//! serves requests; the others on first use, or soon in the background.
+//! serves requests; the others by jobs, on first use or soon in the background.
 //!
 //! So the startup time grows with the amount of unflushed data, and not with the number of partitions.
 
 use std::sync::Arc;
 
+use ottla_metadata::topic_name::is_internal;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
+use ottla_storage::log::Log;
 
-use super::ReplicaManager;
 use super::partition::{LogCheck, LogState};
+use super::{OPEN_SLICE, ReplicaManager};
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::rpc::ShardEffect;
@@ -29,14 +31,24 @@ impl ReplicaManager {
                 && partition.unsynced_size(&*cx.disk) > LAZY_RECOVERY_BYTES_MAX
             {
                 // A failure is logged and takes the partition offline; the other partitions are served.
-                let _ = partition.get_or_open_log(&cx.disk, now);
+                partition.open_log_at_start(&cx.disk, now);
+            }
+        }
+    }
+
+    /// Starts to open the existing logs of this broker's coordinators, so that no other log delays them.
+    pub(super) fn open_coordinator_logs(&mut self, cx: &mut ShardContext, now: Now) {
+        for partition in self.partitions.values_mut().filter(|it| it.is_leader && is_internal(&it.topic)) {
+            if matches!(partition.log_state(), LogState::Closed { is_new: false, .. }) {
+                // The coordinator waits for the job.
+                let _ = partition.get_or_open_log(cx, now);
             }
         }
     }
 
     /// Reports the recovered leaders to the control plane, once every log has been opened.
     pub(super) fn maybe_report_recovered(&mut self, cx: &mut ShardContext) {
-        if self.is_recovering && self.unopened.is_empty() {
+        if self.is_recovering && self.unopened.is_empty() && self.opening.is_empty() {
             self.is_recovering = false;
             let image = Arc::clone(&cx.image);
             self.report_replicas(cx, image.topics.iter());
@@ -60,26 +72,39 @@ impl ReplicaManager {
         }
     }
 
-    /// Opens up to `count` logs that are still unused, so that every partition soon has its directory.
-    pub(super) fn open_unused_logs(&mut self, cx: &mut ShardContext, count: usize, now: Now) {
+    /// Returns `true` if [`Self::open_unused_logs`] can make progress. Few jobs run at a time, so that the
+    /// job for a log that a request needs does not queue after thousands of others.
+    pub(super) fn may_open_unused_log(&self) -> bool {
+        !self.unopened.is_empty() && self.opening.len() < OPEN_SLICE
+    }
+
+    /// Opens some of the logs that are still unused, so that every partition soon has its directory.
+    pub(super) fn open_unused_logs(&mut self, cx: &mut ShardContext, now: Now) {
         let mut unusable = Vec::new();
-        for _ in 0..count {
+        for _ in self.opening.len()..OPEN_SLICE {
             let Some(id) = self.unopened.pop_front() else { break };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             // `get_or_open_log` logs a failure, and takes the partition offline.
-            let Ok(log) = partition.get_or_open_log(&cx.disk, now) else {
+            if partition.get_or_open_log(cx, now).is_ok() {
+                self.on_log_opened(cx, id);
+            } else if partition.has_log_job() {
+                self.opening.insert(id);
+            } else {
                 unusable.push(id);
-                continue;
-            };
-            let lookup = log.read_timestamps_ahead();
-            // A leader may need a flush before it commits the recovered records.
-            if partition.replicas.is_some() && partition.needs_flush() {
-                self.mark_changed(id);
-            }
-            if let Some(lookup) = lookup {
-                cx.rpc.push(ShardEffect::Run(Job::ReadTimestamps(lookup)));
             }
         }
         self.report_quarantined_replicas(cx, &unusable);
+    }
+
+    /// Starts the background work for a log that has been opened.
+    pub(super) fn on_log_opened(&mut self, cx: &mut ShardContext, id: PartitionId) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        if let Some(lookup) = partition.log_if_open().and_then(Log::read_timestamps_ahead) {
+            cx.rpc.push(ShardEffect::Run(Job::ReadTimestamps(lookup)));
+        }
+        // A leader may need a flush before it commits the recovered records.
+        if partition.replicas.is_some() && partition.needs_flush() {
+            self.mark_changed(id);
+        }
     }
 }

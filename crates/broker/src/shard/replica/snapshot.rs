@@ -12,7 +12,7 @@ use super::partition::LogState;
 /// The state of one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaSnapshot {
-    /// The shard has no such replica, or has not opened its log yet.
+    /// The shard has no such replica, has not opened its log yet, or has handed the log to a job.
     Unknown,
     /// The log is unusable: its directory has failed, or it is corrupt.
     Offline,
@@ -89,7 +89,9 @@ impl ReplicaManager {
         let log = match partition.log_state() {
             _ if !partition.is_online() => return ReplicaSnapshot::Offline,
             LogState::Open(log) => log,
-            LogState::Closed { .. } | LogState::Offline => return ReplicaSnapshot::Unknown,
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => {
+                return ReplicaSnapshot::Unknown;
+            }
         };
         let narrow = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let lag = partition.leader_high_watermark.0.saturating_sub(log.log_end_offset().0);
@@ -125,7 +127,7 @@ impl ReplicaManager {
         });
         LogManagerSnapshot {
             dirs: dirs.collect(),
-            unrecovered_count: if self.is_recovering { self.unopened.len() } else { 0 },
+            unrecovered_count: if self.is_recovering { self.unopened.len() + self.opening.len() } else { 0 },
             last_cleaner_scan: self.logs.last_cleaner_scan(),
         }
     }

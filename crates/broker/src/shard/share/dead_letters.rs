@@ -181,7 +181,7 @@ fn start_write(
     let mut read = None;
     let decompressed_max = partition.topic_config.rules.decompressed_bytes_max;
     if cx.copies_dead_letters(&key.group) {
-        let log = partition.get_or_open_log(&cx.disk, now).map_err(|error| error.message().to_owned())?;
+        let log = partition.get_or_open_log(cx, now).map_err(|error| error.message().to_owned())?;
         // The records are committed, but the high watermark of a new leader may still be below them.
         let upper_bound = log.log_end_offset();
         let request =

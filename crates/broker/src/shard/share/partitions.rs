@@ -550,6 +550,13 @@ impl SharePartitionManager {
         }
     }
 
+    /// Notifies the fetches that could not read a partition while a job had its log.
+    pub(crate) fn on_log_job_ended(&mut self, cx: &mut ShardContext, id: PartitionId) {
+        for key in self.share_partitions.keys_of(id) {
+            notify(self, cx, &key);
+        }
+    }
+
     /// Fails and removes the share partitions of a partition that is led elsewhere or deleted.
     pub(crate) fn drop_partition(
         &mut self,

@@ -84,6 +84,7 @@ fn read_targets(
                 let waiter = share.delayed.park(Delayed::Read(reply_to, Box::new(request)), deadline, None);
                 return cx.rpc.push(ShardEffect::Run(Job::WarmShare { waiter, read }));
             }
+            Err(_) if replicas.await_deferred_work(cx, id, now) => watch(share, replicas, &request, id),
             Err(error) => request.add_result(failed(id, error)),
         }
         request.next_target += 1;
@@ -147,7 +148,7 @@ fn watch(
 
 fn read_one(
     share: &mut SharePartitionManager,
-    cx: &ShardContext,
+    cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
     request: &ShareReadRequest,
     id: PartitionId,
@@ -180,15 +181,17 @@ fn read_one(
         }
     };
     // Opening the log initializes the high watermark.
-    partition.get_or_open_log(&cx.disk, now).map_err(share_error)?;
+    partition.get_or_open_log(cx, now).map_err(share_error)?;
     let high_watermark = partition.high_watermark;
-    let log = partition.get_or_open_log(&cx.disk, now).map_err(share_error)?;
+    let log = partition.get_or_open_log(cx, now).map_err(share_error)?;
     let bound = if is_committed { log.last_stable_offset(high_watermark) } else { high_watermark };
     let read = acquire(active, log, request, &Bounds { id, bound, is_committed }, now);
     let deadline = active.poll_deadline();
     share.share_partitions.deadline = share.share_partitions.deadline.min(deadline);
     read.map_err(|error| {
-        tracing::error!(partition = partition.name(), %error, "read for a share group failed");
+        if !error.is_would_block() {
+            tracing::error!(partition = partition.name(), %error, "read for a share group failed");
+        }
         share_error(ErrorCode::KAFKA_STORAGE_ERROR)
     })
 }

@@ -107,7 +107,7 @@ pub(super) fn read_one(
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     let access = if is_stalled { Access::Overdue } else { reader.access };
     // Opening the log initializes the high watermark.
-    let log = partition.get_or_open_log(&cx.disk, reader.now)?;
+    let log = partition.get_or_open_log(cx, reader.now)?;
     if let Some(error) = beyond_log_end_error
         && (target.fetch_offset > log.log_end_offset()
             || target.last_fetched_epoch > log.latest_epoch().unwrap_or(LeaderEpoch::UNKNOWN))
@@ -121,7 +121,7 @@ pub(super) fn read_one(
     }
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     let (high_watermark, end) = (partition.high_watermark, partition.readable_end(kind));
-    let log = partition.get_or_open_log(&cx.disk, reader.now)?;
+    let log = partition.get_or_open_log(cx, reader.now)?;
     let log_start_offset = log.log_start_offset();
     let last_stable_offset = log.last_stable_offset(high_watermark);
     if let Some(diverging_epoch) = diverging_epoch {
@@ -149,7 +149,7 @@ pub(super) fn read_one(
         };
         return Ok(Read::Done(Fetched { partition, end, ..Fetched::default() }));
     }
-    let log = partition.get_or_open_log(&cx.disk, reader.now)?;
+    let log = partition.get_or_open_log(cx, reader.now)?;
     let upper_bound = match reader.params.isolation {
         _ if kind == ReaderKind::Follower => end,
         Isolation::ReadUncommitted => high_watermark,
@@ -182,6 +182,9 @@ pub(super) fn read_one(
         Ok(CachedRead::Cold(_)) if cx.disk.files().is_exhausted() => None,
         Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
         Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
+        Err(ReadError::Storage(error)) if error.is_would_block() => {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
         Err(ReadError::Storage(error)) => {
             // The finding `corrupt_log` reads these fields.
             let is_corrupt = error.is_corruption();
@@ -299,7 +302,9 @@ fn aborted(
         (Isolation::ReadCommitted, Some(region)) => region,
     };
     let aborted = log.aborted_transactions(from, region.end_offset).map_err(|error| {
-        tracing::error!(%error, "failed to read the transaction index");
+        if !error.is_would_block() {
+            tracing::error!(%error, "failed to read the transaction index");
+        }
         ErrorCode::KAFKA_STORAGE_ERROR
     })?;
     let aborted = aborted.into_iter().map(|transaction| AbortedTransaction {

@@ -24,7 +24,7 @@ use crate::shard::rpc::produce::AppendParams;
 
 /// Validates one batch and appends it to a partition of this shard. `validated` is the result of the batch's
 /// validation job, if it had one. After [`Pending::Validation`] the caller must queue the batch for such a
-/// job.
+/// job, or for the end of the job that has the log.
 pub(super) fn append(
     apis: &mut Apis<'_>,
     id: PartitionId,
@@ -38,6 +38,11 @@ pub(super) fn append(
         Ok(written) => {
             apis.replicas.mark_changed(id);
             written
+        }
+        Err(Rejection::Code(ErrorCode::KAFKA_STORAGE_ERROR))
+            if apis.replicas.await_deferred_work(apis.cx, id, now) =>
+        {
+            (PartitionProduceResponse::default(), Pending::Validation)
         }
         Err(rejection) => {
             rejection.count(apis.cx, id, records.len());
@@ -107,13 +112,12 @@ fn append_to(
         return Err(Rejection::Code(ErrorCode::KAFKA_STORAGE_ERROR));
     }
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
-    partition.get_or_open_log(&apis.cx.disk, now).map_err(Rejection::Code)?;
+    partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
     if header.attributes.is_transactional() {
         check_verified(partition, &header, verifies, verification_result)?;
     }
     let topic = Arc::clone(&partition.topic);
-    let is_empty =
-        partition.get_or_open_log(&apis.cx.disk, now).map_err(Rejection::Code)?.log_end_offset().0 == 0;
+    let is_empty = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?.log_end_offset().0 == 0;
     // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the
     // producers of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
     if is_empty && header.has_producer_id() && header.base_sequence != 0 && !apis.replicas.was_deleted(&topic)
@@ -121,7 +125,7 @@ fn append_to(
         return Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
     }
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
-    let log = partition.get_or_open_log(&apis.cx.disk, now).map_err(Rejection::Code)?;
+    let log = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
     let rolled = match log.append_as_leader(std::slice::from_mut(&mut batch), &context) {
         Ok(written) => written.rolled,
         Err(error) => {

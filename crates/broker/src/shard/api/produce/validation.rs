@@ -3,6 +3,8 @@
 //! A batch is validated on the shard if that takes time in proportion to its size. Otherwise it is queued for
 //! a job, and every later batch from the same connection is queued after it, so appends keep their order.
 //! Connections are served round-robin, and a shard runs one job at a time.
+//!
+//! A batch also waits here while a job has its partition's log (docs/decisions/0052).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,6 +13,7 @@ use std::time::Duration;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::{BatchHeader, Compression};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
+use ottla_protocol::types::PartitionId;
 use ottla_storage::validation::{BatchRejection, BatchRules};
 
 use super::append::append;
@@ -147,6 +150,9 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
     for index in 0..queue.ready.len() {
         let connection = queue.ready[index];
         let batches = &queue.batches[&connection];
+        if apis.replicas.awaits_log_job(batches[0].batch.id) {
+            continue;
+        }
         let (count, reservation) = if batches[0].is_large {
             // The decoder's window; for recompression also the growing buffers of decompressed and rebuilt
             // records.
@@ -175,21 +181,50 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
 pub(crate) fn validated(apis: &mut Apis<'_>, validated: Validated, now: Now) {
     let Validated { connection, results, is_next_large } = validated;
     apis.state.validation_queue.is_running = false;
-    let queued = apis.state.validation_queue.batches.remove(&connection);
-    // The logs of a stopping shard are closed, and its requests have been completed.
-    let Some(mut queued) = queued.filter(|_| !apis.cx.is_stopping) else { return };
     let count = results.len();
-    for (result, it) in results.into_iter().zip(queued.drain(..count)) {
-        let QueuedBatch { waiter, mut params, batch, verification_result, .. } = it;
-        let outcome =
-            append(apis, batch.id, &mut params, &batch.records, verification_result, Some(result), now);
-        update_outcome(apis, waiter, batch.index, outcome);
-        respond_if_done(apis, waiter);
-    }
-    if let Some(next) = queued.front_mut() {
+    let next = apis.state.validation_queue.batches.get_mut(&connection).and_then(|it| it.get_mut(count));
+    if let Some(next) = next {
         next.is_large = is_next_large;
+    }
+    append_queued(apis, connection, results.into_iter().map(Some), now);
+    start_validation(apis, now);
+}
+
+/// Appends the batches that waited for the log of a partition, and those that are queued after them.
+pub(crate) fn resume_appends(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
+    let ValidationQueue { ready, batches, .. } = &mut apis.state.validation_queue;
+    let (resumed, others): (VecDeque<_>, _) = ready.drain(..).partition(|it| batches[it][0].batch.id == id);
+    *ready = others;
+    for connection in resumed {
+        append_queued(apis, connection, std::iter::repeat_with(|| None), now);
+    }
+}
+
+/// Appends one queued batch of a connection for each of `results`, until one must keep waiting. A batch
+/// without a result is validated on the shard, if possible. The connection must not be in `ready`.
+fn append_queued(
+    apis: &mut Apis<'_>,
+    connection: ConnectionId,
+    results: impl Iterator<Item = Option<Validation<'static>>>,
+    now: Now,
+) {
+    let queued = apis.state.validation_queue.batches.remove(&connection);
+    // The requests of a stopping shard have been completed.
+    let Some(mut queued) = queued.filter(|_| !apis.cx.is_stopping) else { return };
+    for result in results {
+        let Some(QueuedBatch { waiter, params, batch, verification_result, .. }) = queued.front_mut() else {
+            break;
+        };
+        let outcome = append(apis, batch.id, params, &batch.records, *verification_result, result, now);
+        if outcome.1 == Pending::Validation {
+            break;
+        }
+        update_outcome(apis, *waiter, batch.index, outcome);
+        respond_if_done(apis, *waiter);
+        queued.pop_front();
+    }
+    if !queued.is_empty() {
         apis.state.validation_queue.batches.insert(connection, queued);
         apis.state.validation_queue.ready.push_back(connection);
     }
-    start_validation(apis, now);
 }

@@ -1,0 +1,131 @@
+//! The job that has a whole log, for work that syncs or scans it: opening, truncation, and the work that a
+//! nonblocking log has deferred (docs/decisions/0052).
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::Offset;
+use ottla_storage::config::LogConfig;
+use ottla_storage::io::{Disk, StorageError};
+use ottla_storage::log::{Log, LogFence, OpenContext, Unlink};
+use ottla_storage::recovery::{OpenError, RecoveryReport};
+
+/// Work on one log that must not run on its shard.
+#[derive(Debug)]
+pub struct LogJob {
+    /// Identifies the job, and keeps it out of the directory once the replica is deleted.
+    pub(crate) fence: LogFence,
+    pub(crate) task: LogTask,
+    /// `true` if the job leaves no truncation unsynced, so that no later append has to wait for that.
+    pub(crate) syncs_truncation: bool,
+    pub(crate) now: Timestamp,
+}
+
+/// The work of a [`LogJob`].
+#[derive(Debug)]
+pub(crate) enum LogTask {
+    Open(OpenTask),
+    Truncate(Box<Log>, Truncation),
+    RunDeferredWork(Box<Log>),
+}
+
+/// The arguments for opening and recovering a log.
+#[derive(Debug)]
+pub(crate) struct OpenTask {
+    pub partition_dir: PathBuf,
+    pub config: Arc<LogConfig>,
+    pub context: OpenContext,
+    /// `true` if a log that lacks synced records is closed again, so that the next start finds the same.
+    pub closes_incomplete: bool,
+}
+
+/// The records that a follower removes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Truncation {
+    /// Those from this offset on.
+    To(Offset),
+    /// All; the log restarts at this offset.
+    Fully(Offset),
+}
+
+/// The result of a [`LogJob`].
+#[derive(Debug)]
+pub struct LogJobDone {
+    pub(crate) fence: LogFence,
+    pub(crate) outcome: LogOutcome,
+}
+
+/// The result of each [`LogTask`].
+#[derive(Debug)]
+pub(crate) enum LogOutcome {
+    Opened(Result<Opened, OpenError>),
+    Truncated(Box<Log>, Result<Unlink, StorageError>),
+    RanDeferredWork(Box<Log>, Result<(), StorageError>),
+}
+
+/// A log that was opened or created.
+#[derive(Debug)]
+pub(crate) struct Opened {
+    /// `None` if it was closed again; see [`OpenTask::closes_incomplete`].
+    pub log: Option<Box<Log>>,
+    pub end_offset: Offset,
+    pub report: RecoveryReport,
+}
+
+impl LogJob {
+    /// Returns the partition directory.
+    pub(crate) fn path(&self) -> &Path {
+        match &self.task {
+            LogTask::Open(task) => &task.partition_dir,
+            LogTask::Truncate(log, _) | LogTask::RunDeferredWork(log) => log.dir(),
+        }
+    }
+
+    /// Runs the job. Blocks on disk I/O.
+    pub(crate) fn run(self) -> LogJobDone {
+        let Self { fence, task, syncs_truncation, now } = self;
+        let finish = |log: &mut Log| if syncs_truncation { log.sync_truncation() } else { Ok(()) };
+        let outcome = match task {
+            LogTask::Open(task) => LogOutcome::Opened(task.run(fence.disk()).and_then(|mut opened| {
+                opened.log.as_deref_mut().map_or(Ok(()), finish)?;
+                Ok(opened)
+            })),
+            LogTask::Truncate(mut log, truncation) => {
+                log.set_nonblocking(false);
+                let truncated = match truncation {
+                    Truncation::To(offset) => log.truncate_to(offset, now),
+                    Truncation::Fully(offset) => log.truncate_fully_and_start_at(offset, None, now),
+                };
+                let result = truncated.and_then(|unlink| finish(&mut log).map(|()| unlink));
+                LogOutcome::Truncated(log, result)
+            }
+            LogTask::RunDeferredWork(mut log) => {
+                log.set_nonblocking(false);
+                let result = log.run_deferred_work(now);
+                LogOutcome::RanDeferredWork(log, result)
+            }
+        };
+        LogJobDone { fence, outcome }
+    }
+}
+
+impl OpenTask {
+    /// Opens the log. Blocks on disk I/O.
+    fn run(self, disk: Arc<dyn Disk>) -> Result<Opened, OpenError> {
+        let (log, report) = Log::open(disk, &self.partition_dir, self.config, &self.context)?;
+        let end_offset = log.log_end_offset();
+        if report.lacks_synced_records && self.closes_incomplete {
+            log.close_incomplete()?;
+            return Ok(Opened { log: None, end_offset, report });
+        }
+        Ok(Opened { log: Some(Box::new(log)), end_offset, report })
+    }
+
+    /// Creates the log, whose directory must not exist. Does not sync.
+    pub(crate) fn create(self, disk: Arc<dyn Disk>) -> Result<Opened, OpenError> {
+        let OpenContext { topic_id, log_start_offset: start, now, seed, .. } = self.context;
+        let log = Log::create(disk, &self.partition_dir, self.config, topic_id, start, now, seed)?;
+        Ok(Opened { log: Some(Box::new(log)), end_offset: start, report: RecoveryReport::default() })
+    }
+}

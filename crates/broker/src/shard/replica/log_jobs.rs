@@ -1,0 +1,101 @@
+//! The results of the jobs that open, truncate or repair a log (docs/decisions/0052).
+
+use ottla_protocol::time::Now;
+use ottla_protocol::types::PartitionId;
+use ottla_storage::io::StorageError;
+use ottla_storage::recovery::OpenError;
+
+use super::partition::{LogState, Partition};
+use super::{ReplicaEvent, ReplicaManager};
+use crate::shard::context::ShardContext;
+use crate::shard::job::log::{LogJobDone, LogOutcome};
+
+impl ReplicaManager {
+    /// Returns `true` if a request for the partition should wait for [`ReplicaEvent::LogJobEnded`]. No
+    /// request begins to wait for a stalled directory.
+    pub(crate) fn awaits_log_job(&self, id: PartitionId) -> bool {
+        let partition = self.partitions.get(&id).filter(|partition| partition.has_log_job());
+        partition.is_some_and(|partition| !self.logs.dirs().get(partition.log_dir).is_stalled)
+    }
+
+    /// Starts the job for the work that a partition's log has deferred, if there is any. Returns
+    /// [`Self::awaits_log_job`].
+    pub(crate) fn await_deferred_work(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> bool {
+        if let Some(partition) = self.partitions.get_mut(&id) {
+            partition.maybe_run_deferred_work(cx, now);
+        }
+        self.awaits_log_job(id)
+    }
+
+    /// Handles the result of a [`Job::Log`](crate::shard::job::Job::Log).
+    pub(crate) fn on_log_job_done(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        done: LogJobDone,
+        now: Now,
+    ) {
+        self.opening.remove(&id);
+        if self.partitions.get_mut(&id).is_some_and(|partition| partition.end_log_job(&done.fence)) {
+            self.apply_log_outcome(cx, id, done.outcome, now);
+            self.events.push_back(ReplicaEvent::LogJobEnded(id));
+            self.fetchers.values_mut().for_each(|fetcher| fetcher.on_flushed(id));
+            self.continue_move(cx, id, now);
+        }
+        self.maybe_report_recovered(cx);
+        self.maybe_close_logs(cx);
+    }
+
+    fn apply_log_outcome(&mut self, cx: &mut ShardContext, id: PartitionId, outcome: LogOutcome, now: Now) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        let result = match outcome {
+            LogOutcome::Opened(result) => {
+                let has_failed = !matches!(result, Ok(_) | Err(OpenError::Corrupt(_)));
+                partition.on_opened(&cx.disk, result, now);
+                if has_failed {
+                    partition.back_off_log_jobs(now.mono);
+                } else if must_reopen(partition) {
+                    self.unopened.push_back(id);
+                }
+                self.on_log_opened(cx, id);
+                self.report_quarantined_replicas(cx, &[id]);
+                Ok(())
+            }
+            LogOutcome::Truncated(log, result) => {
+                partition.on_log_returned(log, now.mono);
+                let due_at = now.mono + partition.topic_config.log.file_delete_delay;
+                self.changed_partitions.push(id);
+                result.map(|unlink| self.logs.remove_later(unlink, due_at))
+            }
+            LogOutcome::RanDeferredWork(log, result) => {
+                partition.on_log_returned(log, now.mono);
+                self.changed_partitions.push(id);
+                match result {
+                    // Only the records of one segment are unreadable.
+                    Err(error) if error.is_corruption() || error.is_not_found() => {
+                        partition.back_off_log_jobs(now.mono);
+                        tracing::error!(partition = partition.name(), %error, "failed to repair log");
+                        return;
+                    }
+                    result => result.map(|()| self.wake_cleaner()),
+                }
+            }
+        };
+        match result {
+            Ok(()) => self.logs.resume_retention(&mut self.partitions, id, now),
+            Err(error) => self.on_log_job_failed(cx, id, &error, now),
+        }
+    }
+
+    fn on_log_job_failed(&mut self, cx: &mut ShardContext, id: PartitionId, error: &StorageError, now: Now) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        partition.back_off_log_jobs(now.mono);
+        self.fail_directory(cx, id, error);
+    }
+}
+
+/// Returns `true` if a job has left the log closed for a reason that ended while the job ran: the log could
+/// not be truncated at a corrupt batch, or had to be quarantined.
+fn must_reopen(partition: &Partition) -> bool {
+    matches!(partition.log_state(), LogState::Closed { .. }) && !partition.is_quarantined()
+}

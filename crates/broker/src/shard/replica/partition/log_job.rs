@@ -1,0 +1,225 @@
+//! Access to a partition's log, and its handover to a job for work that would block the shard
+//! (docs/decisions/0052).
+//!
+//! ```text
+//!            create, on the shard               truncation, deferred work
+//!   Closed ───────────────────────► Open ───────────────────────────────► Busy
+//!      └────── open, in a job ───────┘ ▲                                    │
+//!                                      └──────────── the job ends ──────────┘
+//! ```
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_metadata::topic_name::is_internal;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::TopicId;
+use ottla_storage::io::Disk;
+use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
+use ottla_storage::log::{Log, LogFence, OpenContext};
+use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
+
+use super::{LogState, Partition};
+use crate::shard::context::ShardContext;
+use crate::shard::job::Job;
+use crate::shard::job::log::{LogJob, LogOutcome, LogTask, OpenTask, Opened, Truncation};
+use crate::shard::rpc::ShardEffect;
+
+/// Minimum time between a failed job and the next one. The requests that waited get an error meanwhile,
+/// instead of starting the same job again.
+const JOB_BACKOFF: Duration = Duration::from_millis(100);
+
+impl Partition {
+    /// Returns the log. Creates it if it is new, and otherwise starts the job that opens it if necessary.
+    ///
+    /// Errors: `KAFKA_STORAGE_ERROR` if the log is offline, could not be opened, or [has a
+    /// job](Self::has_log_job). In the last case the caller should wait for the job, if it can.
+    pub fn get_or_open_log(&mut self, cx: &mut ShardContext, now: Now) -> Result<&mut Log, ErrorCode> {
+        self.last_used = now.mono;
+        match &self.log {
+            LogState::Open(_) => self.maybe_run_deferred_work(cx, now),
+            LogState::Closed { .. } => self.begin_opening(cx, now),
+            LogState::Busy { .. } | LogState::Offline => {}
+        }
+        self.log_if_open().ok_or(ErrorCode::KAFKA_STORAGE_ERROR)
+    }
+
+    /// Returns the log, and opens it on this thread if necessary. Blocks on disk I/O, so it is only for a
+    /// shard that does not serve yet.
+    pub fn open_log_at_start(&mut self, disk: &Arc<dyn Disk>, now: Now) -> Option<&mut Log> {
+        if let Some(task) = self.open_task(now) {
+            let job = self.new_log_job(LogFence::new(Arc::clone(disk)), LogTask::Open(task), now);
+            let LogOutcome::Opened(result) = job.run().outcome else { unreachable!("the job opens a log") };
+            self.on_opened(disk, result, now);
+        }
+        self.log_if_open()
+    }
+
+    /// Returns `true` while a job opens the log or has it.
+    pub fn has_log_job(&self) -> bool {
+        self.log_job.is_some()
+    }
+
+    /// Hands the log to a job if one of its operations has failed because it would block.
+    pub fn maybe_run_deferred_work(&mut self, cx: &mut ShardContext, now: Now) {
+        if matches!(&self.log, LogState::Open(log) if log.has_deferred_work()) {
+            self.hand_over_log(cx, LogTask::RunDeferredWork, now);
+        }
+    }
+
+    /// Hands the log to a job that truncates it, unless it is not open or no job may start.
+    pub fn begin_truncation(&mut self, cx: &mut ShardContext, truncation: Truncation, now: Now) {
+        self.hand_over_log(cx, |log| LogTask::Truncate(log, truncation), now);
+    }
+
+    /// Records the end of the job with this fence. Returns `false` if the job belongs to a log that has been
+    /// deleted or taken offline since.
+    pub fn end_log_job(&mut self, fence: &LogFence) -> bool {
+        self.log_job.take_if(|current| current == fence).is_some()
+    }
+
+    /// Keeps a job in flight out of the partition directory, whose name a new topic may soon use.
+    pub fn fence_log_job(&mut self) {
+        if let Some(fence) = self.log_job.take() {
+            fence.close();
+        }
+    }
+
+    /// Delays the next job, because one has failed.
+    pub fn back_off_log_jobs(&mut self, now: Monotonic) {
+        self.next_log_job = now + JOB_BACKOFF;
+    }
+
+    /// Takes the log back from a job, and applies the changes that the log has missed.
+    pub fn on_log_returned(&mut self, log: Box<Log>, now: Monotonic) {
+        self.install_log(log, now);
+        if let LogState::Open(log) = &mut self.log {
+            log.on_high_watermark(self.high_watermark);
+        }
+        self.flush_if_exposed();
+    }
+
+    /// Handles the result of opening the log. Too many open files or a full disk leave it closed, and any
+    /// other failure takes it offline.
+    pub fn on_opened(&mut self, disk: &Arc<dyn Disk>, result: Result<Opened, OpenError>, now: Now) {
+        let LogState::Closed { partition_dir, open, is_new } = &self.log else { return };
+        let error = match result {
+            Ok(opened) => return self.accept_log(&open.clone(), opened, now.mono),
+            Err(OpenError::InconsistentTopicId { found, .. }) if *is_new => {
+                return self.replace_stray_dir(disk, found, now);
+            }
+            Err(OpenError::Storage(error)) if error.is_transient() => {
+                return tracing::warn!(partition = self.name(), %error, "failed to open log; will retry");
+            }
+            Err(error) => error,
+        };
+        tracing::error!(partition = self.name(), %error, "failed to open log; the partition is offline");
+        match error {
+            OpenError::Storage(error) if !error.is_corruption() => self.disk_failure = Some(error),
+            OpenError::Corrupt(_) => self.corrupt = Some(Box::new((partition_dir.clone(), open.clone()))),
+            OpenError::Storage(_) | OpenError::InconsistentTopicId { .. } => {}
+        }
+        self.log = LogState::Offline;
+        // The other replicas may have come to hold all records while the job ran.
+        self.set_may_truncate_corrupt_log(self.may_truncate_corrupt_log);
+    }
+
+    /// Returns the arguments for opening the log, or `None` if it must not be opened.
+    fn open_task(&self, now: Now) -> Option<OpenTask> {
+        let LogState::Closed { partition_dir, open, .. } = &self.log else { return None };
+        if self.is_tiered() || self.is_quarantined() || self.has_log_job() {
+            return None;
+        }
+        let on_corruption =
+            if self.may_truncate_corrupt_log { OnCorruption::Truncate } else { open.on_corruption };
+        Some(OpenTask {
+            partition_dir: partition_dir.clone(),
+            config: Arc::clone(&self.topic_config.log),
+            context: OpenContext { now, on_corruption, ..open.clone() },
+            closes_incomplete: self.log_check.is_some(),
+        })
+    }
+
+    fn begin_opening(&mut self, cx: &mut ShardContext, now: Now) {
+        let Some(task) = self.open_task(now) else { return };
+        // A failed creation leaves a directory behind, and so does a deletion on a full disk.
+        if matches!(self.log, LogState::Closed { is_new: true, .. })
+            && matches!(cx.disk.exists(&task.partition_dir), Ok(false))
+        {
+            self.on_opened(&cx.disk, task.create(Arc::clone(&cx.disk)), now);
+        } else if self.may_start_log_job(cx, now) {
+            self.start_log_job(cx, LogFence::new(Arc::clone(&cx.disk)), LogTask::Open(task), now);
+        }
+    }
+
+    /// Renames the directory of a deleted topic that has the new log's name, and creates the log.
+    fn replace_stray_dir(&mut self, disk: &Arc<dyn Disk>, found: TopicId, now: Now) {
+        let Some(task) = self.open_task(now) else { return };
+        let name = TopicPartition::new(&self.topic, self.id.partition);
+        let stray = ReplicaDirName::suffixed(name, ReplicaDirKind::Stray, found.0);
+        tracing::warn!(partition = self.name(), %stray, "renaming a directory that belongs to another topic id");
+        let renamed = disk.rename(&task.partition_dir, &task.partition_dir.with_file_name(stray.as_str()));
+        let created = renamed.map_err(OpenError::Storage).and_then(|()| task.create(Arc::clone(disk)));
+        self.on_opened(disk, created, now);
+    }
+
+    /// Begins to use a log that was opened with the checkpoints in `open`, unless it must be quarantined.
+    fn accept_log(&mut self, open: &OpenContext, opened: Opened, now: Monotonic) {
+        let Opened { log, end_offset, report } = opened;
+        // Scanned segments are normal after a crash; log only truncations and rebuilt files.
+        if (RecoveryReport { segments_scanned: 0, ..report.clone() }) != RecoveryReport::default() {
+            tracing::info!(partition = self.name(), %report, "log recovered after an unclean shutdown");
+        }
+        self.log_check =
+            self.log_check.and_then(|it| it.opened(open, &report, end_offset, self.high_watermark));
+        let Some(mut log) = log.filter(|_| !self.is_quarantined()) else { return };
+        if let Some(offset) = self.cleaned_up_to {
+            log.restore_cleaned_up_to(offset);
+        }
+        if report.segments_scanned > 1 {
+            self.has_unflushed_recovery = true;
+            self.request_flush(end_offset);
+        }
+        self.install_log(log, now);
+    }
+
+    fn install_log(&mut self, mut log: Box<Log>, now: Monotonic) {
+        log.set_nonblocking(true);
+        log.set_config(Arc::clone(&self.topic_config.log));
+        self.high_watermark = self.high_watermark.clamp(log.log_start_offset(), log.log_end_offset());
+        self.log = LogState::Open(log);
+        self.restore_leadership(now);
+    }
+
+    fn hand_over_log(&mut self, cx: &mut ShardContext, task: impl FnOnce(Box<Log>) -> LogTask, now: Now) {
+        let LogState::Open(log) = &self.log else { return };
+        if self.is_tiered() || !self.may_start_log_job(cx, now) {
+            return;
+        }
+        self.cleaned_up_to = log.cleaner_checkpoint();
+        let busy = LogState::Busy {
+            partition_dir: log.dir().to_path_buf(),
+            recovery_point: log.recovery_point_checkpoint(),
+            log_start_offset: log.log_start_checkpoint(),
+        };
+        if let LogState::Open(log) = std::mem::replace(&mut self.log, busy) {
+            self.start_log_job(cx, log.fence(), task(log), now);
+        }
+    }
+
+    fn may_start_log_job(&self, cx: &ShardContext, now: Now) -> bool {
+        !cx.is_stopping && self.next_log_job <= now.mono
+    }
+
+    fn start_log_job(&mut self, cx: &mut ShardContext, fence: LogFence, task: LogTask, now: Now) {
+        self.log_job = Some(fence.clone());
+        let job = Box::new(self.new_log_job(fence, task, now));
+        cx.rpc.push(ShardEffect::Run(Job::Log { partition: self.id, job }));
+    }
+
+    fn new_log_job(&self, fence: LogFence, task: LogTask, now: Now) -> LogJob {
+        // The append of a coordinator cannot wait for a job.
+        LogJob { fence, task, syncs_truncation: is_internal(&self.topic), now: now.wall }
+    }
+}
