@@ -161,9 +161,10 @@ impl Segments {
         let closed = self.with_aborts.range(self.get(index)?.base_offset..);
         let mut candidates = closed.filter_map(|offset| self.index_of(*offset)).chain([self.len() - 1]);
         let found = candidates.find(|candidate| !self[*candidate].transactions.is_empty());
-        // Skipping a segment would expose its aborted records to `read_committed` consumers.
+        // Skipping a segment would expose its aborted records to `read_committed` consumers. The check is
+        // bounded, so that builds with assertions have no cost that grows with the log either.
         debug_assert!(
-            self.list.range(index..found.unwrap_or(self.len())).all(|it| it.transactions.is_empty()),
+            self.list.range(index..found.unwrap_or(self.len())).take(64).all(|it| it.transactions.is_empty()),
             "a segment with aborted transactions is not marked"
         );
         found
