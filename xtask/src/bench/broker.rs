@@ -194,8 +194,18 @@ impl Broker {
 
     /// Returns the resident set size in MB (1,000,000 bytes).
     pub fn rss_mb(&self) -> anyhow::Result<f64> {
+        self.status_mb("VmRSS:")
+    }
+
+    /// Returns the resident memory in MB without the pages of the program's file, whose number varies.
+    pub fn anonymous_mb(&self) -> anyhow::Result<f64> {
+        self.status_mb("RssAnon:")
+    }
+
+    fn status_mb(&self, field: &str) -> anyhow::Result<f64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid()))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
+        let line =
+            status.lines().find_map(|line| line.strip_prefix(field)).context("no such memory field")?;
         Ok(line.trim_end_matches("kB").trim().parse::<f64>()? * 1024.0 / 1e6)
     }
 

@@ -94,14 +94,14 @@ fn report_restart(report: &mut Report, restart: &Medians, extra_count: u64) {
         "node",
         "stop, s",
         "restart until all logs are open, s",
-        "memory, MB",
+        "anonymous memory, MB",
         "per segment, bytes",
     ]);
     for node in ["small", "large"] {
-        let extra_bytes = (restart.get(node, "rss_mb") - restart.get("small", "rss_mb")) * 1e6;
+        let extra_bytes = (restart.get(node, "anonymous_mb") - restart.get("small", "anonymous_mb")) * 1e6;
         let each = if node == "large" { extra_bytes / extra_count as f64 } else { f64::NAN };
-        let [stop, open, rss] = ["stop_s", "open_s", "rss_mb"].map(|name| restart.get(node, name));
-        report.row(node, &[stop, open, rss, each].map(Into::into));
+        let [stop, open, memory] = ["stop_s", "open_s", "anonymous_mb"].map(|name| restart.get(node, name));
+        report.row(node, &[stop, open, memory, each].map(Into::into));
     }
 }
 
@@ -135,10 +135,10 @@ impl Node {
         broker.start()?;
         let open_s = broker.ready_seconds + on_all_partitions(bench, &broker, "writable")?;
         wait_until_idle(&broker)?;
-        let rss_mb = broker.rss_mb()?;
+        let anonymous_mb = broker.anonymous_mb()?;
         drop(broker);
         let figures = self.seek(bench, "offset", FEW - 1, FEW - 1)?;
-        Ok(figures.with("stop_s", stop_s).with("open_s", open_s).with("rss_mb", rss_mb))
+        Ok(figures.with("stop_s", stop_s).with("open_s", open_s).with("anonymous_mb", anonymous_mb))
     }
 
     /// Measures `count` seeks that are spread over `segments` evenly spaced segments.
