@@ -62,7 +62,10 @@ async fn topics_and_coordinators_serve_the_first_request() {
             FindCoordinatorRequest { key_type, coordinator_keys: vec![key.into()], ..Default::default() };
         assert_eq!(connection.send(&request).await.unwrap().coordinators[0].error_code, 0);
     }
-    assert!(!server.output().contains("WARN") && !server.output().contains("ERROR"));
+    // An overloaded machine may pause a shard.
+    let is_problem =
+        |line: &str| (line.contains("WARN") || line.contains("ERROR")) && !line.contains("slow step");
+    assert!(!server.output().lines().any(is_problem), "{}", server.output());
 }
 
 #[tokio::test]

@@ -27,11 +27,11 @@ impl FetchSize {
     /// Returns the maximum number of bytes to request for one partition.
     pub fn bytes(&self, config: &ReplicationConfig) -> i32 {
         let grown = config.fetch_bytes_max.saturating_mul(1 << self.doublings);
-        grown.min(config.fetch_response_bytes_max).max(config.fetch_bytes_max)
+        grown.min(grown_bytes_max(config)).max(config.fetch_bytes_max)
     }
 
     /// Adapts the size to a response that arrived `elapsed` after its request, with at most `records_size`
-    /// bytes for one partition. A long poll counts as slow, so an idle fetcher returns to the initial size.
+    /// bytes for one partition. A follower that has caught up returns to the initial size.
     pub fn on_response(&mut self, elapsed: Duration, records_size: usize, config: &ReplicationConfig) {
         let round_trip = self.round_trip.map_or(elapsed, |shortest| shortest.min(elapsed));
         self.round_trip = Some(round_trip);
@@ -39,21 +39,26 @@ impl FetchSize {
         let bytes = self.bytes(config);
         // A leader sends whole batches, which seldom fill the size exactly.
         let is_full = i32::try_from(records_size).unwrap_or(i32::MAX) > bytes / 2;
-        let may_grow = !config.is_fetch_size_fixed && bytes < config.fetch_response_bytes_max;
-        if elapsed > elapsed_max {
+        let may_grow = !config.is_fetch_size_fixed && bytes < grown_bytes_max(config);
+        if elapsed > elapsed_max || !is_full {
             self.doublings = self.doublings.saturating_sub(1);
-        } else if is_full && may_grow && elapsed * 2 <= elapsed_max {
+        } else if may_grow && elapsed * 2 <= elapsed_max {
             self.doublings += 1;
         }
     }
 }
 
+/// Returns the limit of growth. One partition must leave space in a response for the others.
+const fn grown_bytes_max(config: &ReplicationConfig) -> i32 {
+    config.fetch_response_bytes_max / 2
+}
+
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     const MIB: i32 = 1 << 20;
-    const CONFIG: ReplicationConfig = ReplicationConfig {
+    pub const CONFIG: ReplicationConfig = ReplicationConfig {
         lag_ms_max: 30_000,
         fetch_bytes_max: MIB,
         is_fetch_size_fixed: false,
@@ -89,7 +94,7 @@ mod tests {
         for (round_trip_ms, mib_per_s, expected) in [
             (0.2, 100.0, [1, 1, 1, 1, 1, 1]),
             (4.0, 100.0, [1, 2, 4, 4, 4, 4]),
-            (40.0, 100.0, [1, 2, 4, 8, 10, 10]),
+            (40.0, 100.0, [1, 2, 4, 5, 5, 5]),
             (500.0, 1.0, [1, 1, 1, 1, 1, 1]),
         ] {
             let sizes = catch_up(&mut FetchSize::default(), &CONFIG, round_trip_ms, mib_per_s);
@@ -101,7 +106,15 @@ mod tests {
     fn size_shrinks_when_link_becomes_slow() {
         let mut size = FetchSize::default();
         catch_up(&mut size, &CONFIG, 40.0, 100.0);
-        assert_eq!(catch_up(&mut size, &CONFIG, 40.0, 4.0), [10, 8, 4, 2, 2, 2]);
+        assert_eq!(catch_up(&mut size, &CONFIG, 40.0, 4.0), [4, 2, 2, 2, 2, 2]);
+    }
+
+    #[test]
+    fn size_returns_to_initial_one_when_follower_has_caught_up() {
+        let mut size = FetchSize::default();
+        catch_up(&mut size, &CONFIG, 40.0, 100.0);
+        (0..3).for_each(|_| size.on_response(Duration::from_millis(540), 0, &CONFIG));
+        assert_eq!(size.bytes(&CONFIG), MIB);
     }
 
     #[test]

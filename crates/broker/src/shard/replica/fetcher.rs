@@ -54,9 +54,11 @@ pub(crate) enum Readiness {
     Unusable,
     /// The replica is throttled, and the quota is exhausted until this time.
     Throttled(Monotonic),
-    /// The log must be flushed before the leader may count it, or a job has the log. The caller then calls
-    /// [`Fetcher::on_flushed`].
+    /// The log must be flushed before the leader may count it. The caller then calls [`Fetcher::on_flushed`].
     Flushing,
+    /// A job has the log. That may take long, so the other partitions do not wait. The caller then calls
+    /// [`Fetcher::on_flushed`].
+    InJob,
 }
 
 /// The next action for a partition after a response.
@@ -82,7 +84,7 @@ enum State {
     Waiting(Monotonic),
     /// The caller is requesting the leader's log start and end offsets.
     AwaitsBounds,
-    /// Omitted from requests until the log is flushed.
+    /// Omitted from requests until the log is flushed, or has returned from a job.
     AwaitsFlush,
 }
 
@@ -259,7 +261,7 @@ impl Fetcher {
         for (id, readiness) in changed {
             let Some(followed) = self.partitions.get_mut(&id) else { continue };
             let Some(Readiness::At(fetch_position)) = readiness else {
-                if readiness == Some(Readiness::Flushing) {
+                if matches!(readiness, Some(Readiness::Flushing | Readiness::InJob)) {
                     followed.state = State::AwaitsFlush;
                 } else if let Some(reason) = readiness {
                     let until = match reason {
@@ -482,4 +484,24 @@ fn exponential_backoff(first: Duration, failures: u32, config: &ReplicationConfi
 
 fn backoff(config: &ReplicationConfig) -> Duration {
     Duration::from_millis(u64::try_from(config.fetch_backoff_ms).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fetch_size::tests::CONFIG;
+    use super::*;
+
+    #[test]
+    fn request_waits_for_flush_of_one_partition_but_not_for_its_log_job() {
+        let id = |partition| PartitionId { topic_id: TopicId::ZERO, partition };
+        let identity = Identity { broker: BrokerId(1), epoch: BrokerEpoch(0) };
+        let start = Position { offset: Offset::ZERO, last_epoch: LeaderEpoch(0), log_start: Offset::ZERO };
+        for (first, expected) in [(Readiness::Flushing, None), (Readiness::InJob, Some(1))] {
+            let mut fetcher = Fetcher::new();
+            (0..2).for_each(|partition| fetcher.follow(id(partition), LeaderEpoch(0)));
+            let readiness = |it: PartitionId| if it == id(0) { first } else { Readiness::At(start) };
+            let request = fetcher.poll_request(identity, &CONFIG, Monotonic(0), readiness);
+            assert_eq!(request.map(|(_, request)| request.topics[0].partitions[0].partition), expected);
+        }
+    }
 }

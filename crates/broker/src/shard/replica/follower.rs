@@ -113,7 +113,7 @@ impl ReplicaManager {
             Some(until) if self.is_throttled(cx, id) => Readiness::Throttled(until),
             _ => match self.fetch_position(cx, id, now) {
                 Some(position) => self.flush_before_fetch(cx, id, position),
-                None if self.awaits_log_job(id) => Readiness::Flushing,
+                None if self.awaits_log_job(id) => Readiness::InJob,
                 None => Readiness::Unusable,
             },
         }
