@@ -82,6 +82,8 @@ pub(crate) struct ReplicaManager {
     producer_entries: ProducerEntries,
     /// Partitions whose log has not been opened yet.
     unopened: VecDeque<PartitionId>,
+    /// Partitions whose log job the shutdown may still have to wait for.
+    awaited_at_stop: Vec<PartitionId>,
     /// Partitions from `unopened` whose job has not ended.
     opening: BTreeSet<PartitionId>,
     /// Set until every log is recovered after an unclean shutdown.
@@ -115,6 +117,7 @@ impl ReplicaManager {
             moves: ReplicaMoves::default(),
             producer_entries: ProducerEntries::new(&cx.budgets),
             unopened: VecDeque::new(),
+            awaited_at_stop: Vec::new(),
             opening: BTreeSet::new(),
             is_recovering: false,
             unconfirmed: BTreeSet::new(),

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use ottla_broker::message::NodeMessage;
 use ottla_broker::request::RequestId;
 use ottla_broker::shard::ShardInput;
 use ottla_broker::shard::job::Job;
@@ -12,6 +13,7 @@ use ottla_broker::testkit::requests::{
 };
 use ottla_broker::testkit::{BrokerHost, Options};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::list_offsets_request::ListOffsetsRequest;
 use ottla_protocol::messages::produce_request::ProduceRequest;
@@ -198,4 +200,56 @@ fn unused_logs_are_opened_a_few_at_a_time() {
     assert!(host.poll_deadline() > host.now.mono, "no shard spins while its jobs run");
     host.run_until_idle();
     assert!(host.send(9, &list_offsets(99, -1)).is_response());
+}
+
+#[test]
+fn describe_log_dirs_waits_for_logs_to_be_opened_a_few_at_a_time() {
+    let topics = vec![Topic { partitions: 200, ..ORDERS }];
+    let mut host = setup::start(Options { topics, ..Options::default() });
+    host.call(&produce_to(ORDERS, 199, 1, batch(host.now, &["a"])));
+    host.run_until_idle();
+    host.restart();
+    host.queues_log_jobs = true;
+    let describing = host.send(4, &DescribeLogDirsRequest { topics: None }).pending();
+    assert_eq!(log_job_count(&host), 0);
+    host.run_until_idle();
+    let response = host.take_response::<DescribeLogDirsRequest>(describing, 4).unwrap();
+    assert!(response.results[0].topics[0].partitions[199].partition_size > 0);
+}
+
+#[test]
+fn stop_flushes_other_logs_if_job_hangs_in_stalled_directory() {
+    let mut host = without_indexes();
+    host.send(12, &fetch(0, 0, 1)).pending();
+    let hanging = std::mem::take(&mut host.jobs);
+    host.handle_all(|| ShardInput::Stop);
+    host.run_jobs();
+    assert!(!host.has_stopped());
+    host.handle_all(|| ShardInput::LogDirStalled { log_dir: 0, is_stalled: true });
+    host.run_jobs();
+    assert!(host.has_stopped());
+    assert!(host.to_node.iter().any(|it| matches!(it, NodeMessage::ShardStopped { is_clean: false, .. })));
+    drop(hanging);
+}
+
+#[test]
+fn unreadable_segment_in_rebuild_leaves_only_replica_online() {
+    let mut host = without_indexes();
+    host.send(12, &fetch(0, 0, 1)).pending();
+    let kind = FaultKind::Io { torn: 0 };
+    host.disk.inject(Fault { operation: Some(Operation::Read), after: 0, count: 1, kind });
+    host.run_jobs_once();
+    assert!(!host.disk.has_faults());
+    assert!(!host.to_node.iter().any(|it| matches!(it, NodeMessage::LogDirFailed { .. })));
+}
+
+#[test]
+fn many_batches_that_waited_for_recovery_are_validated_by_jobs() {
+    let mut host = after_kill();
+    let records = batch(host.now, &[&"v".repeat(1_000_000)]);
+    let requests: Vec<_> = (0..70).map(|_| host.send(9, &produce(1, records.clone())).pending()).collect();
+    host.run_jobs_once();
+    assert!(host.jobs.iter().any(|(_, job)| matches!(job, Job::Validate(_))));
+    host.run_jobs();
+    assert_eq!(take_produced(&mut host, requests[69]), Some((0, 70)));
 }

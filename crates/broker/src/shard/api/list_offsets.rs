@@ -26,6 +26,9 @@ use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::ShardEffect;
 
+/// The replica id with which a tool may list the offsets of a follower.
+pub(super) const DEBUGGING_REPLICA_ID: i32 = -2;
+
 /// First version that supports `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_FROM: i16 = 5;
 /// The end of the range that the client may read.
@@ -177,7 +180,7 @@ fn find(
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;
     // -2 is the debugging consumer, which may read from any replica.
-    if !partition.is_leader && request.replica_id != -2 {
+    if !partition.is_leader && request.replica_id != DEBUGGING_REPLICA_ID {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     // Opening the log initializes the high watermark.

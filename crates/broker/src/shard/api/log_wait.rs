@@ -18,13 +18,15 @@ use ottla_protocol::types::PartitionId;
 use ottla_protocol::wire::DecodeError;
 
 use super::delayed::DelayedOperation;
+use super::list_offsets::DEBUGGING_REPLICA_ID;
 use super::{Apis, decode, fetch, handlers, produce};
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::route::ShardApi;
 use crate::request::{RequestBody, RequestOrigin};
 use crate::shard::purgatory::DelayedOperationId;
 
-/// Maximum time that a request waits. Its handler then returns a retriable error for the missing logs.
+/// Maximum time that a request waits. Its handler then returns a retriable error for the missing logs, or in
+/// DescribeLogDirs, which has no error per partition, the size 0.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The delayed operations that wait for the job of each partition.
@@ -100,6 +102,10 @@ fn open_logs(
 ) -> Result<Option<PartitionId>, DecodeError> {
     let mut awaited = None;
     for id in inspected_partitions(apis, api, version, body)? {
+        if api == ShardApi::DescribeLogDirs && apis.replicas.awaits_background_open(id) {
+            awaited = Some(id);
+            continue;
+        }
         let Some(partition) = apis.replicas.partition_mut(id) else { continue };
         if partition.get_or_open_log(apis.cx, now).is_err() && apis.replicas.awaits_log_job(id) {
             awaited = Some(id);
@@ -115,7 +121,7 @@ fn inspected_partitions(
     version: i16,
     body: &[u8],
 ) -> Result<Vec<PartitionId>, DecodeError> {
-    let mut ids = Vec::new();
+    let (mut ids, mut needs_leader) = (Vec::new(), false);
     let mut add = |topic: &str, indexes: &mut dyn Iterator<Item = i32>| {
         if let Some(topic) = apis.cx.image.topics.by_name(topic) {
             ids.extend(indexes.map(|partition| PartitionId { topic_id: topic.id, partition }));
@@ -123,16 +129,20 @@ fn inspected_partitions(
     };
     match api {
         ShardApi::ListOffsets => {
-            for topic in decode::<ListOffsetsRequest>(body, version)?.topics {
+            let request = decode::<ListOffsetsRequest>(body, version)?;
+            needs_leader = request.replica_id != DEBUGGING_REPLICA_ID;
+            for topic in request.topics {
                 add(&topic.name, &mut topic.partitions.iter().map(|it| it.partition_index));
             }
         }
         ShardApi::OffsetForLeaderEpoch => {
+            needs_leader = true;
             for topic in decode::<OffsetForLeaderEpochRequest>(body, version)?.topics {
                 add(&topic.topic, &mut topic.partitions.iter().map(|it| it.partition));
             }
         }
         ShardApi::DeleteRecords => {
+            needs_leader = true;
             for topic in decode::<DeleteRecordsRequest>(body, version)?.topics {
                 add(&topic.name, &mut topic.partitions.iter().map(|it| it.partition_index));
             }
@@ -148,5 +158,9 @@ fn inspected_partitions(
         },
         _ => {}
     }
+    // The handler rejects the others without their logs.
+    ids.retain(|id| {
+        !needs_leader || apis.replicas.partition(*id).is_some_and(|partition| partition.is_leader)
+    });
     Ok(ids)
 }

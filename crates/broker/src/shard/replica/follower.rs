@@ -111,6 +111,7 @@ impl ReplicaManager {
         }
         match cx.budgets.replication.follower.exceeded_until(now.mono) {
             Some(until) if self.is_throttled(cx, id) => Readiness::Throttled(until),
+            _ if self.awaits_background_open(id) => Readiness::InJob,
             _ => match self.fetch_position(cx, id, now) {
                 Some(position) => self.flush_before_fetch(cx, id, position),
                 None if self.awaits_log_job(id) => Readiness::InJob,

@@ -100,5 +100,6 @@ impl ReplicaManager {
             self.events.push_back(ReplicaEvent::LogClosed(id));
             self.events.push_back(ReplicaEvent::LeadershipEnded(id));
         }
+        self.maybe_close_logs(cx);
     }
 }

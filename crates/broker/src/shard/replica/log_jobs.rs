@@ -2,7 +2,7 @@
 
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
-use ottla_storage::io::StorageError;
+use ottla_storage::io::{Operation, StorageError};
 use ottla_storage::recovery::OpenError;
 
 use super::partition::{LogState, Partition};
@@ -70,9 +70,17 @@ impl ReplicaManager {
             LogOutcome::RanDeferredWork(log, result) => {
                 partition.on_log_returned(log, now.mono);
                 self.changed_partitions.push(id);
+                // As after a failed read, a directory goes offline only if another replica can take over.
+                let leader = partition.replicas.as_ref().and_then(|replicas| replicas.leading());
+                let has_successor = leader.is_some_and(|leader| leader.electable_replicas().next().is_some());
+                let keeps_serving = partition.is_leader && !has_successor;
                 match result {
                     // Only the records of one segment are unreadable.
-                    Err(error) if error.is_corruption() || error.is_not_found() => {
+                    Err(error)
+                        if error.is_corruption()
+                            || error.is_not_found()
+                            || (keeps_serving && error.operation == Operation::Read) =>
+                    {
                         partition.back_off_log_jobs(now.mono);
                         tracing::error!(partition = partition.name(), %error, "failed to repair log");
                         return;

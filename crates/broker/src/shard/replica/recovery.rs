@@ -78,6 +78,14 @@ impl ReplicaManager {
         !self.unopened.is_empty() && self.opening.len() < OPEN_SLICE
     }
 
+    /// Returns `true` if the log is one of many that [`Self::open_unused_logs`] has yet to open. A caller
+    /// that needs all logs waits for that job, instead of starting thousands at once.
+    pub(crate) fn awaits_background_open(&self, id: PartitionId) -> bool {
+        let partition = self.partitions.get(&id).filter(|partition| partition.awaits_first_open());
+        self.unopened.len() > OPEN_SLICE
+            && partition.is_some_and(|partition| !self.logs.dirs().get(partition.log_dir).is_stalled)
+    }
+
     /// Opens some of the logs that are still unused, so that every partition soon has its directory.
     pub(super) fn open_unused_logs(&mut self, cx: &mut ShardContext, now: Now) {
         let mut unusable = Vec::new();

@@ -91,6 +91,7 @@ impl ReplicaManager {
             self.logs.cleaner().cancel(id);
         }
         self.suspend_moves_to(cx, dir_index, now);
+        self.maybe_close_logs(cx);
     }
 
     /// Returns `true` if a follower must not fetch, because it could rejoin the ISR and then block it.

@@ -14,19 +14,29 @@ impl ReplicaManager {
     /// Ends the background work, and closes every log.
     pub(crate) fn stop(&mut self, cx: &mut ShardContext, now: Now) {
         self.logs.stop_cleaning(cx, &mut self.partitions, now);
+        // No job starts from now on.
+        let has_job = self.partitions.values().filter(|partition| partition.has_log_job());
+        self.awaited_at_stop = has_job.map(|partition| partition.id).collect();
         self.maybe_close_logs(cx);
     }
 
     /// Starts the jobs that close the logs of a stopping shard, once no other job has a log: the last
-    /// checkpoints must reflect a truncation in flight.
+    /// checkpoints must reflect a truncation in flight. A job in a stalled directory is not awaited, so that
+    /// the logs of the other directories are flushed.
     pub(super) fn maybe_close_logs(&mut self, cx: &mut ShardContext) {
-        if !cx.is_stopping || self.has_closed_logs || self.partitions.values().any(Partition::has_log_job) {
+        while self.awaited_at_stop.last().is_some_and(|id| !self.awaits_log_job(*id)) {
+            self.awaited_at_stop.pop();
+        }
+        if !cx.is_stopping || self.has_closed_logs || !self.awaited_at_stop.is_empty() {
             return;
         }
         self.has_closed_logs = true;
         self.report_checkpoints_at_end(cx);
         let mut by_dir = BTreeMap::<usize, Vec<Log>>::new();
         for partition in self.partitions.values_mut() {
+            if partition.has_log_job() {
+                partition.take_offline();
+            }
             match partition.take_log() {
                 LogState::Open(log) => by_dir.entry(partition.log_dir).or_default().push(*log),
                 // A log that has not been recovered since a crash must be recovered at the next start.
@@ -34,8 +44,8 @@ impl ReplicaManager {
                     self.is_close_clean &= is_new || open.had_clean_shutdown
                 }
                 LogState::Busy { .. } => unreachable!("no job has a log"),
-                // A log that failed to open must be checked again. A failed directory is never marked clean
-                // anyway.
+                // A log that failed to open, or whose job hangs, must be checked again. A failed directory is
+                // never marked clean anyway.
                 LogState::Offline => {
                     self.is_close_clean &= self.logs.dirs().get(partition.log_dir).is_offline
                 }

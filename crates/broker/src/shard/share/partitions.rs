@@ -266,8 +266,12 @@ pub(super) fn loaded(
     let Some(partition) = replicas.partition_mut(key.id) else {
         return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     };
+    // The offsets of a log that is not open yet are those of old checkpoints.
+    let log_start = match partition.get_or_open_log(cx, now) {
+        Ok(log) => log.log_start_offset(),
+        Err(error) => return fail(share, cx, key, &share_error(error)),
+    };
     let (high_watermark, topic) = (partition.high_watermark, partition.topic.to_string());
-    let log_start = partition.log_if_open().map_or(Offset::ZERO, |log| log.log_start_offset());
     let duration = match cx.share_offset_reset(&key.group) {
         OffsetReset::Latest => return start(share, cx, replicas, key, &state, high_watermark),
         OffsetReset::Earliest => return start(share, cx, replicas, key, &state, log_start),

@@ -186,7 +186,7 @@ pub(crate) fn validated(apis: &mut Apis<'_>, validated: Validated, now: Now) {
     if let Some(next) = next {
         next.is_large = is_next_large;
     }
-    append_queued(apis, connection, results.into_iter().map(Some), now);
+    append_queued(apis, connection, results.into_iter().map(Some), &mut 0, now);
     start_validation(apis, now);
 }
 
@@ -195,17 +195,24 @@ pub(crate) fn resume_appends(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
     let ValidationQueue { ready, batches, .. } = &mut apis.state.validation_queue;
     let (resumed, others): (VecDeque<_>, _) = ready.drain(..).partition(|it| batches[it][0].batch.id == id);
     *ready = others;
-    for connection in resumed {
-        append_queued(apis, connection, std::iter::repeat_with(|| None), now);
+    // Many requests may have queued up, so together they get the inline work of one. Jobs validate the rest.
+    let mut work_left = INLINE_WORK_MAX;
+    for &connection in &resumed {
+        append_queued(apis, connection, std::iter::repeat_with(|| None), &mut work_left, now);
+    }
+    if !resumed.is_empty() {
+        start_validation(apis, now);
     }
 }
 
 /// Appends one queued batch of a connection for each of `results`, until one must keep waiting. A batch
-/// without a result is validated on the shard, if possible. The connection must not be in `ready`.
+/// without a result is validated on the shard, if `work_left` suffices. The connection must not be in
+/// `ready`.
 fn append_queued(
     apis: &mut Apis<'_>,
     connection: ConnectionId,
     results: impl Iterator<Item = Option<Validation<'static>>>,
+    work_left: &mut usize,
     now: Now,
 ) {
     let queued = apis.state.validation_queue.batches.remove(&connection);
@@ -215,7 +222,9 @@ fn append_queued(
         let Some(QueuedBatch { waiter, params, batch, verification_result, .. }) = queued.front_mut() else {
             break;
         };
+        params.inline_work_left = *work_left;
         let outcome = append(apis, batch.id, params, &batch.records, *verification_result, result, now);
+        *work_left = params.inline_work_left;
         if outcome.1 == Pending::Validation {
             break;
         }

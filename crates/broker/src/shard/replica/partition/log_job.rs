@@ -61,6 +61,13 @@ impl Partition {
         self.log_job.is_some()
     }
 
+    /// Returns `true` if the log exists and may be opened, and no job has tried to open it.
+    pub fn awaits_first_open(&self) -> bool {
+        matches!(self.log, LogState::Closed { is_new: false, .. })
+            && self.next_log_job == Monotonic(0)
+            && !(self.has_log_job() || self.is_tiered() || self.is_quarantined())
+    }
+
     /// Hands the log to a job if one of its operations has failed because it would block.
     pub fn maybe_run_deferred_work(&mut self, cx: &mut ShardContext, now: Now) {
         if matches!(&self.log, LogState::Open(log) if log.has_deferred_work()) {
