@@ -1,5 +1,6 @@
 //! The health probes and `ottla health`.
 
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -30,6 +31,24 @@ async fn wait_for(http: &Http, path: &str, kinds: &[&str]) -> Health {
         health.reasons.iter().map(|it| &it.kind).eq(kinds).then_some(health)
     })
     .await
+}
+
+/// Blocks a shard until the named pipe at the returned path is opened for writing, as a disk that hangs
+/// would. A shard reads few files itself; one is the `partition.metadata` of an offline log that it deletes.
+pub(super) async fn block_shard(node: &Server) -> PathBuf {
+    let dir = node.path("data/blocked-0");
+    std::fs::create_dir(&dir).unwrap();
+    // No segment can have this size.
+    std::fs::File::create(dir.join("00000000000000000000.log")).unwrap().set_len(1 << 32).unwrap();
+    let admin = node.client().await.admin();
+    admin.create_topic(&NewTopic::new("blocked")).await.unwrap();
+    eventually("the log is offline", async || node.output().contains("failed to open log").then_some(()))
+        .await;
+    let pipe = dir.join("partition.metadata");
+    std::fs::remove_file(&pipe).unwrap();
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    tokio::spawn(async move { admin.delete_topics(&["blocked"]).await });
+    pipe
 }
 
 /// Gives a node a fixed HTTP address, which is known before the node starts.
@@ -113,12 +132,7 @@ async fn flood_of_probes_sends_few_requests_to_the_controller() {
 async fn blocked_shard_fails_liveness_and_readiness_until_it_runs_again() {
     let (mut node, http) = with_http(node().set("log.dir.failure.timeout.ms", "1000"));
     node.start().await;
-    // Opening a named pipe blocks, like a read from a disk that hangs.
-    let pipe = node.path("data/orders-0/partition.metadata");
-    std::fs::create_dir(pipe.parent().unwrap()).unwrap();
-    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-    let admin = node.client().await.admin();
-    tokio::spawn(async move { admin.create_topic(&NewTopic::new("orders")).await });
+    let pipe = block_shard(&node).await;
     assert_eq!(wait_for(&http, "/livez", &["blocked"]).await.reasons[0].message, "a shard is blocked");
     wait_for(&http, "/readyz", &["blocked"]).await;
 

@@ -292,11 +292,7 @@ async fn blocked_shard_keeps_its_previous_counts_and_is_not_idle() {
     let has_bytes = |it: &Scrape| bytes_in.iter().all(|series| it.get(series) == Some(sent));
     Scrape::when(&node, "/metrics", "the bytes are counted", has_bytes).await;
 
-    // Opening a named pipe blocks, like a read from a disk that hangs.
-    let pipe = node.path("data/blocked-0/partition.metadata");
-    std::fs::create_dir(pipe.parent().unwrap()).unwrap();
-    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-    tokio::spawn(async move { client.admin().create_topic(&NewTopic::new("blocked")).await });
+    super::health::block_shard(&node).await;
     let idle = "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent";
     let scrape = Scrape::when(&node, "/metrics", "the shard is busy", |it| it.get(idle) == Some(0.0)).await;
     assert!(has_bytes(&scrape) && has_bytes(&Scrape::of(&node, "/metrics").await));
