@@ -425,7 +425,7 @@ impl ShardFactory {
     pub fn make(&self, sim: &Sim, id: u16, start: &BrokerStart, now: Now) -> Result<Shard, String> {
         let node_id: BrokerId = self.identity.node_id;
         let setup = ShardSetup {
-            secret_seed: [0; 32],
+            secret_seed: secret_seed(id, now),
             id: ShardId(id),
             shard_count: self.shard_count,
             identity: self.identity.clone(),
@@ -439,4 +439,13 @@ impl ShardFactory {
         };
         Shard::new(setup, now).map_err(|error| error.to_string())
     }
+}
+
+/// Returns a seed that differs between shards and starts, as one from the operating system does. The journal
+/// relies on that.
+fn secret_seed(shard: u16, now: Now) -> [u8; 32] {
+    let mut seed = [0; 32];
+    seed[..8].copy_from_slice(&now.wall.0.to_be_bytes());
+    seed[8..10].copy_from_slice(&shard.to_be_bytes());
+    seed
 }

@@ -197,6 +197,7 @@ pub struct BrokerHost {
     /// Empty while the broker is down.
     shards: Vec<Shard>,
     stopped_count: usize,
+    boot_count: u8,
     /// Number of log jobs that have run without being queued.
     log_job_count: u64,
     /// Open connections, each with the sequence number of its next request.
@@ -231,6 +232,7 @@ impl BrokerHost {
             request_time: Duration::ZERO,
             shards: Vec::new(),
             stopped_count: 0,
+            boot_count: 0,
             log_job_count: 0,
             connections: BTreeMap::new(),
             opened_count: 0,
@@ -255,6 +257,7 @@ impl BrokerHost {
         self.to_node.clear();
         self.responses.clear();
         self.stopped_count = 0;
+        self.boot_count = self.boot_count.wrapping_add(1);
         let (options, node_id) = (&self.options, BrokerId(self.options.node_id));
         let mut dirs: Vec<_> = (0..options.log_dirs).map(|index| self.scan_dir(index, is_clean)).collect();
         for unneeded in recover_interrupted_moves(&self.disk, &self.image, node_id, &mut dirs).unwrap() {
@@ -281,7 +284,8 @@ impl BrokerHost {
         configs.extend(&options.broker_configs);
         let config = Arc::new(StaticConfig::from_iter(configs));
         let setup = |id| ShardSetup {
-            secret_seed: [id as u8; 32],
+            // As in production, no two shards or starts have the same secrets.
+            secret_seed: std::array::from_fn(|index| [id as u8, self.boot_count][index % 2]),
             id: ShardId(id),
             shard_count: options.shard_count,
             identity: Identity {
