@@ -291,6 +291,31 @@ fn truncated_batches_are_not_replayed_after_deleted_replacements() {
     assert_eq!(dir.open(0).unwrap().bytes_replayed, 0);
 }
 
+/// Seeds 1303 and 2000339 with three nodes: followers truncated their logs forever.
+#[test]
+fn epoch_of_trimmed_batches_is_recovered_if_log_looks_closed_or_has_rolled() {
+    type Change = fn(&mut Fixture);
+    let changes: [Change; 2] =
+        [|log| drop(log.log.take().unwrap().close()), |log| log.log().roll(at(0).wall).unwrap()];
+    for (index, change) in changes.iter().enumerate() {
+        let mut dir = Directory::new(1, 1 << 20);
+        dir.logs[0].append(&batch(0, &["a"]));
+        dir.logs[0].flush();
+        dir.logs[0].epoch = 3;
+        dir.write("b");
+        let log = &mut dir.logs[0];
+        log.open.recovery_point = log.log().recovery_point_checkpoint();
+        change(log);
+        // As after a trim, the journal has no entry of the log.
+        log.disk.sync_all(Path::new(LOG_DIR)).unwrap();
+        log.disk.crash(CrashMode::LoseUnsynced);
+        log.reopen().unwrap();
+        let epochs: Vec<_> =
+            log.log().leader_epochs().iter().map(|it| (it.epoch.0, it.start_offset.0)).collect();
+        assert_eq!(epochs, [(0, 0), (3, 1)], "change {index}");
+    }
+}
+
 #[test]
 fn files_of_earlier_process_stay_until_every_log_is_replayed() {
     let mut dir = Directory::new(2, 1 << 20);

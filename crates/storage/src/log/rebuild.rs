@@ -173,7 +173,7 @@ impl Log {
 
     /// Returns the leader epoch and base offset of the batch that contains `offset`, or `None` if there is no
     /// such batch or it has no epoch.
-    fn epoch_of_batch(&mut self, offset: Offset) -> Result<Option<EpochEntry>, StorageError> {
+    pub(super) fn epoch_of_batch(&mut self, offset: Offset) -> Result<Option<EpochEntry>, StorageError> {
         let index = self.segment_of(offset);
         let found = self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage)?;
         let Some(location) = found.filter(|location| location.base_offset <= offset) else { return Ok(None) };

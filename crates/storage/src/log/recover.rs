@@ -75,11 +75,35 @@ impl Log {
             // The last segment is invalid despite the clean shutdown marker.
             return self.scan_from(last, context, report);
         }
-        if extent == Extent::Unsynced && self.is_as_closed_at(context.recovery_point)? {
+        if extent == Extent::Whole {
+            return self.scan_from(0, context, report);
+        }
+        let recovery_point = context.recovery_point;
+        if self.is_as_closed_at(recovery_point)? && !self.lacks_epoch_before(recovery_point)? {
             return Ok(());
         }
-        let first = if extent == Extent::Whole { 0 } else { self.segment_of(context.recovery_point) };
+        let mut first = self.segment_of(recovery_point);
+        if self.segments[first].base_offset == recovery_point && self.lacks_epoch_before(recovery_point)? {
+            first = first.saturating_sub(1);
+        }
         self.scan_from(first, context, report)
+    }
+
+    /// Returns `true` if the leader epoch checkpoint disagrees with the batch before `offset`. A commit to
+    /// the journal advances the recovery point without writing that file, so it may lack the epochs of one
+    /// segment.
+    fn lacks_epoch_before(&mut self, offset: Offset) -> Result<bool, StorageError> {
+        let last = offset.plus(-1);
+        // Without an entry the record is deleted, or the epochs are completed or rebuilt later.
+        let Some(known) = self.epochs.epoch_at(last).filter(|_| last >= self.segments[0].base_offset) else {
+            return Ok(false);
+        };
+        match self.epoch_of_batch(last) {
+            Ok(found) => Ok(found.is_some_and(|found| found.epoch != known)),
+            // Readers report corruption in the synced part of the log.
+            Err(error) if error.is_corruption() => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns `true` if nothing was written since the log was closed cleanly at `recovery_point`. A crash
