@@ -4,6 +4,7 @@ The tests mount tmpfs file systems, which requires root, and inject sync failure
 either is unavailable. Apache Kafka is not expected to pass all of them.
 """
 
+import glob
 import json
 import os
 import shutil
@@ -255,15 +256,17 @@ def test_second_process_cannot_lock_directory(options):
         assert env.produce(b"still")[0] == 0, "the first broker stopped serving"
 
 
-def test_nothing_is_acknowledged_after_failed_sync(options):
+# A small record is synced through the journal, and a large one in its segment.
+@pytest.mark.parametrize(("pattern", "size"), [(".ottla_journal.*", 5), ("{partition}/0*.log", 600_000)])
+def test_nothing_is_acknowledged_after_failed_sync(options, pattern, size):
     if shutil.which("strace") is None:
         raise AssertionError("strace is missing (Debian: apt-get install strace)")
     with Harness(options, "sync", [128 * MIB, 128 * MIB]) as env:
         env.topic(4)
         good, bad = (env.partition_in(directory) for directory in env.dirs)
         assert env.produce(b"before", bad)[0] == 0, "write failed on a healthy disk"
-        log = os.path.realpath(os.path.join(env.dirs[1], f"{TOPIC}-{bad}", "0" * 20 + ".log"))
-        command = ["strace", "-f", "-p", str(env.node.pid), "-P", log, "-o", os.devnull]
+        [path] = glob.glob(os.path.join(env.dirs[1], pattern.format(partition=f"{TOPIC}-{bad}")))
+        command = ["strace", "-f", "-p", str(env.node.pid), "-P", os.path.realpath(path), "-o", os.devnull]
         tracer = subprocess.Popen(
             [*command, "-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:error=EIO"],
             stderr=subprocess.PIPE,
@@ -273,7 +276,7 @@ def test_nothing_is_acknowledged_after_failed_sync(options):
             first = tracer.stderr.readline()
             if "attached" not in first:
                 raise AssertionError(f"strace cannot attach: {first.strip()}")
-            error, _ = env.produce(b"lost?", bad)
+            error, _ = env.produce(b"x" * size, bad)
             assert error != 0, "a record whose sync failed was acknowledged"
             assert env.produce(b"after", bad)[0] != 0, "the directory did not stay offline"
         finally:
