@@ -76,7 +76,8 @@ def run(env, session, kills, seed, checks):
     for _ in range(20):
         events = work(4000)
         checker.take(events, "last")
-        if not events:
+        # On a loaded machine, the consumers may need more than one round to join.
+        if not events and len(checker.last) >= sum(ends):
             break
     checker.at_end(
         [(partition, offset) for partition in range(PARTITIONS) for offset in range(ends[partition])]
