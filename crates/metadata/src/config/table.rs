@@ -554,7 +554,7 @@ pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 18] = [
     key("ottla.http.security.listener.name", String, Null, Any, ReadOnly, "listener whose certificate and logins the console uses; by default the best secured client listener", Implemented),
     key("ottla.ignore.unsupported.dynamic.configs", Boolean, Text("false"), Any, ReadOnly, "start although a rejected key is stored as a dynamic broker config, so that it can be deleted; the key has no effect", Implemented),
     key("ottla.initial.broker.count", Int, Text("0"), AtLeast(0.0), ReadOnly, "number of brokers that ottla.replication.factor.max assumes while fewer are registered; --join sets it on the node that forms a cluster", Implemented),
-    key("ottla.journal.file.bytes", Long, Text("67108864"), Between(4096.0, 1073741824.0), ReadOnly, "size of each of the two journal files of a log directory, but at most 1/64 of its file system; the file system is synced whenever one is full", Implemented),
+    key("ottla.journal.file.bytes", Long, Text("16777216"), Between(4096.0, 1073741824.0), ReadOnly, "size of each of the two journal files of a log directory, but at most 1/64 of its file system; the file system is synced whenever one is full", Implemented),
     key("ottla.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "maximum bytes that connections may buffer for their clients; 0 = a quarter of the memory", Implemented),
     key("ottla.metrics.per.partition.enable", Boolean, Text("true"), Any, ReadOnly, "include the series of each partition and replica in /metrics", Implemented),
     key("ottla.monitor.interval.ms", Int, Text("5000"), Between(100.0, 60000.0), ReadOnly, "interval between the samples for lag, charts and diagnosis", Implemented),

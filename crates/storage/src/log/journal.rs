@@ -19,7 +19,7 @@ use crate::journal::{Entry, JournaledBatches};
 use crate::layout::{FileKind, FileName, ReplicaDirKind};
 
 /// Maximum bytes of one log in one commit. For more, writing them twice costs more than a sync of their own.
-const TICKET_SIZE_MAX: u32 = 256 << 10;
+const TICKET_SIZE_MAX: u32 = 48 << 10;
 
 /// The unflushed batches of one log, for [`Journal::commit`](crate::journal::Journal::commit). The commit
 /// reads them from the segment, so that the log's thread copies nothing.
