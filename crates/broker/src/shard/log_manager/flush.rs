@@ -1,7 +1,7 @@
 //! Starting flushes: through the log directory's journal if they are small, and otherwise log by log.
 //!
 //! A shard has one commit in flight per directory. The logs that need a flush meanwhile wait, and share the
-//! next one. So the number of syncs depends on neither the number of partitions nor that of requests.
+//! next one. So for small flushes, the number of syncs does not grow with partitions or requests.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
