@@ -117,7 +117,8 @@ impl Log {
         if self.segments[last].size == 0 {
             self.segments[last].reset_sparse_indexes();
             self.log_end_offset = base_offset;
-            return Ok(last == 0 && base_offset == recovery_point);
+            let is_new = last == 0 && base_offset == recovery_point;
+            return Ok(is_new && self.has_transactions_up_to(last, recovery_point)?);
         }
         // The end offset is still unknown, so accept any index entry.
         self.log_end_offset = Offset(i64::MAX);

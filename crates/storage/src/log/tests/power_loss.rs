@@ -141,6 +141,21 @@ fn transaction_index_entry_beyond_log_end_is_discarded() {
     assert_eq!(log.log().aborted_transactions(Offset(0), Offset(3)).unwrap(), []);
 }
 
+#[test]
+fn transaction_index_of_log_that_lost_all_batches_is_discarded() {
+    let mut log = Fixture::new(small_segments(10_000));
+    log.append(&transactional(1, 0, 0, 2));
+    log.mark(&marker(1, 0, TransactionResult::Abort));
+    log.restart_cleanly();
+    log.disk.corrupt(&log.path(LOG_0), Vec::clear);
+    log.disk.remove_file(&log.path("00000000000000000003.snapshot")).unwrap();
+    (log.open.had_clean_shutdown, log.open.recovery_point) = (false, Offset::ZERO);
+    log.reopen().unwrap();
+    log.append(&transactional(1, 0, 0, 2));
+    log.mark(&marker(1, 0, TransactionResult::Commit));
+    assert_eq!(log.log().aborted_transactions(Offset(0), Offset(3)).unwrap(), []);
+}
+
 /// Seed 135: a crash restored a segment that retention had deleted, and recovery reported an unverified log
 /// start offset.
 #[test]
