@@ -16,6 +16,7 @@ use ottla_storage::layout::CLUSTER_METADATA_DIR;
 use ottla_storage::log::ScanDepth;
 
 pub(crate) use self::obstacles::{check_metadata_log, check_next_start};
+use crate::logging::error_message;
 use crate::options::{Configuration, Options};
 use crate::runtime::clock::Clock;
 use crate::runtime::limits::ProcessLimits;
@@ -164,5 +165,5 @@ fn check_startup(
 }
 
 fn rejection(path: &Path, error: &anyhow::Error, remedy: &str) -> Finding {
-    Finding::problem(path, format!("{error:#}")).preventing_start().with_remedy(remedy)
+    Finding::problem(path, error_message(error)).preventing_start().with_remedy(remedy)
 }

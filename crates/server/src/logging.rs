@@ -69,7 +69,16 @@ pub fn init(level: Option<&str>, format: LogFormat) -> anyhow::Result<()> {
 
 /// Logs the error that ends the process, for a reader that expects every line in the log's format.
 pub fn log_failure(error: &anyhow::Error) {
-    tracing::error!(error = format!("{error:#}"), "node failed");
+    tracing::error!(error = error_message(error), "node failed");
+}
+
+/// Returns the message of `error` followed by those of its causes. A cause is left out if the message before
+/// it includes it already.
+#[must_use]
+pub fn error_message(error: &anyhow::Error) -> String {
+    error.chain().skip(1).map(ToString::to_string).fold(error.to_string(), |message, cause| {
+        if message.ends_with(&cause) { message } else { format!("{message}: {cause}") }
+    })
 }
 
 /// Replaces the levels. Does nothing if `directives` is invalid or [`init`] has not been called.

@@ -118,11 +118,24 @@ impl ReplicaCheck<'_> {
                     .with_start("the partition is offline; other partitions are served"),
             ),
         }
+        let report = found.open_result.as_ref().ok();
+        // The replay of the journal takes the place of a corrupt end.
+        let is_replayed = report.is_some_and(|report| report.bytes_replayed > 0);
+        let ranges = found.corruption.iter().filter(|range| !is_replayed || range.resumes_at.is_some());
+        if let Some((_, end)) = found.offsets.filter(|_| !self.is_in_use)
+            && report.is_some_and(|report| report.lacks_synced_records)
+            && ranges.clone().all(|range| range.resumes_at.is_some())
+        {
+            let description =
+                format!("the records from offset {end} on are lost, although they had been synced");
+            let at_start = "the replica does not become the leader while another one may have them";
+            findings.push(Finding::problem(self.path, description).with_start(at_start));
+        }
         let mut last: Option<&Path> = None;
-        for range in &found.corruption {
+        for range in ranges.clone() {
             let mut finding = corruption(range, fails_to_open);
             if last != Some(&*range.path) {
-                let of_file = found.corruption.iter().filter(|other| other.path == range.path);
+                let of_file = ranges.clone().filter(|other| other.path == range.path);
                 finding = finding.with_repair(Repair::RemoveCorruptBytes(of_file.cloned().collect()));
                 last = Some(&*range.path);
             }
@@ -137,7 +150,7 @@ pub(super) fn torn_tail(path: &Path, report: &RecoveryReport) -> Option<Finding>
     let tail = report.torn_tail.as_ref()?;
     let file = FileName::live(tail.segment, FileKind::Log).in_dir(path);
     let description = format!("the last {} bytes are a torn write ({})", tail.size, tail.reason);
-    let finding = if tail.below_recovery_point {
+    let finding = if tail.below_recovery_point && report.bytes_replayed == 0 {
         Finding::problem(&file, format!("{description}, although they had been synced"))
     } else {
         Finding::note(&file, description)

@@ -25,6 +25,7 @@ pub(super) const UNTIER: &str =
     "run Apache Kafka on this node until the topic is reassigned, deleted or no longer tiered";
 const RESTORE_IDENTITY: &str = "restore meta.properties from a backup, or write it again with version=1 and \
      the cluster.id, node.id and directory.id that it had";
+const RESTORE_FILE: &str = "restore the file from a backup, or run the version of Ottla that wrote it";
 const PASS_ALL: &str = "pass all directories of one node, including its metadata.log.dir, and no others";
 const USE_NEWER: &str = "run the version of Ottla or Apache Kafka that last used the directory";
 
@@ -55,13 +56,15 @@ impl Diagnosis {
         }
     }
 
-    /// Adds `failure` in place of the findings that describe the same fault.
+    /// Adds `failure` in place of the findings that describe the same fault, unless one offers a repair.
     fn add_startup_failure(&mut self, failure: Finding) {
-        self.findings.retain(|found| {
-            found.description != failure.description
-                && !(found.prevents_start() && found.path == failure.path)
-        });
-        self.findings.push(failure);
+        let is_same = |found: &Finding| {
+            found.description == failure.description || (found.prevents_start() && found.path == failure.path)
+        };
+        if !self.findings.iter().any(|found| is_same(found) && found.repair.is_some()) {
+            self.findings.retain(|found| !is_same(found));
+            self.findings.push(failure);
+        }
     }
 }
 
@@ -125,6 +128,7 @@ fn path_and_remedy(error: &BootError, metadata_dir: &Path) -> (PathBuf, &'static
         {
             (error.path.clone(), CHECK_DISK)
         }
+        BootError::Storage(error) if !error.path.starts_with(&log) => (error.path.clone(), RESTORE_FILE),
         BootError::Quorum(_)
         | BootError::Read(_)
         | BootError::Replay { .. }

@@ -132,6 +132,19 @@ fn corrupt_journal_stops_start_until_it_is_repaired() {
 }
 
 #[test]
+fn corrupt_last_commit_loses_only_its_own_records() {
+    let (disk, dir) = (directory_after_power_loss(), Path::new("/data"));
+    let path = JournalContents::read(&disk, dir).unwrap().files[0].in_dir(dir);
+    disk.corrupt(&path, |bytes| bytes[4 * 4096 + 70] ^= 1);
+    let segment = disk.open(Path::new(LOG), OpenMode::Create).unwrap();
+    segment.write_at(&[IoSlice::new(b"half a batch")], 0).unwrap();
+    let found = diagnose(&disk);
+    let problems = found.findings.iter().filter(|it| it.severity == Severity::Problem);
+    let problems: Vec<_> = problems.map(|it| it.description.as_str()).collect();
+    assert_eq!(problems, ["the records from offset 4 on are lost, although they had been synced"]);
+}
+
+#[test]
 fn locked_directory_is_reported_as_in_use() {
     let disk = directory();
     let lock = disk.lock(Path::new("/data/.lock")).unwrap();

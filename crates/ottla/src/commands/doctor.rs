@@ -25,7 +25,7 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
     let mut repaired = Vec::new();
     // The report of a dry run is that of a check, which states what each option would do.
     if (options.repair || options.remove_strays) && !options.mode.is_dry_run {
-        let _locks = lock(&disk, &diagnosis)?;
+        let locks = lock(&disk, &diagnosis)?;
         for finding in &diagnosis.findings {
             let Some(repair) = &finding.repair else { continue };
             let is_wanted = if repair.loses_records() { options.remove_strays } else { options.repair };
@@ -35,6 +35,8 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
                 repaired.push(format!("{}: {repair}", finding.path.display()));
             }
         }
+        // The next diagnosis would take these locks for those of a broker.
+        drop(locks);
         if !repaired.is_empty() {
             diagnosis = diagnose(options);
         }

@@ -188,6 +188,40 @@ async fn starts(server: &mut Server) -> bool {
     eventually("the server is ready or has exited", result).await
 }
 
+fn assert_causes_are_printed_once(output: &str) {
+    for line in output.lines().filter(|line| line.starts_with("error: ")) {
+        let (_, cause) = line.rsplit_once(": ").unwrap();
+        assert_eq!(line.matches(cause).count(), 1, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn corrupt_journal_is_one_problem_that_a_repair_removes() {
+    let mut server = Server::new(1);
+    server.start().await;
+    let shell = Shell::default();
+    for _ in 0..3 {
+        shell.run(&format!("produce orders -b {}", server.address()), "record\n").unwrap();
+    }
+    server.stop(Signal::KILL).await;
+    let data = server.path("data");
+    let is_journal = |path: &PathBuf| path.to_string_lossy().contains(".ottla_journal");
+    let journal = contents(&data).into_keys().find(is_journal).unwrap();
+    let mut bytes = fs::read(&journal).unwrap();
+    bytes[70] ^= 1;
+    fs::write(&journal, bytes).unwrap();
+    assert!(!starts(&mut server).await && server.output().contains("the journal is corrupt"));
+    assert_causes_are_printed_once(&server.output());
+    server.wait_for_exit().await;
+
+    let report = Command::new(env!("CARGO_BIN_EXE_ottla")).arg("doctor").arg(&data).output().unwrap();
+    let report = String::from_utf8(report.stdout).unwrap();
+    assert!(report.contains("\n1 problem found") && report.contains("--repair would"), "{report}");
+    let report = shell.run(&format!("doctor --repair {}", data.display()), "").unwrap();
+    assert!(report.contains("No problems found"), "{report}");
+    assert!(starts(&mut server).await);
+}
+
 #[tokio::test]
 async fn doctor_and_serve_agree_on_damaged_directories() {
     let mut healthy = running_node().await;
@@ -204,6 +238,7 @@ async fn doctor_and_serve_agree_on_damaged_directories() {
         check_doctor(&server, &[], expected, is_accepted);
         assert!(contents(&root) == before, "{expected}: the doctor has changed the directories");
         assert_eq!(starts(&mut server).await, is_accepted, "{expected}");
+        assert_causes_are_printed_once(&server.output());
         // The temporary directory must be removable.
         chmod(&root, "a", 0o755);
     }

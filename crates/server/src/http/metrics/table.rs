@@ -108,7 +108,7 @@ metrics! {
             "Bytes of produced records that a shard has copied for the shards of their partitions.";
         ShardBusy: Counter "ottla_shard_busy_seconds_total" ["shard"]
             ""
-            "Time in which a shard's thread was working.";
+            "Time in which a shard's thread was working. An extra shard, the last, serves the controller listeners.";
         ShardLongestStep: Gauge "ottla_shard_longest_step_seconds" ["shard"]
             ""
             "The longest time that a shard spent on one request or task, in the last one to two minutes.";

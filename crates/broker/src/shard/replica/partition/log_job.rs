@@ -178,6 +178,10 @@ impl Partition {
         if (RecoveryReport { segments_scanned: 0, ..report.clone() }) != RecoveryReport::default() {
             tracing::info!(partition = self.name(), %report, "log recovered after an unclean shutdown");
         }
+        if report.lacks_synced_records {
+            let (partition, recovery_point) = (self.name(), open.recovery_point);
+            tracing::error!(partition, %end_offset, %recovery_point, "log has lost synced records");
+        }
         self.log_check =
             self.log_check.and_then(|it| it.opened(open, &report, end_offset, self.high_watermark));
         let Some(mut log) = log.filter(|_| !self.is_quarantined()) else { return };
