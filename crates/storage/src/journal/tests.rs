@@ -483,6 +483,23 @@ fn log_needs_own_flush_after_roll_crash_or_deletion_and_for_large_append() {
 }
 
 #[test]
+fn busy_log_syncs_its_segment_once_per_mebibyte() {
+    let mut log = Fixture::new(small_segments(8 << 20));
+    let journal = Journal::new(log.disk.shared(), Path::new("/data"), 8 << 20, JournalContents::default());
+    let mut syncs = 0;
+    for _ in 0..100 {
+        log.append(&batch(0, &[&"v".repeat(32 << 10)]));
+        if let Some(ticket) = log.log().journal_ticket() {
+            log.log().mark_flushed(journal.commit(vec![ticket], 1).unwrap()[0].as_ref().unwrap());
+        } else {
+            log.flush();
+            syncs += 1;
+        }
+    }
+    assert_eq!(syncs, 3);
+}
+
+#[test]
 fn log_fits_journal_at_once_after_clean_restart() {
     let mut dir = Directory::new(1, 1 << 20);
     dir.logs[0].append(&batch(0, &["a"]));

@@ -21,6 +21,10 @@ use crate::layout::{FileKind, FileName, ReplicaDirKind};
 /// Maximum bytes of one log in one commit. For more, writing them twice costs more than a sync of their own.
 const TICKET_SIZE_MAX: u32 = 48 << 10;
 
+/// A log syncs its segment whenever that has grown by this number of bytes. Otherwise a trim would write all
+/// recent data of a busy log at once, and commits would wait behind it.
+const SYNC_INTERVAL: u32 = 1 << 20;
+
 /// The unflushed batches of one log, for [`Journal::commit`](crate::journal::Journal::commit). The commit
 /// reads them from the segment, so that the log's thread copies nothing.
 #[derive(Debug)]
@@ -130,10 +134,11 @@ impl Log {
         let active = self.active();
         let size = active.size.checked_sub(position)?;
         let fits = base_offset == active.base_offset && (1..=TICKET_SIZE_MAX).contains(&size);
+        let is_sync_due = position / SYNC_INTERVAL != active.size / SYNC_INTERVAL;
         // Entries go by directory name, and that of a future replica is about to change.
         let is_future =
             self.dir.as_os_str().as_encoded_bytes().ends_with(ReplicaDirKind::Future.suffix().as_bytes());
-        (fits && !is_future && self.is_log_start_known()).then_some((position, size))
+        (fits && !is_sync_due && !is_future && self.is_log_start_known()).then_some((position, size))
     }
 
     /// Returns the leader epoch of the record before `offset`, or [`LeaderEpoch::UNKNOWN`] if there is none.
