@@ -117,8 +117,9 @@ impl Log {
         if self.segments[last].size == 0 {
             self.segments[last].reset_sparse_indexes();
             self.log_end_offset = base_offset;
-            let is_new = last == 0 && base_offset == recovery_point;
-            return Ok(is_new && self.has_transactions_up_to(last, recovery_point)?);
+            // A transaction index may have outlived all batches.
+            let transactions = self.segments[last].path(&self.dir, FileKind::TransactionIndex);
+            return Ok(last == 0 && base_offset == recovery_point && !self.disk.exists(&transactions)?);
         }
         // The end offset is still unknown, so accept any index entry.
         self.log_end_offset = Offset(i64::MAX);
