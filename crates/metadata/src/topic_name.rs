@@ -9,12 +9,15 @@ pub const NAME_LENGTH_MAX: usize = 249;
 /// Names of Kafka's internal topics, to which clients may not produce.
 pub const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
+/// The topic with the states of the remote segments. As in Kafka, it is not one of [`INTERNAL_TOPICS`].
+pub const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
+
 /// Returns the broker config key that provides the replication factor of `topic` if it is created without
 /// one.
 #[must_use]
 pub fn replication_factor_key(topic: &str) -> &'static str {
     match topic {
-        "__consumer_offsets" => "offsets.topic.replication.factor",
+        "__consumer_offsets" | REMOTE_LOG_METADATA => "offsets.topic.replication.factor",
         "__transaction_state" => "transaction.state.log.replication.factor",
         "__share_group_state" => "share.coordinator.state.topic.replication.factor",
         _ => "default.replication.factor",

@@ -11,6 +11,7 @@ pub mod fetch_view;
 pub mod frame;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+pub mod key_hash;
 pub mod message;
 pub mod messages;
 pub mod planted;

@@ -58,11 +58,21 @@ pub enum Bug {
     TrustMissingLog,
     /// Disabling eligible leader replicas also stops updates to the existing ELR sets.
     AbandonElr,
+    /// A local segment may be deleted as soon as its copy to remote storage has started.
+    DeleteBeforeCopied,
+    /// A remote read reports only the aborted transactions whose markers are in the segment that it reads.
+    HideLaterRemoteAborts,
+    /// A follower that skips the remote records starts without their producer state.
+    SkipRemoteSnapshot,
+    /// The remote segment that contains the log start offset is deleted too.
+    ExpireBeyondLogStart,
+    /// A log is opened without the batches that only the journal has.
+    SkipJournalReplay,
 }
 
 impl Bug {
     /// All bugs that a single node can exhibit.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::AcknowledgeUnsynced,
         Self::IgnoreFailedSync,
         Self::ForgetDirectorySync,
@@ -79,6 +89,7 @@ impl Bug {
         Self::ShortSessions,
         Self::AcceptStaleCommits,
         Self::ForgetDeadLetters,
+        Self::SkipJournalReplay,
     ];
 
     /// The bugs that need a cluster of several nodes.
@@ -92,6 +103,14 @@ impl Bug {
         Self::FetchBeforeSync,
         Self::TrustMissingLog,
         Self::AbandonElr,
+    ];
+
+    /// The bugs that need tiered storage.
+    pub const TIERED: [Self; 4] = [
+        Self::DeleteBeforeCopied,
+        Self::HideLaterRemoteAborts,
+        Self::SkipRemoteSnapshot,
+        Self::ExpireBeyondLogStart,
     ];
 }
 

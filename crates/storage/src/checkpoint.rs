@@ -77,9 +77,13 @@ pub fn read_epochs(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<EpochEntry
     let Some(bytes) = read_file(disk, path, FILE_SIZE_MAX)?.filter(|bytes| !bytes.is_empty()) else {
         return Ok(None);
     };
+    parse_epochs(&bytes).map(Some)
+}
+
+/// Parses the content of a leader epoch checkpoint.
+pub(crate) fn parse_epochs(bytes: &[u8]) -> Result<Vec<EpochEntry>, CheckpointError> {
     let mut last = EpochEntry { epoch: LeaderEpoch::UNKNOWN, start_offset: Offset::UNKNOWN };
-    let entries =
-        parse(&bytes, "an epoch and its start offset above the line before", |fields| match fields {
+        parse(bytes, "an epoch and its start offset above the line before", |fields| match fields {
             [epoch, start_offset] => {
                 let entry = EpochEntry {
                     epoch: LeaderEpoch(number(epoch)?),
@@ -90,8 +94,7 @@ pub fn read_epochs(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<EpochEntry
                 ascends.then_some(entry)
             }
             _ => None,
-        })?;
-    Ok(Some(entries))
+        })
 }
 
 /// Formats the content of a leader epoch checkpoint.

@@ -35,6 +35,17 @@ impl Default for CompactionConfig {
     }
 }
 
+/// Tiered storage configs of a topic. Source: KIP-405, KIP-950.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TieringConfig {
+    /// Like [`LogConfig::retention_ms`], for local segments that have been copied (`local.retention.ms`).
+    pub local_retention_ms: Option<i64>,
+    /// Like [`LogConfig::retention_bytes`], for those segments (`local.retention.bytes`).
+    pub local_retention_bytes: Option<u64>,
+    /// No further segments are copied, so local ones follow the total retention (`remote.log.copy.disable`).
+    pub is_copy_disabled: bool,
+}
+
 /// The topic configs that affect a log. Shared by all partitions of a topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
@@ -59,6 +70,8 @@ pub struct LogConfig {
     pub cleanup_policy: CleanupPolicy,
     /// Compaction configs. They apply only if the policy includes `compact`.
     pub compaction: CompactionConfig,
+    /// Present if the topic uses tiered storage (`remote.storage.enable`).
+    pub tiering: Option<TieringConfig>,
     /// Delay between renaming files to `.deleted` and unlinking them, for readers that still use them
     /// (`file.delete.delay.ms`).
     pub file_delete_delay: Duration,
@@ -80,6 +93,7 @@ impl Default for LogConfig {
             retention_bytes: None,
             cleanup_policy: CleanupPolicy { delete: true, compact: false },
             compaction: CompactionConfig::default(),
+            tiering: None,
             file_delete_delay: Duration::from_secs(60),
             producer_id_expiration_ms: DAY_MS,
         }

@@ -1,5 +1,5 @@
 //! Partition logs on disk in Kafka's format: append, read, roll, index, recover, truncate, retain, compact,
-//! dump.
+//! tier, dump.
 //!
 //! This crate deals with bytes, offsets and files, and not with leaders, peers or requests. It has no clock
 //! and no threads, and accesses files only through [`io::Disk`].
@@ -32,6 +32,7 @@ mod model_tests;
 pub mod partition_metadata;
 pub mod producer_state;
 pub mod recovery;
+pub mod remote;
 pub mod repair;
 pub mod retention;
 mod segment;

@@ -38,6 +38,7 @@ mod segments;
 mod swap;
 #[cfg(test)]
 mod tests;
+mod tiered;
 mod timestamps;
 mod truncate;
 mod truncation_marker;
@@ -73,7 +74,10 @@ use recent_batches::RecentBatches;
 pub use retain::{Retained, RetentionReason, Unlink};
 use segments::Segments;
 pub use swap::SwapError;
+pub(crate) use recover::{BatchBounds, check_batch, epoch_of as batch_epoch};
+pub use tiered::LocalStart;
 use timestamps::MaxTimestampCache;
+pub(crate) use timestamps::first_record;
 pub use timestamps::{NextRecord, NextRecordLookup, TimestampLookup, TimestampedOffset};
 use truncation_marker::TruncationMarkers;
 use untrusted_snapshots::UntrustedSnapshots;
@@ -91,7 +95,7 @@ pub struct Log {
     config: Arc<LogConfig>,
     topic_id: Option<TopicId>,
     /// The segments in ascending order. Never empty; the last one is active. Invariant: the first
-    /// `base_offset <= log_start_offset`.
+    /// `base_offset <= log_start_offset`, unless the log is [tiered](tiered).
     segments: Segments,
     /// First readable offset. Only truncation lowers it. Invariant: `log_start_offset <= log_end_offset`.
     log_start_offset: Offset,
@@ -160,9 +164,14 @@ impl Log {
         &self.config
     }
 
-    /// Replaces the config. It applies from the next append.
+    /// Replaces the config. It applies from the next append. A log that is no longer tiered gives up the
+    /// records that are only in remote storage.
     pub fn set_config(&mut self, config: Arc<LogConfig>) {
-        self.config = config;
+        let was_tiered = std::mem::replace(&mut self.config, config).tiering.is_some();
+        if was_tiered != self.is_tiered() {
+            // The name of the first segment implies the log start offset only without tiering.
+            self.delete_records_before(self.local_log_start_offset());
+        }
     }
 
     /// Returns the first readable offset.
@@ -183,7 +192,7 @@ impl Log {
     /// retention then deletes it again.
     #[must_use]
     pub fn is_log_start_known(&self) -> bool {
-        self.log_start_checkpoint().max(self.segments[0].base_offset) >= self.log_start_offset
+        self.log_start_checkpoint().max(self.implied_log_start()) >= self.log_start_offset
             && !self.has_unsynced_deletion()
     }
 
@@ -339,6 +348,11 @@ impl Log {
     pub fn release_files(&mut self) {
         self.index_block = None;
         self.segments.iter_mut().for_each(Segment::release);
+    }
+
+    /// Returns the lowest log start offset that the name of the first segment allows.
+    fn implied_log_start(&self) -> Offset {
+        if self.is_tiered() { Offset::ZERO } else { self.segments[0].base_offset }
     }
 
     fn active(&self) -> &Segment {

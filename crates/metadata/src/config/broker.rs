@@ -37,6 +37,8 @@ pub struct BrokerConfig {
     pub topic_config: TopicConfig,
     /// Intervals and limits of background work on logs.
     pub log_manager: LogManagerConfig,
+    /// Tiered storage.
+    pub remote_storage: RemoteStorageConfig,
     /// The metadata log and its snapshots.
     pub metadata_log: MetadataLogConfig,
     /// The controller quorum.
@@ -276,6 +278,71 @@ pub struct LogManagerConfig {
     pub journal_file_bytes: u64,
     /// `replica.alter.log.dirs.io.max.bytes.per.second`.
     pub move_bytes_per_second_max: i64,
+}
+
+/// Tiered storage (KIP-405).
+#[derive(Clone, Debug, PartialEq)]
+pub struct RemoteStorageConfig {
+    /// `remote.log.storage.system.enable`, which a URL implies.
+    pub is_enabled: bool,
+    /// `ottla.remote.storage.url`.
+    pub url: Option<String>,
+    /// `remote.log.storage.manager.class.name`.
+    pub plugin_class: Option<String>,
+    /// `remote.log.storage.manager.impl.prefix`.
+    pub plugin_prefix: String,
+    /// `ottla.remote.storage.restore.enable`.
+    pub is_restore_enabled: bool,
+    /// `ottla.remote.storage.timeout.ms`.
+    pub call_timeout: Duration,
+    /// `ottla.remote.cache.bytes`; `None` derives it from the memory.
+    pub cache_bytes: Option<usize>,
+    /// The keys after `remote.log.metadata.manager.impl.prefix`.
+    pub metadata_topic: RemoteMetadataTopicConfig,
+    /// `remote.log.manager.task.interval.ms`.
+    pub task_interval: Duration,
+    /// `remote.log.manager.task.retry.backoff.ms`.
+    pub task_backoff: Duration,
+    /// `remote.log.manager.task.retry.backoff.max.ms`.
+    pub task_backoff_max: Duration,
+    /// `remote.log.manager.task.retry.jitter`.
+    pub task_jitter: f64,
+    /// `ottla.remote.upload.delay.max.ms`.
+    pub upload_delay_max: Duration,
+    /// `ottla.remote.backup.interval.ms`.
+    pub backup_interval: Duration,
+    /// `remote.log.manager.copier.thread.pool.size`.
+    pub copy_threads: usize,
+    /// `remote.log.manager.expiration.thread.pool.size`.
+    pub expiration_threads: usize,
+    /// `remote.log.reader.threads`.
+    pub reader_threads: usize,
+    /// `remote.log.reader.max.pending.tasks`.
+    pub pending_reads_max: usize,
+    /// `remote.log.manager.copy.max.bytes.per.second`.
+    pub copy_bytes_per_second_max: i64,
+    /// `remote.log.manager.fetch.max.bytes.per.second`.
+    pub read_bytes_per_second_max: i64,
+    /// `remote.fetch.max.wait.ms`.
+    pub read_wait_max: Duration,
+    /// `remote.list.offsets.request.timeout.ms`.
+    pub search_timeout: Duration,
+    /// `follower.fetch.last.tiered.offset.enable`.
+    pub skips_tiered_records: bool,
+}
+
+/// The settings with which `__remote_log_metadata` is created. Source: Kafka
+/// `TopicBasedRemoteLogMetadataManagerConfig`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemoteMetadataTopicConfig {
+    /// Number of partitions.
+    pub partition_count: i32,
+    /// The replication factor; `None` for that of the offsets topic.
+    pub replication_factor: Option<i16>,
+    /// The minimum size of the ISR; `None` for that of the transaction state topic.
+    pub isr_size_min: Option<i32>,
+    /// The retention time in milliseconds, or -1.
+    pub retention_ms: i64,
 }
 
 /// The metadata log and its snapshots.

@@ -68,7 +68,10 @@ impl ConfigLayers {
         else {
             return None;
         };
-        let is_set = self.static_config().get(crate::topic_name::replication_factor_key(topic)).is_some();
+        let has = |key: &str| self.static_config().get(key).is_some();
+        let is_set = has(crate::topic_name::replication_factor_key(topic))
+            || (topic == crate::topic_name::REMOTE_LOG_METADATA
+                && has(&super::RemoteMetadataTopicConfig::key(self, "replication.factor")));
         usize::try_from(max).ok().filter(|_| !is_set)
     }
 

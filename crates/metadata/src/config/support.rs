@@ -156,7 +156,7 @@ mod tests {
             "listener.name.plaintext.principal.builder.class=a.Builder",
             "group.share.persister.class.name=a.Persister",
             "group.streams.assignors=sticky,a.Assignor",
-            "remote.log.storage.system.enable=TRUE",
+            "remote.log.metadata.manager.class.name=a.Manager",
         ] {
             let (key, _) = setting.split_once('=').unwrap();
             let error = check(&layers(setting)).unwrap_err().to_string();

@@ -16,7 +16,7 @@ pub use groups::group_configs;
 
 use ottla_protocol::error::ErrorCode;
 
-use super::{BrokerConfig, ConfigDef, ConfigValue};
+use super::{BrokerConfig, ConfigDef, ConfigValue, RemoteStorageConfig};
 use super::{ConfigLayers, UpdateMode, broker_def, client_metrics_def, support, topic_def};
 use crate::api_error::ApiError;
 use crate::image::ConfigMap;
@@ -99,13 +99,10 @@ impl TopicValues<'_> {
     }
 }
 
-/// Rejects enabling tiered storage. It can only be disabled, on a topic for which Kafka enabled it.
+/// Checks the configs of tiered storage. Source: Kafka `LogConfig.validateTopicLogConfigValues`.
 fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), ApiError> {
     if values.boolean("remote.storage.enable") {
-        return Err(ApiError::invalid_config(
-            "Tiered Storage functionality is disabled in the broker: Ottla does not support it yet. Topic cannot \
-             be configured with remote log storage.",
-        ));
+        return tiered_topic(values).map_err(ApiError::invalid_config);
     }
     let was_enabled = existing.get("remote.storage.enable").is_some_and(|text| is_true(text));
     if was_enabled && !values.boolean("remote.log.delete.on.disable") {
@@ -115,6 +112,43 @@ fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), 
              you want to disable remote storage and delete all remote data, please set \
              `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
         ));
+    }
+    Ok(())
+}
+
+fn tiered_topic(values: &TopicValues<'_>) -> Result<(), String> {
+    if !RemoteStorageConfig::is_enabled_in(values.layers) {
+        return Err("Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote \
+                    log storage. Set ottla.remote.storage.url on every node."
+            .to_owned());
+    }
+    if matches!(values.value("cleanup.policy"), Some(ConfigValue::List(it)) if it.iter().any(|it| it != "delete")) {
+        return Err("Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being \
+                    an empty list."
+            .to_owned());
+    }
+    for (total_key, lag_key) in [("retention.bytes", "remote.copy.lag.bytes"), ("retention.ms", "remote.copy.lag.ms")] {
+        let local_key = format!("local.{total_key}");
+        let (local, total, lag) = (values.long(&local_key), values.long(total_key), values.long(lag_key));
+        let invalid = |reason: String| Err(format!("Invalid value {local} for configuration {local_key}: {reason}"));
+        if total >= 0 && local == -1 {
+            return invalid(format!("Value must not be -1 as {total_key} value is set as {total}."));
+        }
+        if total >= 0 && local > total {
+            return invalid(format!("Value must not be more than {total_key} property value: {total}"));
+        }
+        if values.boolean("remote.log.copy.disable") && local != -2 && local != total {
+            return Err(format!(
+                "When `remote.log.copy.disable` is set to true, the `{local_key}` and `{total_key}` must be set to \
+                 the identical value because there will be no more logs copied to the remote storage."
+            ));
+        }
+        let local = if local == -2 { total } else { local };
+        if local >= 0 && lag > local {
+            return Err(format!(
+                "Invalid value {lag} for configuration {lag_key}: Value must not exceed {local_key} ({local})"
+            ));
+        }
     }
     Ok(())
 }
@@ -375,11 +409,24 @@ mod tests {
     }
 
     #[test]
-    fn tiered_storage_cannot_be_enabled_even_with_broker_key_set() {
-        let static_config = [("remote.log.storage.system.enable", "true")].into_iter().collect();
+    fn tiered_topic_needs_delete_policy_and_consistent_retention() {
+        let static_config = [("ottla.remote.storage.url", "file:///bucket")].into_iter().collect();
         let layers = ConfigLayers::of_static(Arc::new(static_config));
-        let tiered = configs(&[("remote.storage.enable", "true")]);
-        assert_eq!(code_and_text(topic_configs(&tiered, &ConfigMap::new(), &layers)).0, 40);
+        for (extra, expected) in [
+            (&[("local.retention.ms", "1000"), ("cleanup.policy", "")][..], ""),
+            (&[("remote.log.copy.disable", "true")], ""),
+            (&[("cleanup.policy", "compact,delete")], "only supports topics with cleanup.policy=delete"),
+            (&[("local.retention.ms", "-1")], "must not be -1"),
+            (&[("local.retention.bytes", "11"), ("retention.bytes", "10")], "must not be more than"),
+            (&[("local.retention.ms", "1000"), ("remote.log.copy.disable", "true")], "the identical value"),
+            (&[("local.retention.ms", "1000"), ("remote.copy.lag.ms", "1001")], "must not exceed"),
+        ] {
+            let tiered = configs(&[&[("remote.storage.enable", "true")], extra].concat());
+            match topic_configs(&tiered, &ConfigMap::new(), &layers) {
+                Ok(()) => assert_eq!(expected, "", "{extra:?}"),
+                Err(error) => assert!(!expected.is_empty() && error.to_string().contains(expected), "{error}"),
+            }
+        }
     }
 
     #[test]

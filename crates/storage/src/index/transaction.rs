@@ -34,7 +34,7 @@ pub struct AbortedTransactionEntry {
 }
 
 impl AbortedTransactionEntry {
-    fn encode(self, bytes: &mut Vec<u8>) {
+    pub(crate) fn encode(self, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&VERSION.to_be_bytes());
         for field in [self.producer_id.0, self.first_offset.0, self.last_offset.0, self.last_stable_offset.0]
         {

@@ -18,7 +18,12 @@ impl CopiedRange {
     pub(crate) fn read(file: &dyn DiskFile, start: u64, size: usize) -> Result<Self, StorageError> {
         let mut bytes = vec![0; size].into_boxed_slice();
         read_exact_at(file, &mut bytes, start)?;
-        Ok(Self { path: file.path().into(), start, bytes })
+        Ok(Self::new(file.path(), start, bytes))
+    }
+
+    /// Wraps the `bytes` that the file at `path` has from `start` on.
+    pub(crate) fn new(path: &Path, start: u64, bytes: Box<[u8]>) -> Self {
+        Self { path: path.into(), start, bytes }
     }
 
     fn unsupported(&self, operation: Operation) -> StorageError {

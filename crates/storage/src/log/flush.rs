@@ -402,7 +402,7 @@ impl Log {
     /// Returns `true` if all batches and the log start offset are durable.
     #[must_use]
     pub fn is_synced(&self) -> bool {
-        self.sync.recovery_point >= self.log_end_offset && self.is_log_start_known()
+        self.sync.recovery_point >= self.log_end_offset && self.is_log_start_known() && !self.has_unsynced_segment()
     }
 
     /// Returns the job that advances the recovery point to the log end offset, or `None` if the log is
@@ -445,6 +445,16 @@ impl Log {
         }
     }
 
+    /// Replaces the leader epoch checkpoint, ahead of the entries in memory. Blocks on disk I/O.
+    pub(super) fn write_epochs(&mut self, entries: &[EpochEntry]) -> Result<(), StorageError> {
+        self.sync.forget_epochs();
+        self.sync.update_epochs(entries);
+        let mut written = self.sync.epochs_writer.lock().unwrap_or_else(PoisonError::into_inner);
+        replace_file(&*self.disk, &self.dir.join(LEADER_EPOCH_CHECKPOINT), format_epochs(entries).as_bytes())?;
+        (*written, self.sync.epochs_written) = (self.sync.epochs_version, self.sync.epochs_version);
+        Ok(())
+    }
+
     /// Returns the leader epochs that have records. An epoch without records is assigned again by the next
     /// leader. If all records are deleted, the epoch at the log start offset is included, because it confirms
     /// that offset.
@@ -457,7 +467,7 @@ impl Log {
 
     /// Returns the offset from which epoch entries need not be persisted.
     pub(super) fn epochs_end(&self) -> Offset {
-        if self.log_start_offset > self.segments[0].base_offset {
+        if self.log_start_offset > self.implied_log_start() {
             self.log_end_offset.max(self.log_start_offset.next())
         } else {
             self.log_end_offset
@@ -529,7 +539,7 @@ impl Log {
         }
         // No marker is needed at a segment's base offset, because the segment's name records it.
         let needs_marker =
-            self.has_unsynced_deletion() && self.log_start_offset > self.segments[0].base_offset;
+            self.has_unsynced_deletion() && self.log_start_offset > self.implied_log_start();
         if !self.untrusted_snapshots.is_empty() || self.has_unsynced_deletion() {
             self.sync.mark_dir_changed();
         }

@@ -143,7 +143,7 @@ impl Log {
     fn stale_files(&mut self, whole: &mut Self) -> Result<Vec<StaleFile>, StorageError> {
         let mut stale = Vec::new();
         let is_known = |entry: &crate::leader_epochs::EpochEntry| {
-            entry.start_offset < self.log_start_offset
+            entry.start_offset < self.local_log_start_offset()
                 || self.epoch_at(entry.start_offset) == Some(entry.epoch)
         };
         if let Some(entry) = whole.leader_epochs().iter().find(|entry| !is_known(entry)) {

@@ -20,6 +20,8 @@ pub(super) enum DeferredWork {
     /// Every transaction index whose file has disappeared.
     RestoreTransactionIndexes,
     RebuildProducers,
+    /// The producer snapshot at this offset.
+    RebuildSnapshot(Offset),
 }
 
 impl Log {
@@ -54,6 +56,7 @@ impl Log {
             }
             Some(DeferredWork::RestoreTransactionIndexes) => self.restore_transaction_indexes(),
             Some(DeferredWork::RebuildProducers) => self.complete_producers(now),
+            Some(DeferredWork::RebuildSnapshot(offset)) => self.rebuild_snapshot(offset),
         }
     }
 

@@ -5,6 +5,7 @@ use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{Offset, TopicId};
@@ -178,7 +179,7 @@ impl Log {
         }
         let recovery_point = recovery_point.min(log.log_end_offset);
         log.sync.set_recovery_point(recovery_point, recovery_point);
-        log.log_start_offset = context.log_start_offset.max(log.segments[0].base_offset);
+        log.log_start_offset = context.log_start_offset.max(log.implied_log_start());
         log.sync.set_log_start_offset(log.log_start_offset);
         if marked_start > checkpointed_start && !context.had_clean_shutdown {
             // After a kill, the marker may be in the page cache only.
@@ -204,7 +205,7 @@ impl Log {
             log.rebuild_producers(context.now.wall)?;
         }
         log.producers.forget_replicated(log.log_start_offset);
-        if let Some(journaled) = journaled {
+        if let Some(journaled) = journaled.filter(|_| !has_bug(Bug::SkipJournalReplay)) {
             report.bytes_replayed = log.replay(journaled, context.now)?;
             log.sync.set_recovery_point(durable_to.min(log.log_end_offset), recovery_point);
         }
@@ -344,7 +345,7 @@ impl Log {
     fn validated_log_start_offset(&self, checkpoint: Offset, report: &mut RecoveryReport) -> Offset {
         // Without leader epochs, the checkpoint is the only source.
         let Some(first) = self.epochs.entries().first() else { return checkpoint };
-        let confirmed = first.start_offset.max(self.segments[0].base_offset);
+        let confirmed = first.start_offset.max(self.implied_log_start());
         if checkpoint > confirmed {
             report.unverified_log_start = Some(checkpoint);
         }

@@ -47,7 +47,7 @@ pub struct Region {
     /// The first batch is larger than the region. Possible only without `min_one_batch`.
     pub first_batch_is_partial: bool,
     /// Lowest valid base offset of the first batch.
-    pub(super) expected: Offset,
+    pub(crate) expected: Offset,
 }
 
 /// Result of [`Log::read_cached`].
@@ -153,7 +153,7 @@ pub enum ReadError {
     OffsetOutOfRange {
         /// The requested offset.
         offset: Offset,
-        /// First readable offset.
+        /// First offset that is readable from the local segments.
         log_start_offset: Offset,
         /// Offset of the next append.
         log_end_offset: Offset,
@@ -285,7 +285,7 @@ impl Log {
     }
 
     fn check_in_range(&self, offset: Offset) -> Result<(), ReadError> {
-        let (log_start_offset, log_end_offset) = (self.log_start_offset, self.log_end_offset);
+        let (log_start_offset, log_end_offset) = (self.local_log_start_offset(), self.log_end_offset);
         if offset < log_start_offset || offset > log_end_offset {
             return Err(ReadError::OffsetOutOfRange { offset, log_start_offset, log_end_offset });
         }

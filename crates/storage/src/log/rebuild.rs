@@ -151,7 +151,7 @@ impl Log {
     /// Adds the missing epochs of the first records. They are missing if the epoch checkpoint reflects a
     /// deletion that the log start offset checkpoint does not.
     pub(super) fn complete_epochs(&mut self) -> Result<(), StorageError> {
-        let (start, end) = (self.log_start_offset, self.log_end_offset);
+        let (start, end) = (self.local_log_start_offset(), self.log_end_offset);
         let first = self.epochs.entries().first().map_or(end, |first| first.start_offset);
         if start >= first || self.epoch_of_batch(start)?.is_none() {
             return Ok(());

@@ -478,7 +478,7 @@ impl Log {
 }
 
 /// Constraints on the offsets and the epoch of a batch.
-pub(super) struct BatchBounds {
+pub(crate) struct BatchBounds {
     /// Base offset of the segment.
     pub base_offset: Offset,
     /// End offset of the preceding batch.
@@ -492,7 +492,7 @@ pub(super) struct BatchBounds {
 }
 
 /// Reads and checks the batch at `position`.
-pub(super) fn check_batch(
+pub(crate) fn check_batch(
     reader: &mut HeaderReader<'_>,
     position: u32,
     range: &BatchBounds,
@@ -522,7 +522,7 @@ pub(super) fn check_batch(
     })
 }
 
-pub(super) fn epoch_of(header: &AnyHeader) -> LeaderEpoch {
+pub(crate) fn epoch_of(header: &AnyHeader) -> LeaderEpoch {
     match header {
         AnyHeader::Current(header) => header.leader_epoch,
         AnyHeader::Legacy(_) => LeaderEpoch::UNKNOWN,

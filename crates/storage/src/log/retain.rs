@@ -70,16 +70,37 @@ impl Log {
         high_watermark: Offset,
         now: Timestamp,
     ) -> Result<Retained, StorageError> {
+        self.apply_retention(high_watermark, Offset::ZERO, now)
+    }
+
+    /// Like [`Self::delete_old_segments`], for a log whose records below `copied_end` are in remote storage.
+    ///
+    /// If the log is tiered and copying is enabled, the local retention applies instead. It deletes only
+    /// copied segments, keeps the log start offset, and rolls an expired active segment so that it is copied.
+    pub fn apply_retention(
+        &mut self,
+        high_watermark: Offset,
+        copied_end: Offset,
+        now: Timestamp,
+    ) -> Result<Retained, StorageError> {
         self.check_usable()?;
+        let tiering = self.config.tiering.filter(|tiering| !tiering.is_copy_disabled);
         let rules = Rules {
             log_start_offset: self.log_start_offset,
             high_watermark,
-            retention_ms: self.config.retention_ms,
-            retention_bytes: self.config.retention_bytes,
-            deletes_by_age_and_size: self.config.cleanup_policy.delete,
+            retention_ms: tiering.map_or(self.config.retention_ms, |it| it.local_retention_ms),
+            retention_bytes: tiering.map_or(self.config.retention_bytes, |it| it.local_retention_bytes),
+            deletes_by_age_and_size: self.config.cleanup_policy.delete || tiering.is_some(),
             now,
         };
-        let reasons = self.select_expired(&rules)?;
+        let mut reasons = self.select_expired(&rules, tiering.map(|_| copied_end))?;
+        if tiering.is_some() {
+            let is_active_expired = reasons.len() == self.segments.len();
+            reasons.truncate((0..reasons.len()).take_while(|it| self.is_replaceable(*it, copied_end)).count());
+            if is_active_expired && reasons.len() + 1 == self.segments.len() {
+                self.roll(now)?;
+            }
+        }
         let mut dropped = Vec::with_capacity(reasons.len());
         if reasons.is_empty() {
             return Ok(Retained { dropped, unlink: Unlink::default() });
@@ -92,16 +113,27 @@ impl Log {
             let base_offset = self.segments[0].base_offset;
             // Advance the log start offset first, so that it never points into a deleted segment.
             let next = self.segments[1].base_offset;
-            self.advance_log_start_offset(next);
+            if tiering.is_none() {
+                self.advance_log_start_offset(next);
+            }
             self.drop_segment(0, &mut unlink)?;
             dropped.push((base_offset, reason));
         }
         Ok(Retained { dropped, unlink })
     }
 
+    /// Returns `true` if a tiered log does not need the local segment at `index`. Its flush has made the leader
+    /// epochs and the next producer snapshot durable, which could not be rebuilt without it.
+    fn is_replaceable(&self, index: usize, copied_end: Offset) -> bool {
+        let is_closed = index + 1 < self.segments.len();
+        is_closed
+            && self.segments[index].is_synced
+            && self.segment_end(index) <= copied_end.max(self.log_start_checkpoint())
+    }
+
     /// Returns one reason for each segment to delete, starting with the oldest. No segment after the first
-    /// retained one is accessed.
-    fn select_expired(&mut self, rules: &Rules) -> Result<Vec<RetentionReason>, StorageError> {
+    /// retained one, or after the first that is not copied, is accessed.
+    fn select_expired(&mut self, rules: &Rules, copied_end: Option<Offset>) -> Result<Vec<RetentionReason>, StorageError> {
         let (mut reasons, count) = (Vec::new(), self.segments.len());
         for index in 0..count {
             let candidate = Candidate {
@@ -112,6 +144,9 @@ impl Log {
             };
             let Some(reason) = rules.reason(&candidate, || self.largest_timestamp(index))? else { break };
             reasons.push(reason);
+            if copied_end.is_some_and(|copied_end| !self.is_replaceable(index, copied_end)) {
+                break;
+            }
         }
         Ok(reasons)
     }

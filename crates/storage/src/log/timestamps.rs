@@ -410,7 +410,7 @@ fn epoch_of(header: &AnyHeader) -> Option<LeaderEpoch> {
 /// Returns the first record of a batch that `is_wanted`, which may be called twice for a record.
 ///
 /// Errors: there is no memory to decompress the batch. Corrupt records only end the scan of this batch.
-fn first_record(
+pub(crate) fn first_record(
     dir: &Path,
     bytes: &[u8],
     header: &AnyHeader,

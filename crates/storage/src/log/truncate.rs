@@ -30,7 +30,9 @@ impl Log {
         }
         self.check_blocking()?;
         if offset < self.segments[0].base_offset {
-            return self.truncate_fully_and_start_at(offset, None, now);
+            // Restarting a tiered log at `offset` would raise its log start offset, which deletes remote records.
+            let start = if self.is_tiered() { Offset::ZERO } else { offset };
+            return self.truncate_fully_and_start_at(start, None, now);
         }
         let offset = self.batch_boundary_at(offset)?;
         self.begin_truncation(offset)?;

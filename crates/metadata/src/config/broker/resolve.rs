@@ -8,7 +8,7 @@ use super::{
     AuthorizerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelegationTokenConfig,
     GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy,
     MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig,
-    QuotaWindows, ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
+    QuotaWindows, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
     TopicDefaults, TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
@@ -42,6 +42,7 @@ impl BrokerConfig {
             topics: keys.topics(),
             topic_config: TopicConfig::defaults(layers),
             log_manager: keys.log_manager(),
+            remote_storage: keys.remote_storage()?,
             metadata_log: keys.metadata_log(),
             quorum,
             replication: keys.replication(),
@@ -61,6 +62,24 @@ impl DelegationTokenConfig {
     #[must_use]
     pub fn resolve(layers: &ConfigLayers) -> Self {
         Keys(&ConfigLayers::of_static(layers.static_config().clone())).delegation_tokens()
+    }
+}
+
+impl RemoteStorageConfig {
+    /// Returns [`Self::is_enabled`] alone.
+    #[must_use]
+    pub fn is_enabled_in(layers: &ConfigLayers) -> bool {
+        let keys = Keys(layers);
+        keys.is_set("ottla.remote.storage.url") || keys.boolean("remote.log.storage.system.enable")
+    }
+}
+
+impl RemoteMetadataTopicConfig {
+    /// Returns the broker key of the topic's setting `name`, such as `replication.factor`.
+    #[must_use]
+    pub fn key(layers: &ConfigLayers, name: &str) -> String {
+        let prefix = Keys(layers).text("remote.log.metadata.manager.impl.prefix").unwrap_or_default();
+        format!("{prefix}remote.log.metadata.topic.{name}")
     }
 }
 
@@ -406,6 +425,56 @@ impl Keys<'_> {
             journal_file_bytes: self.long("ottla.journal.file.bytes").unsigned_abs(),
             move_bytes_per_second_max: self.long("replica.alter.log.dirs.io.max.bytes.per.second"),
         }
+    }
+
+    fn remote_storage(&self) -> Result<RemoteStorageConfig, StaticConfigError> {
+        const SKIP: &str = "follower.fetch.last.tiered.offset.enable";
+        let duration = |key| Duration::from_millis(self.long(key).unsigned_abs());
+        let count = |key| self.int(key).unsigned_abs() as usize;
+        // A dynamic config must not redirect the records.
+        let url = self.0.static_config().get("ottla.remote.storage.url").map(|url| url.trim().to_owned());
+        Ok(RemoteStorageConfig {
+            is_enabled: RemoteStorageConfig::is_enabled_in(self.0),
+            plugin_class: self.text("remote.log.storage.manager.class.name"),
+            plugin_prefix: self.text("remote.log.storage.manager.impl.prefix").unwrap_or_default(),
+            is_restore_enabled: self.boolean("ottla.remote.storage.restore.enable"),
+            call_timeout: duration("ottla.remote.storage.timeout.ms"),
+            cache_bytes: usize::try_from(self.long("ottla.remote.cache.bytes")).ok().filter(|it| *it > 0),
+            metadata_topic: RemoteMetadataTopicConfig {
+                partition_count: self.remote_topic_setting("num.partitions", 1)?.unwrap_or(50),
+                replication_factor: self.remote_topic_setting("replication.factor", 1)?,
+                isr_size_min: self.remote_topic_setting("min.isr", 1)?,
+                retention_ms: self.remote_topic_setting("retention.ms", -1)?.unwrap_or(-1),
+            },
+            task_interval: duration("remote.log.manager.task.interval.ms"),
+            task_backoff: duration("remote.log.manager.task.retry.backoff.ms"),
+            task_backoff_max: duration("remote.log.manager.task.retry.backoff.max.ms"),
+            task_jitter: self.double("remote.log.manager.task.retry.jitter"),
+            upload_delay_max: duration("ottla.remote.upload.delay.max.ms"),
+            backup_interval: duration("ottla.remote.backup.interval.ms"),
+            copy_threads: count("remote.log.manager.copier.thread.pool.size"),
+            expiration_threads: count("remote.log.manager.expiration.thread.pool.size"),
+            reader_threads: count("remote.log.reader.threads"),
+            pending_reads_max: count("remote.log.reader.max.pending.tasks"),
+            copy_bytes_per_second_max: self.long("remote.log.manager.copy.max.bytes.per.second"),
+            read_bytes_per_second_max: self.long("remote.log.manager.fetch.max.bytes.per.second"),
+            read_wait_max: Duration::from_millis(count("remote.fetch.max.wait.ms") as u64),
+            search_timeout: duration("remote.list.offsets.request.timeout.ms"),
+            skips_tiered_records: self.boolean(SKIP) || (url.is_some() && self.0.set_in(SKIP).next().is_none()),
+            url,
+        })
+    }
+
+    fn remote_topic_setting<T: std::str::FromStr + PartialOrd + std::fmt::Display + Copy>(
+        &self,
+        name: &str,
+        min: T,
+    ) -> Result<Option<T>, StaticConfigError> {
+        let key = RemoteMetadataTopicConfig::key(self.0, name);
+        let Some(text) = self.0.static_config().get(&key) else { return Ok(None) };
+        let invalid = || format!("Invalid value {text} for configuration {key}: expected a number from {min}");
+        let value = text.trim().parse().ok().filter(|value| *value >= min);
+        value.map(Some).ok_or_else(|| StaticConfigError::InvalidValue(invalid()))
     }
 
     fn metadata_log(&self) -> MetadataLogConfig {

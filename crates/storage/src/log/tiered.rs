@@ -1,0 +1,237 @@
+//! The local part of a tiered log, whose first records may be only in remote storage.
+//!
+//! ```text
+//!  log_start_offset     local_log_start_offset      copied end           log_end_offset
+//!        ├──── remote only ────┼──── remote and local ────┼──── local only ────┤
+//! ```
+//!
+//! The leader epochs cover all three parts. Source: KIP-405; Kafka `UnifiedLog`.
+
+use std::sync::Arc;
+
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{Offset, Uuid};
+
+use super::nonblocking::DeferredWork;
+use super::{Log, Unlink, log_start};
+use crate::checkpoint::format_epochs;
+use crate::error::StorageError;
+use crate::io::{OpenMode, read_file, replace_file};
+use crate::layout::{FileKind, FileName};
+use crate::leader_epochs::{EpochEntry, LeaderEpochs};
+use crate::producer_state::{ProducerStates, snapshot};
+use crate::remote::{RemotePartition, RemoteSegment, SegmentUpload};
+use crate::segment::Segment;
+
+/// The state of a log at the first offset that a new local log stores.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LocalStart {
+    /// The first local offset.
+    pub offset: Offset,
+    /// The log start offset. At most `offset`.
+    pub log_start_offset: Offset,
+    /// The leader epochs below `offset`.
+    pub epochs: Vec<EpochEntry>,
+    /// The producer snapshot at `offset`.
+    pub producer_snapshot: Vec<u8>,
+}
+
+impl Log {
+    /// Returns `true` if the log's topic uses tiered storage.
+    #[must_use]
+    pub fn is_tiered(&self) -> bool {
+        self.config.tiering.is_some()
+    }
+
+    /// Returns the first offset that is readable from the local segments.
+    #[must_use]
+    pub fn local_log_start_offset(&self) -> Offset {
+        self.log_start_offset.max(self.segments[0].base_offset)
+    }
+
+    /// Returns `true` if the record at `offset` is only in remote storage.
+    #[must_use]
+    pub fn is_remote(&self, offset: Offset) -> bool {
+        (self.log_start_offset..self.segments[0].base_offset).contains(&offset)
+    }
+
+    /// Returns the size in bytes of the local batches from `from` up to `to`, and the number of closed
+    /// segments that hold them. A segment that is partly in the range counts in proportion to its offsets.
+    #[must_use]
+    pub fn size_between(&self, from: Offset, to: Offset) -> (u64, usize) {
+        let position = |offset: Offset| {
+            let index = self.segment_of(offset);
+            let (base, end) = (self.segments[index].base_offset, self.segment_end(index));
+            let (part, all) = (offset.clamp(base, end).0 - base.0, (end.0 - base.0).max(1));
+            let within = i128::from(self.segments[index].size) * i128::from(part) / i128::from(all);
+            (self.segments.size_of(0..index) + within as u64, index)
+        };
+        let (from, to) = (position(from), position(to));
+        (to.0.saturating_sub(from.0), to.1.saturating_sub(from.1))
+    }
+
+    /// Returns the largest timestamp of the active segment's first batch, or `None` if it is empty.
+    pub fn active_first_timestamp(&mut self) -> Result<Option<Timestamp>, StorageError> {
+        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        self.active_mut().first_timestamp(&*disk, &dir)
+    }
+
+    /// Returns `true` if a closed segment of a tiered log waits for a flush, without which it is not copied.
+    #[must_use]
+    pub fn has_unsynced_segment(&self) -> bool {
+        self.is_tiered() && self.segments.len().checked_sub(2).is_some_and(|it| !self.segments[it].is_synced)
+    }
+
+    /// Describes the copy of the segment that contains `offset`, or of the next one that has batches. Returns
+    /// `None` unless that is closed, synced, and ends at or below `end_max`, the last stable offset.
+    ///
+    /// Errors: the disk fails, or an index must be rebuilt first.
+    pub fn segment_to_copy(
+        &mut self,
+        (partition, id): (&RemotePartition, Uuid),
+        offset: Offset,
+        end_max: Offset,
+    ) -> Result<Option<RemoteSegment>, StorageError> {
+        let mut closed = self.segment_of(offset)..self.segments.len() - 1;
+        let Some(index) = closed.find(|index| self.segments[*index].size > 0) else { return Ok(None) };
+        let (start_offset, end_offset) = (self.segments[index].base_offset, self.segment_end(index));
+        let mut epochs = LeaderEpochs::new(self.epochs_below(end_offset));
+        epochs.truncate_from_start(start_offset);
+        // Records from before Kafka 0.11 have no leader epoch, by which a reader could find them.
+        let first_needed = start_offset.max(self.log_start_offset);
+        let has_epochs = epochs.entries().first().is_some_and(|first| first.start_offset <= first_needed);
+        if end_offset > end_max || !self.segments[index].is_synced || !has_epochs {
+            return Ok(None);
+        }
+        let has_aborts = !self.segments[index].transactions.is_empty();
+        Ok(Some(RemoteSegment {
+            partition: partition.clone(),
+            id,
+            start_offset,
+            end_offset,
+            max_timestamp: self.largest_timestamp(index)?,
+            size: self.segments[index].size,
+            epochs: epochs.entries().into(),
+            may_have_aborts: has_aborts && !self.transaction_entries(index)?.is_empty(),
+            custom_metadata: None,
+        }))
+    }
+
+    /// Returns the job that copies `segment`, or `None` if the log no longer has it.
+    ///
+    /// Errors: the disk fails, or the transaction index or the producer snapshot must be rebuilt first.
+    pub fn upload(&mut self, segment: &Arc<RemoteSegment>) -> Result<Option<SegmentUpload>, StorageError> {
+        let end = segment.end_offset;
+        let is_same = |index: &usize| self.segment_end(*index) == end && self.segments[*index].size == segment.size;
+        let index = self.segments.index_of(segment.start_offset).filter(is_same);
+        let Some(index) = index.filter(|_| end > self.log_start_offset) else { return Ok(None) };
+        let mut transactions = Vec::new();
+        if segment.may_have_aborts {
+            self.transaction_entries(index)?.iter().for_each(|entry| entry.encode(&mut transactions));
+        }
+        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let path = FileName::live(end, FileKind::ProducerSnapshot).in_dir(&dir);
+        if !self.snapshots.contains(&end) || !disk.exists(&path)? {
+            self.rebuild_snapshot(end)?;
+        }
+        Ok(Some(SegmentUpload {
+            segment: Arc::clone(segment),
+            file: self.segments[index].file(&*disk, &dir)?,
+            snapshot: disk.open(&path, OpenMode::ReadOnly)?,
+            leader_epochs: format_epochs(&self.epochs_below(end)).into_bytes(),
+            transactions,
+            generation: (self.sync.generation(), self.sync.shared_generation()),
+        }))
+    }
+
+    /// Discards the corrupt producer snapshot at `offset`, so that the next [`Self::upload`] rebuilds it.
+    pub fn discard_snapshot(&mut self, offset: Offset) {
+        self.snapshots.remove(&offset);
+    }
+
+    /// Writes the producer snapshot at the base offset of a segment. Blocks on disk I/O.
+    pub(super) fn rebuild_snapshot(&mut self, offset: Offset) -> Result<(), StorageError> {
+        if self.segments.index_of(offset).is_none() {
+            return Ok(());
+        }
+        self.defer_if_nonblocking(DeferredWork::RebuildSnapshot(offset))?;
+        tracing::info!(dir = %self.dir.display(), %offset, "rebuilding producer snapshot");
+        self.snapshots.remove(&offset);
+        let current = std::mem::take(&mut self.producers);
+        let loaded = self.load_producers(offset, Timestamp(i64::MIN));
+        let producers = std::mem::replace(&mut self.producers, current);
+        loaded.and_then(|()| self.replace_snapshot(offset, &snapshot::encode(&producers)))
+    }
+
+    fn replace_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), StorageError> {
+        self.untrusted_snapshots.forget(offset);
+        replace_file(&*self.disk, &FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir), bytes)?;
+        self.snapshots.insert(offset);
+        Ok(())
+    }
+
+    /// Adds the leader epochs of a remote segment that end the log's epochs' gap: a lost checkpoint is rebuilt
+    /// only from the local batches. Returns `false` if the segment does not lead up to the first known epoch.
+    pub fn prepend_epochs(&mut self, segment: &RemoteSegment) -> bool {
+        let first = self.epochs.entries().first().copied();
+        let start = first.map_or(self.segments[0].base_offset, |first| first.start_offset);
+        let earlier: Vec<_> = segment.epoch_ranges().filter(|(_, offsets)| offsets.start < start).collect();
+        let leads_up = earlier.last().is_some_and(|(epoch, offsets)| {
+            offsets.end >= start && first.is_none_or(|first| *epoch <= first.epoch)
+        });
+        if leads_up {
+            let known = std::mem::take(&mut self.epochs);
+            earlier.iter().for_each(|(epoch, offsets)| self.epochs.assign(*epoch, offsets.start));
+            known.entries().iter().for_each(|entry| self.epochs.assign(entry.epoch, entry.start_offset));
+            self.epochs.truncate_from_start(self.log_start_offset);
+        }
+        leads_up
+    }
+
+    /// Returns the state at the first local segment, or `None` if no record is only in remote storage.
+    pub fn local_start(&self) -> Result<Option<LocalStart>, StorageError> {
+        let offset = self.segments[0].base_offset;
+        if self.log_start_offset >= offset {
+            return Ok(None);
+        }
+        let path = FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir);
+        let producer_snapshot = read_file(&*self.disk, &path, snapshot::SNAPSHOT_SIZE_MAX)?;
+        Ok(Some(LocalStart {
+            offset,
+            log_start_offset: self.log_start_offset,
+            epochs: self.epochs_below(offset),
+            producer_snapshot: producer_snapshot.unwrap_or_else(|| snapshot::encode(&ProducerStates::default())),
+        }))
+    }
+
+    /// Removes all local records, and continues a tiered log from `start`. After a crash or an error, the log
+    /// has its earlier state, is empty at offset 0, or has all of `start`. Blocks on disk I/O.
+    ///
+    /// Source: Kafka `TierStateMachine.buildRemoteLogAuxState`.
+    pub fn restart_at(&mut self, start: &LocalStart, now: Timestamp) -> Result<Unlink, StorageError> {
+        let unlink = self.truncate_fully_and_start_at(Offset::ZERO, None, now)?;
+        let (offset, log_start_offset) = (start.offset, start.log_start_offset.min(start.offset));
+        let mut epochs = LeaderEpochs::new(start.epochs.clone());
+        epochs.truncate_from_start(log_start_offset);
+        self.write_epochs(epochs.entries())?;
+        log_start::create_marker(&*self.disk, &self.dir, log_start_offset)?;
+        let segment = Segment::new(offset, now, self.draw_jitter_ms());
+        // The rename makes the files above take effect.
+        let renamed = self.replace_snapshot(offset, &start.producer_snapshot).and_then(|()| {
+            self.disk.rename(&self.active().path(&self.dir, FileKind::Log), &segment.path(&self.dir, FileKind::Log))
+        });
+        renamed.inspect_err(|_| self.snapshots.clear())?;
+        self.segments.pop_back();
+        self.segments.push_back(segment);
+        (self.log_start_offset, self.log_end_offset, self.epochs) = (log_start_offset, offset, epochs);
+        self.lacks_producers = true;
+        self.sync.mark_dir_changed();
+        self.disk.sync_dir(&self.dir)?;
+        self.sync.set_log_start_offset(log_start_offset);
+        self.complete_producers(now).map(|()| unlink)
+    }
+
+    fn epochs_below(&self, end: Offset) -> Vec<EpochEntry> {
+        self.epochs.entries().iter().copied().take_while(|entry| entry.start_offset < end).collect()
+    }
+}

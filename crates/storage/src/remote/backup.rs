@@ -1,0 +1,225 @@
+//! Ottla's own objects: the owner of the prefix, and the state that a restore needs besides the segments.
+//!
+//! ```text
+//! _ottla/owner.json                                              [`Owner`]
+//! _ottla/<metadata topic id>/cluster/<metadata offset>.json      [`ClusterBackup`]
+//! _ottla/<metadata topic id>/offsets/<partition>/<offset>.json   [`OffsetsBackup`]
+//! ```
+//!
+//! A backup is named after the end of the log that it reflects, so a deposed writer never replaces a newer
+//! one. Each partition's directory also has an empty object that is named after its log start offset.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ottla_protocol::record::{BatchBuilder, BatchOptions};
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, Uuid};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::manifest::IndexFiles;
+use super::segment::LOG;
+use super::{RemoteError, RemoteErrorKind, RemotePartition, RemoteSegment, RemoteStorage};
+use crate::checkpoint::format_epochs;
+use crate::leader_epochs::EpochEntry;
+use crate::producer_state::{ProducerStates, snapshot};
+
+/// Number of backups of each series that are kept.
+const BACKUPS_KEPT: usize = 3;
+
+/// The cluster that may write below a prefix.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    /// `cluster.id`.
+    pub cluster_id: String,
+    /// The id of `__remote_log_metadata`. It distinguishes clusters that were given the same id, and a cluster
+    /// that has lost that topic, and with it the knowledge of which objects are in use.
+    pub metadata_topic_id: String,
+}
+
+/// A sequence of backups, of which the newest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Series {
+    /// [`ClusterBackup`]s.
+    Cluster,
+    /// [`OffsetsBackup`]s of this partition of `__consumer_offsets`.
+    Offsets(i32),
+}
+
+/// The cluster's metadata, without secrets.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ClusterBackup {
+    /// The time of the backup, in milliseconds since the Unix epoch.
+    pub timestamp_ms: i64,
+    /// All topics but the internal ones, by name.
+    pub topics: BTreeMap<String, TopicBackup>,
+    /// The dynamic configs of all brokers.
+    pub broker_configs: BTreeMap<String, String>,
+    /// The configs of each group.
+    pub group_configs: BTreeMap<String, BTreeMap<String, String>>,
+    /// The ACLs.
+    pub acls: Vec<AclBackup>,
+    /// The lowest producer id that has not been allocated.
+    pub next_producer_id: i64,
+}
+
+/// A topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicBackup {
+    /// The topic id.
+    pub id: String,
+    /// Number of partitions.
+    pub partition_count: i32,
+    /// Number of replicas of its first partition.
+    pub replication_factor: i16,
+    /// The highest leader epoch of its partitions.
+    pub leader_epoch: i32,
+    /// Its configs.
+    pub configs: BTreeMap<String, String>,
+}
+
+/// An ACL, with the codes of Kafka's protocol.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)] // The fields are those of Kafka's `AccessControlEntryRecord`.
+pub struct AclBackup {
+    pub resource_type: i8,
+    pub resource_name: String,
+    pub pattern_type: i8,
+    pub principal: String,
+    pub host: String,
+    pub operation: i8,
+    pub permission_type: i8,
+}
+
+/// The committed offsets of the groups of one coordinator.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OffsetsBackup {
+    /// The time of the backup, in milliseconds since the Unix epoch.
+    pub timestamp_ms: i64,
+    /// The offsets by group, topic and partition.
+    pub groups: BTreeMap<String, BTreeMap<String, BTreeMap<i32, i64>>>,
+}
+
+impl RemoteStorage {
+    /// Returns the owner of the prefix, or `None` if it has none.
+    pub fn owner(&self) -> Result<Option<Owner>, RemoteError> {
+        match self.get_json(&self.owner_key()) {
+            Err(error) if error.kind == RemoteErrorKind::Missing => Ok(None),
+            owner => owner.map(Some),
+        }
+    }
+
+    /// Checks that the prefix belongs to `cluster`, and claims it if it has no owner. Call it before writing.
+    ///
+    /// Errors: [`RemoteErrorKind::Foreign`] if it belongs to another cluster.
+    pub fn claim(&self, cluster: &Owner) -> Result<(), RemoteError> {
+        let key = self.owner_key();
+        let owner = match self.owner()? {
+            Some(owner) => owner,
+            None if self.store.create(&key, to_json(cluster))? => return Ok(()),
+            None => self.get_json(&key)?,
+        };
+        let reason = match owner {
+            owner if owner == *cluster => return Ok(()),
+            Owner { cluster_id, .. } if cluster_id != cluster.cluster_id => {
+                format!("the prefix belongs to cluster {cluster_id}")
+            }
+            _ => "the prefix belongs to another cluster with the same id, or __remote_log_metadata was deleted"
+                .to_owned(),
+        };
+        let reason = format!("{reason}; use another prefix, or take this one over with `ottla restore`");
+        Err(RemoteError::new(RemoteErrorKind::Foreign, &key, reason))
+    }
+
+    /// Makes `cluster` the owner, whatever cluster is now.
+    pub fn take_over(&self, cluster: &Owner) -> Result<(), RemoteError> {
+        self.store.put(&self.owner_key(), to_json(cluster))
+    }
+
+    /// Writes the backup with this number, and deletes old ones of its series.
+    pub fn put_backup(
+        &self,
+        owner: &Owner,
+        (series, number): (Series, i64),
+        backup: &impl Serialize,
+    ) -> Result<(), RemoteError> {
+        let dir = self.series_dir(owner, series);
+        self.store.put(&format!("{dir}{number:020}.json"), to_json(backup))?;
+        let mut keys: Vec<_> = self.store.list(&dir)?.into_iter().map(|object| object.key).collect();
+        keys.sort_unstable();
+        self.store.delete(&keys[..keys.len().saturating_sub(BACKUPS_KEPT)])
+    }
+
+    /// Returns the newest backup of the owner's metadata, if there is one.
+    pub fn cluster_backup(&self, owner: &Owner) -> Result<Option<ClusterBackup>, RemoteError> {
+        let objects = self.store.list(&self.series_dir(owner, Series::Cluster))?;
+        objects.into_iter().max().map(|newest| self.get_json(&newest.key)).transpose()
+    }
+
+    /// Returns the newest backup of each of the owner's group coordinators, by partition.
+    pub fn offsets_backups(&self, owner: &Owner) -> Result<BTreeMap<i32, OffsetsBackup>, RemoteError> {
+        let dir = format!("{}offsets/", self.owner_dir(owner));
+        let mut objects = self.store.list(&dir)?;
+        objects.sort_unstable();
+        let partition = |key: &str| key.strip_prefix(&dir)?.split_once('/')?.0.parse().ok();
+        let newest = objects.into_iter().filter_map(|object| Some((partition(&object.key)?, object.key)));
+        let newest: BTreeMap<i32, String> = newest.collect();
+        newest.into_iter().map(|(partition, key)| Ok((partition, self.get_json(&key)?))).collect()
+    }
+
+    /// Writes a segment without records that ends at `end`, which must be positive. A restored partition whose
+    /// records have all expired continues after it.
+    pub fn put_empty_segment(
+        &self,
+        partition: &RemotePartition,
+        id: Uuid,
+        (epoch, end): (LeaderEpoch, Offset),
+        now: Timestamp,
+    ) -> Result<RemoteSegment, RemoteError> {
+        let start_offset = end.plus(-1);
+        let options = BatchOptions { base_offset: start_offset, leader_epoch: epoch, ..BatchOptions::default() };
+        let batch = BatchBuilder::new(options).build();
+        let segment = RemoteSegment {
+            partition: partition.clone(),
+            id,
+            start_offset,
+            end_offset: end,
+            max_timestamp: now,
+            size: batch.len() as u32,
+            epochs: [EpochEntry { epoch, start_offset }].into(),
+            may_have_aborts: false,
+            custom_metadata: None,
+        };
+        self.store.put(&segment.key(&self.prefix, LOG), batch.into())?;
+        let files = IndexFiles {
+            producer_snapshot: snapshot::encode(&ProducerStates::default()),
+            leader_epochs: format_epochs(&segment.epochs).into_bytes(),
+            ..IndexFiles::default()
+        };
+        self.put_indexes(&segment, &files, BrokerId(-1), now).map(|()| segment)
+    }
+
+    fn get_json<T: DeserializeOwned>(&self, key: &str) -> Result<T, RemoteError> {
+        serde_json::from_slice(&self.store.get(key, None)?).map_err(|error| RemoteError::corrupt(key, error))
+    }
+
+    fn owner_key(&self) -> String {
+        format!("{}_ottla/owner.json", self.prefix)
+    }
+
+    fn owner_dir(&self, owner: &Owner) -> String {
+        format!("{}_ottla/{}/", self.prefix, owner.metadata_topic_id)
+    }
+
+    fn series_dir(&self, owner: &Owner, series: Series) -> String {
+        match series {
+            Series::Cluster => format!("{}cluster/", self.owner_dir(owner)),
+            Series::Offsets(partition) => format!("{}offsets/{partition}/", self.owner_dir(owner)),
+        }
+    }
+}
+
+fn to_json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("all keys are strings or numbers").into()
+}

@@ -1,0 +1,109 @@
+//! Listing and deleting the objects of a partition.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_protocol::types::{Offset, Uuid};
+
+use super::segment::{INDEXES, LOG, MANIFEST};
+use super::{RemoteError, RemotePartition, RemoteSegment, RemoteStorage};
+
+/// Key suffix of the empty object that records a log start offset.
+const LOG_START: &str = ".log-start";
+
+/// The objects in the directory of a partition. Those with other names are left out, and never deleted.
+#[derive(Debug, Default)]
+pub struct ListedPartition {
+    /// The segments that have any object, by start offset.
+    pub segments: Vec<ListedSegment>,
+    /// The recorded log start offsets, in ascending order.
+    pub log_start_offsets: Vec<Offset>,
+}
+
+/// The objects of one segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedSegment {
+    /// The segment's base offset.
+    pub start_offset: Offset,
+    /// The id of the copy.
+    pub id: Uuid,
+    /// Its keys without their suffixes.
+    pub key_stem: String,
+    /// The suffixes of its objects, with their dots.
+    pub suffixes: Vec<String>,
+}
+
+impl ListedSegment {
+    /// Returns `true` if the segment has all three objects.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        [LOG, INDEXES, MANIFEST].iter().all(|wanted| self.suffixes.iter().any(|it| it == wanted))
+    }
+}
+
+impl RemoteStorage {
+    /// Lists the objects of a partition.
+    pub fn list(&self, partition: &RemotePartition) -> Result<ListedPartition, RemoteError> {
+        let dir = partition.dir(&self.prefix);
+        let (mut segments, mut log_start_offsets) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for object in self.store.list(&dir)? {
+            let Some((digits, rest)) = object.key.strip_prefix(&dir).and_then(|it| it.split_at_checked(20)) else {
+                continue;
+            };
+            let Ok(offset) = digits.parse().map(Offset) else { continue };
+            let segment = rest.strip_prefix('-').and_then(|rest| rest.split_at_checked(rest.find('.')?));
+            if rest == LOG_START {
+                log_start_offsets.push(offset);
+            } else if let Some((id, suffix)) = segment
+                && let Ok(id) = id.parse::<Uuid>()
+            {
+                segments.entry((offset, id)).or_default().push(suffix.to_owned());
+            }
+        }
+        log_start_offsets.sort_unstable();
+        let segment = |((start_offset, id), suffixes): ((Offset, Uuid), _)| ListedSegment {
+            start_offset,
+            id,
+            key_stem: format!("{dir}{:020}-{id}", start_offset.0),
+            suffixes,
+        };
+        Ok(ListedPartition { segments: segments.into_iter().map(segment).collect(), log_start_offsets })
+    }
+
+    /// Deletes the objects of segments.
+    pub fn delete_segments(&self, segments: &[Arc<RemoteSegment>]) -> Result<(), RemoteError> {
+        self.delete_stems(&segments.iter().map(|segment| segment.key(&self.prefix, "")).collect::<Vec<_>>())
+    }
+
+    /// Deletes listed objects of a partition.
+    pub fn delete_listed(&self, partition: &RemotePartition, listed: &ListedPartition) -> Result<(), RemoteError> {
+        self.delete_stems(&listed.segments.iter().map(|it| it.key_stem.clone()).collect::<Vec<_>>())?;
+        let markers = listed.log_start_offsets.iter().map(|offset| self.log_start_key(partition, *offset));
+        self.store.delete(&markers.collect::<Vec<_>>())
+    }
+
+    /// Records a partition's log start offset for a restore, and removes the record of the `previous` one.
+    pub fn put_log_start(
+        &self,
+        partition: &RemotePartition,
+        offset: Offset,
+        previous: Option<Offset>,
+    ) -> Result<(), RemoteError> {
+        self.store.put(&self.log_start_key(partition, offset), Bytes::new())?;
+        let previous = previous.filter(|previous| *previous < offset);
+        previous.map_or(Ok(()), |previous| self.store.delete(&[self.log_start_key(partition, previous)]))
+    }
+
+    /// The manifests go first, so that a restore never finds one whose segment is partly deleted.
+    fn delete_stems(&self, stems: &[String]) -> Result<(), RemoteError> {
+        let keys = |suffix: &'static str| stems.iter().map(move |stem| format!("{stem}{suffix}"));
+        self.store.delete(&keys(MANIFEST).collect::<Vec<_>>())?;
+        keys(LOG).try_for_each(|key| self.store.abort_upload(&key))?;
+        self.store.delete(&keys(LOG).chain(keys(INDEXES)).collect::<Vec<_>>())
+    }
+
+    fn log_start_key(&self, partition: &RemotePartition, offset: Offset) -> String {
+        format!("{}{:020}{LOG_START}", partition.dir(&self.prefix), offset.0)
+    }
+}

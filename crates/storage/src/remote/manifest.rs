@@ -1,0 +1,341 @@
+//! The manifest and the indexes of a remote segment.
+//!
+//! The manifest is JSON. The `.indexes` object joins the offset index, the time index, the producer snapshot
+//! at the segment's end, the leader epoch checkpoint and the transaction index. Ottla writes segments as they
+//! are, and also reads those whose chunks the plug-in has compressed.
+//!
+//! Source: `SegmentManifestV1` of Aiven's plug-in, which rejects unknown fields.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use ottla_protocol::record::Compression;
+use ottla_protocol::record::compression::decompress;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{BrokerId, Offset};
+use serde::{Deserialize, Serialize};
+
+use super::cache::{Key, Value};
+use super::record::checked_offsets;
+use super::segment::{INDEXES, LOG, MANIFEST};
+use super::{BLOCK_SIZE, ListedSegment, RemoteError, RemotePartition, RemoteSegment, RemoteStorage};
+use crate::checkpoint::parse_epochs;
+use crate::index::transaction::{self, AbortedTransactionEntry};
+use crate::leader_epochs::EpochEntry;
+use crate::log::LocalStart;
+use crate::producer_state::snapshot;
+
+/// Maximum size in bytes of a decompressed chunk, or of the list of chunk sizes.
+const CHUNK_SIZE_MAX: u32 = 256 << 20;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Manifest {
+    version: String,
+    chunk_index: ChunkIndex,
+    segment_indexes: IndexPositions,
+    compression: bool,
+    #[serde(default, skip_serializing)]
+    encryption: Option<serde_json::Value>,
+    #[serde(default)]
+    remote_log_segment_metadata: Option<Description>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "camelCase", rename_all_fields = "camelCase")]
+enum ChunkIndex {
+    Fixed {
+        original_chunk_size: u32,
+        original_file_size: u32,
+        transformed_chunk_size: u32,
+        final_transformed_chunk_size: u32,
+    },
+    Variable {
+        original_chunk_size: u32,
+        original_file_size: u32,
+        transformed_chunks: String,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct IndexPositions {
+    offset: Position,
+    timestamp: Position,
+    producer_snapshot: Position,
+    leader_epoch: Position,
+    transaction: Option<Position>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Position {
+    position: u32,
+    size: u32,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Description {
+    remote_log_segment_id: serde_json::Value,
+    start_offset: i64,
+    end_offset: i64,
+    max_timestamp_ms: i64,
+    broker_id: i32,
+    event_timestamp_ms: i64,
+    segment_leader_epochs: BTreeMap<i32, i64>,
+}
+
+/// The contents of the `.indexes` object, in Kafka's file formats.
+#[derive(Debug, Default)]
+pub(super) struct IndexFiles {
+    pub offsets: Vec<u8>,
+    pub times: Vec<u8>,
+    pub producer_snapshot: Vec<u8>,
+    pub leader_epochs: Vec<u8>,
+    pub transactions: Vec<u8>,
+}
+
+/// The downloaded and validated indexes of a remote segment.
+#[derive(Debug)]
+pub struct SegmentIndexes {
+    pub(super) offsets: Bytes,
+    pub(super) times: Bytes,
+    pub(super) aborted: Vec<AbortedTransactionEntry>,
+    /// The first offset of the oldest transaction that is open at the segment's end.
+    pub first_open_offset: Option<Offset>,
+    /// The log's leader epochs up to the segment's end, from its log start offset at the time of the copy.
+    pub epochs: Vec<EpochEntry>,
+    producer_snapshot: Bytes,
+    /// The size of a chunk before compression, and the position of each chunk and of the object's end.
+    compressed: Option<(u32, Vec<u64>)>,
+    /// Estimated bytes of memory.
+    pub(super) memory_size: usize,
+}
+
+/// Returns the `.indexes` object and the manifest of an uncompressed segment.
+pub(super) fn encode(
+    segment: &RemoteSegment,
+    files: &IndexFiles,
+    broker: BrokerId,
+    now: Timestamp,
+) -> (Bytes, Bytes) {
+    let mut joined = Vec::new();
+    let mut add = |file: &[u8]| {
+        joined.extend_from_slice(file);
+        Position { position: (joined.len() - file.len()) as u32, size: file.len() as u32 }
+    };
+    let segment_indexes = IndexPositions {
+        offset: add(&files.offsets),
+        timestamp: add(&files.times),
+        producer_snapshot: add(&files.producer_snapshot),
+        leader_epoch: add(&files.leader_epochs),
+        transaction: (!files.transactions.is_empty()).then(|| add(&files.transactions)),
+    };
+    let (RemotePartition { topic, id }, chunk_size) = (&segment.partition, BLOCK_SIZE as u32);
+    let manifest = Manifest {
+        version: "1".to_owned(),
+        chunk_index: ChunkIndex::Fixed {
+            original_chunk_size: chunk_size,
+            original_file_size: segment.size,
+            transformed_chunk_size: chunk_size,
+            final_transformed_chunk_size: segment.size.saturating_sub(1) % chunk_size + 1,
+        },
+        segment_indexes,
+        compression: false,
+        encryption: None,
+        remote_log_segment_metadata: Some(Description {
+            remote_log_segment_id: serde_json::json!({
+                "topicIdPartition": {
+                    "topicId": id.topic_id.to_string(),
+                    "topicPartition": { "topic": &**topic, "partition": id.partition },
+                },
+                "id": segment.id.to_string(),
+            }),
+            start_offset: segment.start_offset.0,
+            end_offset: segment.end_offset.0 - 1,
+            max_timestamp_ms: segment.max_timestamp.0,
+            broker_id: broker.0,
+            event_timestamp_ms: now.0,
+            segment_leader_epochs: segment.epochs.iter().map(|it| (it.epoch.0, it.start_offset.0)).collect(),
+        }),
+    };
+    (joined.into(), serde_json::to_vec(&manifest).expect("a manifest is valid JSON").into())
+}
+
+impl Manifest {
+    fn read(storage: &RemoteStorage, key: &str) -> Result<Self, RemoteError> {
+        let manifest: Self = serde_json::from_slice(&storage.store.get(key, None)?)
+            .map_err(|error| RemoteError::corrupt(key, error))?;
+        if manifest.version != "1" {
+            return Err(RemoteError::corrupt(key, format!("unknown version {}", manifest.version)));
+        }
+        if manifest.encryption.is_some() {
+            return Err(RemoteError::corrupt(key, "the plug-in has encrypted it, which Ottla cannot read"));
+        }
+        Ok(manifest)
+    }
+
+    const fn file_size(&self) -> u32 {
+        let (ChunkIndex::Fixed { original_file_size, .. } | ChunkIndex::Variable { original_file_size, .. }) =
+            self.chunk_index;
+        original_file_size
+    }
+
+    fn compressed_chunks(&self) -> Result<Option<(u32, Vec<u64>)>, &'static str> {
+        match &self.chunk_index {
+            _ if !self.compression => Ok(None),
+            ChunkIndex::Variable { original_chunk_size: size @ 1..=CHUNK_SIZE_MAX, transformed_chunks, .. } => {
+                let positions = chunk_positions(transformed_chunks, self.file_size().div_ceil(*size));
+                Ok(Some((*size, positions.ok_or("invalid chunk sizes")?)))
+            }
+            _ => Err("invalid chunk index"),
+        }
+    }
+}
+
+/// Decodes the sizes of `count` compressed chunks into their positions. The text is the base64 of a zstd
+/// frame with: the count; a base and a byte width, and each size but the last as its difference from the base,
+/// unless there is only one; and the last size.
+fn chunk_positions(text: &str, count: u32) -> Option<Vec<u64>> {
+    let bytes = decompress(Compression::Zstd, &STANDARD.decode(text).ok()?, CHUNK_SIZE_MAX as usize).ok()?;
+    let mut rest = &bytes[..];
+    let mut take = |width: u64| {
+        let field = rest.split_off(..usize::try_from(width).ok().filter(|width| (1..=4).contains(width))?)?;
+        Some(field.iter().fold(0_u64, |value, byte| value << 8 | u64::from(*byte)))
+    };
+    if take(4)? != u64::from(count) {
+        return None;
+    }
+    let (base, width) = if count > 1 { (take(4)?, take(1)?) } else { (0, 0) };
+    let (mut positions, mut end) = (vec![0], 0);
+    for index in 1..=count {
+        end += if index < count { base + take(width)? } else { take(4)? };
+        positions.push(end);
+    }
+    Some(positions)
+}
+
+impl RemoteStorage {
+    /// Returns the indexes of a segment, through the cache.
+    pub fn indexes(&self, segment: &RemoteSegment) -> Result<Arc<SegmentIndexes>, RemoteError> {
+        let load = || self.download_indexes(segment).map(|indexes| Value::Indexes(Arc::new(indexes)));
+        match self.cache.get(Key::Indexes(segment.id), false, load)?.0 {
+            Value::Indexes(indexes) => Ok(indexes),
+            Value::Block(_) => unreachable!("the key is that of indexes"),
+        }
+    }
+
+    /// Returns the state with which a local log continues after `segment`.
+    pub fn start_after(&self, segment: &RemoteSegment) -> Result<LocalStart, RemoteError> {
+        let indexes = self.indexes(segment)?;
+        Ok(LocalStart {
+            offset: segment.end_offset,
+            log_start_offset: indexes.epochs[0].start_offset,
+            epochs: indexes.epochs.clone(),
+            producer_snapshot: indexes.producer_snapshot.to_vec(),
+        })
+    }
+
+    /// Returns the description of a listed segment from its manifest, for a cluster that has lost it.
+    pub fn describe(
+        &self,
+        partition: &RemotePartition,
+        listed: &ListedSegment,
+    ) -> Result<RemoteSegment, RemoteError> {
+        let key = format!("{}{MANIFEST}", listed.key_stem);
+        let manifest = Manifest::read(self, &key)?;
+        let Some(it) = &manifest.remote_log_segment_metadata else {
+            return Err(RemoteError::corrupt(&key, "it does not describe the segment"));
+        };
+        let epochs = it.segment_leader_epochs.iter().map(|(epoch, offset)| (*epoch, *offset));
+        let (offsets, epochs) = checked_offsets((it.start_offset, it.end_offset), epochs)
+            .map_err(|error| RemoteError::corrupt(&key, error))?;
+        if offsets.start != listed.start_offset {
+            return Err(RemoteError::corrupt(&key, format!("its start offset is {}", offsets.start)));
+        }
+        Ok(RemoteSegment {
+            partition: partition.clone(),
+            id: listed.id,
+            start_offset: offsets.start,
+            end_offset: offsets.end,
+            max_timestamp: Timestamp(it.max_timestamp_ms),
+            size: manifest.file_size(),
+            epochs,
+            may_have_aborts: manifest.segment_indexes.transaction.is_some_and(|index| index.size > 0),
+            custom_metadata: None,
+        })
+    }
+
+    fn download_indexes(&self, segment: &RemoteSegment) -> Result<SegmentIndexes, RemoteError> {
+        let key = segment.key(&self.prefix, MANIFEST);
+        let manifest = Manifest::read(self, &key)?;
+        if manifest.file_size() != segment.size {
+            return Err(RemoteError::corrupt(&key, format!("the segment's size is {}", segment.size)));
+        }
+        let compressed = manifest.compressed_chunks().map_err(|reason| RemoteError::corrupt(&key, reason))?;
+        let key = segment.key(&self.prefix, INDEXES);
+        let joined = self.store.get(&key, None)?;
+        let corrupt = |error: &dyn std::fmt::Display| RemoteError::corrupt(&key, error);
+        let file = |Position { position, size }| {
+            let range = position as usize..position as usize + size as usize;
+            (range.end <= joined.len()).then(|| joined.slice(range)).ok_or_else(|| corrupt(&"it is truncated"))
+        };
+        let positions = &manifest.segment_indexes;
+        let producer_snapshot = file(positions.producer_snapshot)?;
+        let producers = snapshot::decode(&producer_snapshot).map_err(|error| corrupt(&error))?;
+        let mut epochs = parse_epochs(&file(positions.leader_epoch)?).map_err(|error| corrupt(&error))?;
+        epochs.retain(|entry| entry.start_offset < segment.end_offset);
+        if epochs.last().is_none_or(|last| last.epoch != segment.last_epoch()) {
+            return Err(corrupt(&"its leader epochs are not those of the segment"));
+        }
+        let transactions = file(positions.transaction.unwrap_or_default())?;
+        let aborted = transaction::entries(&transactions, segment.start_offset).map_err(|it| corrupt(&it))?;
+        Ok(SegmentIndexes {
+            offsets: file(positions.offset)?,
+            times: file(positions.timestamp)?,
+            aborted,
+            first_open_offset: producers.iter().filter_map(|it| it.transaction_first_offset).min(),
+            epochs,
+            producer_snapshot,
+            memory_size: joined.len() + transactions.len() + compressed.as_ref().map_or(0, |it| 8 * it.1.len()),
+            compressed,
+        })
+    }
+
+    /// Downloads a byte range of a segment's file. `range` must be within the file, and not empty.
+    pub(super) fn download(
+        &self,
+        segment: &RemoteSegment,
+        indexes: &SegmentIndexes,
+        range: Range<u32>,
+    ) -> Result<Bytes, RemoteError> {
+        let key = segment.key(&self.prefix, LOG);
+        let get = |range: Range<u64>| {
+            let bytes = self.store.get(&key, Some(range.clone()))?;
+            let is_complete = bytes.len() as u64 == range.end - range.start;
+            is_complete.then_some(bytes).ok_or_else(|| RemoteError::corrupt(&key, "it is truncated"))
+        };
+        let Some((chunk_size, positions)) = &indexes.compressed else {
+            return get(range.start.into()..range.end.into());
+        };
+        let (first, end) = (range.start / chunk_size, range.end.div_ceil(*chunk_size));
+        let positions = &positions[first as usize..=end as usize];
+        let (chunks, mut plain) = (get(positions[0]..positions[positions.len() - 1])?, Vec::new());
+        for (index, bounds) in (first..).zip(positions.windows(2)) {
+            let chunk = &chunks[(bounds[0] - positions[0]) as usize..(bounds[1] - positions[0]) as usize];
+            let (start, size) = (index * chunk_size, (*chunk_size).min(segment.size - index * chunk_size));
+            let chunk = decompress(Compression::Zstd, chunk, size as usize)
+                .map_err(|error| RemoteError::corrupt(&key, error))?;
+            if chunk.len() != size as usize {
+                return Err(RemoteError::corrupt(&key, format!("chunk {index} is too short")));
+            }
+            let wanted = range.start.saturating_sub(start) as usize..(range.end - start).min(size) as usize;
+            plain.extend_from_slice(&chunk[wanted]);
+        }
+        Ok(plain.into())
+    }
+}

@@ -1,0 +1,400 @@
+//! Reads of remote segments: by offset, by timestamp, and ahead of a consumer. Every batch is verified.
+//!
+//! Source: Kafka `RemoteLogManager.read`, `RemoteLogManager.findOffsetByTimestamp`.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::record::BatchView;
+use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
+use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::Offset;
+
+use super::cache::{Key, Value};
+use super::segment::LOG;
+use super::{RemoteError, RemoteErrorKind, RemoteLog, RemoteSegment, RemoteStorage, SegmentIndexes};
+use crate::index::offset::OffsetEntry;
+use crate::index::time::TimeEntry;
+use crate::index::transaction::AbortedTransactionEntry;
+use crate::index::IndexEntry;
+use crate::io::CopiedRange;
+use crate::log::{AbortedTransaction, ReadRequest, Region, TimestampedOffset, first_record};
+
+/// Maximum size in bytes of one read, unless its first batch is larger.
+const READ_SIZE_MAX: u32 = 8 << 20;
+/// Number of blocks that are read ahead of a sequential reader.
+const READ_AHEAD_BLOCKS: usize = 8;
+
+/// A job that reads batches of one remote segment.
+#[derive(Debug)]
+pub struct RemoteRead {
+    /// The storage.
+    pub storage: Arc<RemoteStorage>,
+    /// The remote log. It must provide `request.offset`.
+    pub log: Arc<RemoteLog>,
+    /// The offsets and the size to read. The first batch is always returned whole.
+    pub request: ReadRequest,
+    /// The local log start offset.
+    pub local_start: Offset,
+    /// For a `read_committed` reader, the transactions that local markers abort and that may have records in
+    /// the segment.
+    pub locally_aborted: Option<Vec<AbortedTransaction>>,
+}
+
+/// The result of a [`RemoteRead`].
+#[derive(Clone, Debug)]
+pub struct RemoteRecords {
+    /// Whole batches in memory; `None` if there are none below the request's upper bound.
+    pub region: Option<Region>,
+    /// The aborted transactions that overlap them, if the reader needs those.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+/// A job that downloads a block into the cache before a consumer needs it.
+#[derive(Debug)]
+pub struct ReadAhead {
+    storage: Arc<RemoteStorage>,
+    segment: Arc<RemoteSegment>,
+    block: u32,
+}
+
+/// A job that finds the first remote record with at least a timestamp.
+#[derive(Debug)]
+pub struct RemoteSearch {
+    /// The storage.
+    pub storage: Arc<RemoteStorage>,
+    /// The remote log.
+    pub log: Arc<RemoteLog>,
+    /// The offsets to search: from the log start offset to the local one.
+    pub offsets: std::ops::Range<Offset>,
+    /// The timestamp to find.
+    pub target: Timestamp,
+}
+
+impl RemoteRead {
+    /// Runs the read. Also returns the blocks to read ahead; dropping one cancels it.
+    ///
+    /// Errors: the store fails, or the first batch or an index that the read needs is missing or corrupt.
+    pub fn run(self) -> Result<(RemoteRecords, Vec<ReadAhead>), RemoteError> {
+        let first = self.log.index_of(self.request.offset).expect("the remote log has the offset");
+        // Compaction before the topic was tiered may have left offsets without a batch.
+        for index in first..self.log.ranges().len() {
+            let offsets = &self.log.ranges()[index].offsets;
+            if offsets.start >= self.request.upper_bound {
+                break;
+            }
+            self.check_no_gap_before(index, first)?;
+            let mut cursor = Cursor::at(&self.storage, &self.log.ranges()[index].segment, self.request.offset)?;
+            let Some(region) = self.read_batches(&mut cursor, offsets)? else { continue };
+            let aborted = self.aborted(index, region.end_offset)?;
+            return Ok((RemoteRecords { region: Some(region), aborted }, self.read_ahead(index, &cursor)));
+        }
+        Ok((RemoteRecords { region: None, aborted: Vec::new() }, Vec::new()))
+    }
+
+    fn read_batches(
+        &self,
+        cursor: &mut Cursor<'_>,
+        offsets: &std::ops::Range<Offset>,
+    ) -> Result<Option<Region>, RemoteError> {
+        let (from, end) = (self.request.offset.max(offsets.start), self.request.upper_bound.min(offsets.end));
+        let size_max = self.request.max_bytes.min(READ_SIZE_MAX) as usize;
+        let (mut bytes, mut read) = (Vec::new(), None::<std::ops::Range<Offset>>);
+        while let Some(header) = cursor.next {
+            let is_full = read.is_some() && bytes.len() + header.size_bytes() > size_max;
+            if is_full || (header.last_offset() >= end && cursor.next_offset >= from) {
+                break;
+            }
+            let batch = match cursor.take() {
+                Ok(batch) => batch,
+                // The next read starts with this batch, and reports the error.
+                Err(_) if read.is_some() => break,
+                Err(error) => return Err(error),
+            };
+            if (from..end).contains(&header.last_offset()) {
+                if read.is_none() {
+                    bytes.reserve(size_max.min((cursor.segment.size - cursor.position) as usize + batch.len()));
+                }
+                bytes.extend_from_slice(&batch);
+                let start = read.map_or(header.base_offset().unwrap_or(from), |read| read.start);
+                read = Some(start..header.next_offset());
+            }
+        }
+        Ok(read.map(|offsets| Region {
+            position: 0,
+            size: bytes.len() as u32,
+            file: Arc::new(CopiedRange::new(Path::new(&cursor.key()), 0, bytes.into())),
+            base_offset: offsets.start,
+            segment_base_offset: cursor.segment.start_offset,
+            end_offset: offsets.end,
+            first_batch_is_partial: false,
+            expected: offsets.start,
+        }))
+    }
+
+    /// Returns the aborted transactions with records from the requested offset up to `to`. Their markers may
+    /// be in any segment from that of the range at `first` on, remote or local.
+    fn aborted(&self, first: usize, to: Offset) -> Result<Vec<AbortedTransaction>, RemoteError> {
+        let Some(local) = &self.locally_aborted else { return Ok(Vec::new()) };
+        let (from, mut found) = (self.request.offset, Vec::new());
+        let mut searched_to = from;
+        for (index, range) in self.log.ranges().iter().enumerate().skip(first) {
+            if searched_to >= self.local_start {
+                break;
+            }
+            self.check_no_gap_before(index, first)?;
+            searched_to = range.offsets.end;
+            if index > first && !range.segment.may_have_aborts {
+                continue;
+            }
+            let indexes = self.storage.indexes(&range.segment)?;
+            let mut is_complete = has_bug(Bug::HideLaterRemoteAborts)
+                || (searched_to == range.segment.end_offset
+                    && indexes.first_open_offset.is_none_or(|open| open >= to));
+            for entry in indexes.aborted.iter().filter(|it| range.offsets.contains(&it.last_offset)) {
+                let AbortedTransactionEntry { producer_id, first_offset, last_offset, .. } = *entry;
+                if last_offset >= from && first_offset < to {
+                    found.push(AbortedTransaction { producer_id, first_offset, last_offset });
+                }
+                is_complete |= entry.last_stable_offset >= to;
+            }
+            if is_complete {
+                return Ok(found);
+            }
+        }
+        if searched_to < self.local_start {
+            return Err(gap_error(&self.storage, &self.log.ranges()[first].segment, searched_to));
+        }
+        found.extend(local.iter().filter(|it| it.last_offset >= searched_to && it.first_offset < to));
+        Ok(found)
+    }
+
+    fn check_no_gap_before(&self, index: usize, first: usize) -> Result<(), RemoteError> {
+        match &self.log.ranges()[index.saturating_sub(1).max(first)..=index] {
+            [before, range] if before.offsets.end < range.offsets.start => {
+                Err(gap_error(&self.storage, &range.segment, before.offsets.end))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Reserves the blocks after the cursor, across segments. A reader that has missed the cache may only have
+    /// sought, so it gets one.
+    fn read_ahead(&self, index: usize, cursor: &Cursor<'_>) -> Vec<ReadAhead> {
+        let (storage, block_size) = (&self.storage, self.storage.block_size);
+        let remote = self.log.ranges()[index..].iter().take_while(|it| it.offsets.start < self.local_start);
+        let blocks = remote.enumerate().flat_map(|(at, range)| {
+            let first = if at == 0 { cursor.position / block_size + 1 } else { 0 };
+            (first..range.segment.size.div_ceil(block_size)).map(move |block| (&range.segment, block))
+        });
+        let blocks = blocks.take(if cursor.has_hit_cache { READ_AHEAD_BLOCKS } else { 1 });
+        blocks
+            .filter(|(segment, block)| storage.cache.begin_read_ahead(Key::Block(segment.id, *block), block_size))
+            .map(|(segment, block)| ReadAhead { storage: Arc::clone(storage), segment: Arc::clone(segment), block })
+            .collect()
+    }
+}
+
+fn gap_error(storage: &RemoteStorage, near: &RemoteSegment, offset: Offset) -> RemoteError {
+    let dir = near.partition.dir(&storage.prefix);
+    RemoteError::new(RemoteErrorKind::Missing, &dir, format!("no segment has offset {offset}"))
+}
+
+impl ReadAhead {
+    /// Downloads the block. A failure is left for its reader to report.
+    pub fn run(self) {
+        if let Ok(indexes) = self.storage.indexes(&self.segment) {
+            let _ = self.storage.block(&self.segment, &indexes, self.block, true);
+        }
+    }
+}
+
+impl Drop for ReadAhead {
+    fn drop(&mut self) {
+        self.storage.cache.end_read_ahead(Key::Block(self.segment.id, self.block));
+    }
+}
+
+impl RemoteSearch {
+    /// Runs the search, and returns `None` if no record matches.
+    ///
+    /// Errors: the store fails, or a part of the log before the result is missing or corrupt.
+    pub fn run(self) -> Result<Option<TimestampedOffset>, RemoteError> {
+        let mut next = self.offsets.start;
+        for range in self.log.ranges().iter().filter(|range| range.offsets.end > self.offsets.start) {
+            if next >= self.offsets.end {
+                break;
+            }
+            if range.offsets.start > next {
+                return Err(gap_error(&self.storage, &range.segment, next));
+            }
+            if range.segment.max_timestamp >= self.target
+                && let Some(found) = self.search(&range.segment, next..range.offsets.end)?
+            {
+                return Ok(Some(found));
+            }
+            next = range.offsets.end;
+        }
+        Ok(None)
+    }
+
+    fn search(
+        &self,
+        segment: &RemoteSegment,
+        offsets: std::ops::Range<Offset>,
+    ) -> Result<Option<TimestampedOffset>, RemoteError> {
+        let times = &self.storage.indexes(segment)?.times;
+        let floor = floor(times, |entry: &TimeEntry| entry.timestamp < self.target);
+        let floor = segment.start_offset.plus(floor.map_or(0, |entry| entry.relative_offset.into()));
+        let mut cursor = Cursor::at(&self.storage, segment, floor.max(offsets.start))?;
+        while let Some(header) = cursor.next.filter(|_| cursor.next_offset < offsets.end) {
+            let batch = cursor.take()?;
+            if header.max_timestamp() < self.target {
+                continue;
+            }
+            let is_wanted = |timestamp, offset| timestamp >= self.target && offsets.contains(&offset);
+            let found = first_record(Path::new(""), &batch, &header, is_wanted)
+                .map_err(|error| RemoteError::new(RemoteErrorKind::Unavailable, &cursor.key(), error.source))?;
+            if let Some((timestamp, offset)) = found {
+                let epoch = segment.epoch_ranges().find(|(_, range)| range.contains(&offset));
+                return Ok(Some(TimestampedOffset { timestamp, offset, leader_epoch: epoch.map(|it| it.0) }));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Returns the last entry of an index that satisfies `is_below`.
+fn floor<E: IndexEntry>(index: &[u8], is_below: impl Fn(&E) -> bool) -> Option<E> {
+    let entry = |at: usize| E::decode(&index[at * E::SIZE..]);
+    let (mut low, mut high) = (0, index.len() / E::SIZE);
+    while low < high {
+        let middle = low + (high - low) / 2;
+        if is_below(&entry(middle)) { low = middle + 1 } else { high = middle }
+    }
+    low.checked_sub(1).map(entry)
+}
+
+impl RemoteStorage {
+    /// Returns a block of a segment through the cache, and `true` if it had been requested before.
+    fn block(
+        &self,
+        segment: &RemoteSegment,
+        indexes: &SegmentIndexes,
+        block: u32,
+        is_read_ahead: bool,
+    ) -> Result<(Bytes, bool), RemoteError> {
+        let start = block * self.block_size;
+        let range = start..(start + self.block_size).min(segment.size);
+        let download = || self.download(segment, indexes, range).map(Value::Block);
+        match self.cache.get(Key::Block(segment.id, block), is_read_ahead, download)? {
+            (Value::Block(bytes), is_hit) => Ok((bytes, is_hit)),
+            (Value::Indexes(_), _) => unreachable!("the key is that of a block"),
+        }
+    }
+}
+
+/// A position in a remote segment, from which verified batches are taken.
+struct Cursor<'a> {
+    storage: &'a RemoteStorage,
+    segment: &'a RemoteSegment,
+    indexes: Arc<SegmentIndexes>,
+    /// The latest block, with its index.
+    block: Option<(u32, Bytes)>,
+    has_hit_cache: bool,
+    position: u32,
+    /// The unverified header at `position`; `None` at the end.
+    next: Option<AnyHeader>,
+    /// The lowest offset that the batch at `position` may have.
+    next_offset: Offset,
+}
+
+impl<'a> Cursor<'a> {
+    /// Creates a cursor at most one index interval before the batch that contains `offset`.
+    fn at(storage: &'a RemoteStorage, segment: &'a RemoteSegment, offset: Offset) -> Result<Self, RemoteError> {
+        let indexes = storage.indexes(segment)?;
+        let last_offset = |entry: &OffsetEntry| segment.start_offset.plus(entry.relative_offset.into());
+        let entry = floor(&indexes.offsets, |entry: &OffsetEntry| last_offset(entry) <= offset);
+        let (position, next_offset) = (entry.map_or(0, |entry| entry.position), segment.start_offset);
+        let mut cursor =
+            Self { storage, segment, indexes, block: None, has_hit_cache: false, position, next: None, next_offset };
+        cursor.next = cursor.header_at(position)?;
+        // Old versions of Kafka index the last of several batches at the position of the first.
+        let is_valid = |entry| cursor.next.is_some_and(|header| header.last_offset() <= last_offset(&entry));
+        if entry.is_some_and(|entry| !is_valid(entry)) {
+            return Err(cursor.corrupt(position, "the offset index does not match it"));
+        }
+        Ok(cursor)
+    }
+
+    /// Verifies and returns the batch at the cursor, which must not be at the end, and advances.
+    fn take(&mut self) -> Result<Bytes, RemoteError> {
+        let (header, position) = (self.next.expect("the cursor has a batch"), self.position);
+        let bytes = self.bytes(position, header.size_bytes())?;
+        let has_valid_crc = match header {
+            AnyHeader::Current(_) => BatchView::first_of(&bytes).is_ok_and(|it| it.verify_crc().is_ok()),
+            AnyHeader::Legacy(_) => LegacyView::first_of(&bytes).is_ok_and(|it| it.verify_crc().is_ok()),
+        };
+        if !has_valid_crc {
+            return Err(self.corrupt(position, "its CRC does not match"));
+        }
+        let end = position + bytes.len() as u32;
+        // The CRC covers neither the base offset nor the leader epoch, so the neighbors must confirm them.
+        let next = self.header_at(end)?;
+        let first_offset = |header: &AnyHeader| header.base_offset().unwrap_or(header.last_offset());
+        let limit = next.as_ref().map_or(self.segment.end_offset, first_offset);
+        let has_valid_epoch = match header {
+            AnyHeader::Current(header) => header.leader_epoch <= self.segment.last_epoch(),
+            AnyHeader::Legacy(_) => true,
+        };
+        if first_offset(&header) < self.next_offset || header.last_offset() >= limit || !has_valid_epoch {
+            return Err(self.corrupt(position, "its offset or leader epoch is out of order"));
+        }
+        (self.position, self.next, self.next_offset) = (end, next, header.next_offset());
+        Ok(bytes)
+    }
+
+    fn header_at(&mut self, position: u32) -> Result<Option<AnyHeader>, RemoteError> {
+        let Some(left @ 1..) = self.segment.size.checked_sub(position) else { return Ok(None) };
+        match AnyHeader::parse(&self.bytes(position, RECORD_BATCH_OVERHEAD.min(left as usize))?) {
+            Ok(header) if header.size_bytes() <= left as usize => Ok(Some(header)),
+            Ok(_) => Err(self.corrupt(position, "it exceeds the segment")),
+            Err(error) => Err(self.corrupt(position, error)),
+        }
+    }
+
+    /// Returns bytes within the segment. They are copied only if they span blocks.
+    fn bytes(&mut self, position: u32, size: usize) -> Result<Bytes, RemoteError> {
+        let (block_size, mut joined) = (self.storage.block_size, Vec::new());
+        while joined.len() < size {
+            let at = position + joined.len() as u32;
+            let (index, start) = (at / block_size, (at % block_size) as usize);
+            let block = match &self.block {
+                Some((held, block)) if *held == index => block,
+                _ => {
+                    let (block, is_hit) = self.storage.block(self.segment, &self.indexes, index, false)?;
+                    self.has_hit_cache |= is_hit;
+                    &self.block.insert((index, block)).1
+                }
+            };
+            let end = block.len().min(start + size - joined.len());
+            if end - start == size {
+                return Ok(block.slice(start..end));
+            }
+            joined.extend_from_slice(&block[start..end]);
+        }
+        Ok(joined.into())
+    }
+
+    fn key(&self) -> String {
+        self.segment.key(&self.storage.prefix, LOG)
+    }
+
+    fn corrupt(&self, position: u32, reason: impl std::fmt::Display) -> RemoteError {
+        self.storage.cache.evict_segment(self.segment.id);
+        RemoteError::corrupt(&self.key(), format!("invalid batch at position {position}: {reason}"))
+    }
+}

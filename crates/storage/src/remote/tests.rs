@@ -1,0 +1,1 @@
+//! Tests of copies and reads against the simulated store.

@@ -1,0 +1,122 @@
+//! The copy of one closed segment to the object store.
+//!
+//! Source: Kafka `RemoteLogManager.RLMCopyTask`, `LogSegmentData`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::BrokerId;
+
+use super::manifest::{self, IndexFiles};
+use super::segment::{INDEXES, LOG, MANIFEST};
+use super::{RemoteError, RemoteErrorKind, RemoteSegment, RemoteStorage};
+use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
+use crate::error::StorageError;
+use crate::index::IndexEntry;
+use crate::io::{DiskFile, read_exact_at};
+use crate::log::{BatchBounds, batch_epoch, check_batch};
+use crate::producer_state::snapshot;
+use crate::segment::Segment;
+
+/// Minimum number of bytes between two entries of an uploaded index: Kafka's default.
+const INDEX_INTERVAL_BYTES: u32 = 4096;
+
+/// A job that verifies a local segment and copies it.
+#[derive(Debug)]
+pub struct SegmentUpload {
+    pub(crate) segment: Arc<RemoteSegment>,
+    pub(crate) file: Arc<dyn DiskFile>,
+    /// The producer snapshot at the segment's end.
+    pub(crate) snapshot: Arc<dyn DiskFile>,
+    /// The leader epoch checkpoint and the transaction index.
+    pub(crate) leader_epochs: Vec<u8>,
+    pub(crate) transactions: Vec<u8>,
+    /// The log's generation when the job was created, and its current one.
+    pub(crate) generation: (u32, Arc<AtomicU32>),
+}
+
+/// Failure of a [`SegmentUpload`].
+#[derive(Debug, thiserror::Error)]
+pub enum UploadError {
+    /// The local segment is unreadable or corrupt.
+    #[error(transparent)]
+    Local(#[from] StorageError),
+    /// The producer snapshot is corrupt, and must be rebuilt.
+    #[error("the producer snapshot is corrupt")]
+    Snapshot,
+    /// The log was truncated or moved during the copy.
+    #[error("the log has changed during the copy")]
+    Changed,
+    /// The store failed.
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+}
+
+impl SegmentUpload {
+    /// Writes the segment's objects. The manifest is the last, so a segment that has one is complete. Blocks
+    /// on the disk and on the store.
+    pub fn run(self, storage: &RemoteStorage, broker: BrokerId, now: Timestamp) -> Result<(), UploadError> {
+        let Self { segment, file, snapshot, leader_epochs, transactions, generation } = self;
+        let mut producer_snapshot = vec![0; snapshot.len()?.min(snapshot::SNAPSHOT_SIZE_MAX) as usize];
+        read_exact_at(&*snapshot, &mut producer_snapshot, 0)?;
+        snapshot::decode(&producer_snapshot).map_err(|_| UploadError::Snapshot)?;
+        let (offsets, times) = verify_and_index(&segment, &file)?;
+        let key = segment.key(&storage.prefix, LOG);
+        storage.store.upload(&key, segment.size.into(), &|range| {
+            let mut part = vec![0; (range.end - range.start) as usize];
+            let read = read_exact_at(&*file, &mut part, range.start);
+            read.map(|()| part.into()).map_err(|it| RemoteError::new(RemoteErrorKind::Unavailable, &key, it))
+        })?;
+        if generation.1.load(Ordering::SeqCst) != generation.0 {
+            return Err(UploadError::Changed);
+        }
+        let files = IndexFiles { offsets, times, producer_snapshot, leader_epochs, transactions };
+        Ok(storage.put_indexes(&segment, &files, broker, now)?)
+    }
+}
+
+impl RemoteStorage {
+    /// Writes the indexes and then the manifest of a segment whose `.log` object exists.
+    pub(super) fn put_indexes(
+        &self,
+        segment: &RemoteSegment,
+        files: &IndexFiles,
+        broker: BrokerId,
+        now: Timestamp,
+    ) -> Result<(), RemoteError> {
+        let (indexes, manifest) = manifest::encode(segment, files, broker, now);
+        self.store.put(&segment.key(&self.prefix, INDEXES), indexes)?;
+        self.store.put(&segment.key(&self.prefix, MANIFEST), manifest)
+    }
+}
+
+/// Verifies every batch, and returns the offset index and the time index. The local ones have no checksums.
+fn verify_and_index(
+    segment: &RemoteSegment,
+    file: &Arc<dyn DiskFile>,
+) -> Result<(Vec<u8>, Vec<u8>), StorageError> {
+    let (mut headers, mut bytes) = (vec![0; SCAN_SIZE], vec![0; CHUNK_SIZE]);
+    let mut reader = HeaderReader::new(file, segment.size, Access::Wait, &mut headers);
+    let (base_offset, end) = (segment.start_offset, segment.end_offset);
+    let mut bounds = BatchBounds { base_offset, expected: base_offset, end, epoch: None, checks_crc: true };
+    let mut indexed = Segment::new(base_offset, Timestamp::NONE, 0);
+    while indexed.size < segment.size {
+        let position = indexed.size;
+        let corrupt = |reason: &dyn std::fmt::Display| {
+            StorageError::invalid_data(file.path(), format!("invalid batch at position {position}: {reason}"))
+        };
+        let header = check_batch(&mut reader, position, &bounds, &mut bytes)?.map_err(|it| corrupt(&it))?;
+        if batch_epoch(&header) > segment.last_epoch() {
+            return Err(corrupt(&"its leader epoch is beyond those of the segment"));
+        }
+        (bounds.expected, bounds.epoch) = (header.next_offset(), Some(batch_epoch(&header)));
+        indexed.on_batch_written(&header, INDEX_INTERVAL_BYTES);
+    }
+    indexed.index_max_timestamp();
+    let indexes = indexed.indexes().expect("a new segment has its indexes in memory");
+    let (mut offsets, mut times) = (Vec::new(), Vec::new());
+    indexes.offsets.tail().iter().for_each(|entry| entry.encode(&mut offsets));
+    indexes.times.tail().iter().for_each(|entry| entry.encode(&mut times));
+    Ok((offsets, times))
+}
