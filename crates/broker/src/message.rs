@@ -136,6 +136,12 @@ pub enum JobQueue<'a> {
     Bulk(&'a Path),
     /// Flushes of the metadata log.
     Metadata,
+    /// Reads of the object store that clients or followers wait for, and reads ahead of them.
+    RemoteRead,
+    /// Copies of segments to the object store.
+    RemoteCopy,
+    /// Deletions, listings and small writes in the object store.
+    RemoteExpiration,
     /// Work that belongs to no log directory.
     General,
 }

@@ -34,6 +34,7 @@ use ottla_protocol::random::{Random, SecretRandom};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, TopicId};
 use ottla_storage::io::Disk;
+use ottla_storage::remote::RemoteStorage;
 
 use crate::budget::BrokerBudgets;
 use crate::config::source::ConfigResolver;
@@ -132,6 +133,8 @@ pub struct ShardSetup {
     pub identity: Identity,
     /// The file system.
     pub disk: Arc<dyn Disk>,
+    /// The object store, shared with the other shards. Present exactly if the config enables tiered storage.
+    pub remote_storage: Option<Arc<RemoteStorage>>,
     /// The log directories, with the replicas found in them.
     pub log_dirs: LogDirs,
     /// The source of static and dynamic configs.
@@ -173,6 +176,7 @@ impl Shard {
             shard_count: setup.shard_count.max(1),
             identity: setup.identity,
             disk: setup.disk,
+            remote_storage: setup.remote_storage,
             // The shard of the controller listeners starts before the node has caught up with the log.
             authorizer: match setup.id.0 < setup.shard_count.max(1) {
                 true => Authorizer::new(&config, &setup.image),

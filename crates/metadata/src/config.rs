@@ -27,8 +27,8 @@ pub use broker::{
     AuthorizerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelegationTokenConfig,
     GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy,
     MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig,
-    QuotaWindows, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
-    TopicDefaults, TransactionConfig,
+    QuotaWindows, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig,
+    ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};

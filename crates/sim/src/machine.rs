@@ -435,6 +435,7 @@ impl ShardFactory {
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
             budgets: self.budgets.clone(),
+            remote_storage: None,
             seed: sim.random(crate::random::Random::next_u64),
         };
         Shard::new(setup, now).map_err(|error| error.to_string())

@@ -83,18 +83,18 @@ pub fn read_epochs(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<EpochEntry
 /// Parses the content of a leader epoch checkpoint.
 pub(crate) fn parse_epochs(bytes: &[u8]) -> Result<Vec<EpochEntry>, CheckpointError> {
     let mut last = EpochEntry { epoch: LeaderEpoch::UNKNOWN, start_offset: Offset::UNKNOWN };
-        parse(bytes, "an epoch and its start offset above the line before", |fields| match fields {
-            [epoch, start_offset] => {
-                let entry = EpochEntry {
-                    epoch: LeaderEpoch(number(epoch)?),
-                    start_offset: Offset(number(start_offset)?),
-                };
-                let ascends = entry.epoch > last.epoch && entry.start_offset > last.start_offset;
-                last = entry;
-                ascends.then_some(entry)
-            }
-            _ => None,
-        })
+    parse(bytes, "an epoch and its start offset above the line before", |fields| match fields {
+        [epoch, start_offset] => {
+            let entry = EpochEntry {
+                epoch: LeaderEpoch(number(epoch)?),
+                start_offset: Offset(number(start_offset)?),
+            };
+            let ascends = entry.epoch > last.epoch && entry.start_offset > last.start_offset;
+            last = entry;
+            ascends.then_some(entry)
+        }
+        _ => None,
+    })
 }
 
 /// Formats the content of a leader epoch checkpoint.

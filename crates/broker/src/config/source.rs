@@ -7,10 +7,11 @@ use ottla_metadata::config::{
     AckDurability, BrokerConfig, ConfigLayers, StaticConfig, StaticConfigError, TopicConfig,
 };
 use ottla_metadata::image::{ConfigResource, MetadataImage};
+use ottla_metadata::topic_name::{REMOTE_LOG_METADATA, is_internal};
 use ottla_protocol::record::Compression;
 use ottla_protocol::record::validate::TargetCompression;
 use ottla_protocol::types::BrokerId;
-use ottla_storage::config::{CompactionConfig, LogConfig};
+use ottla_storage::config::{CompactionConfig, LogConfig, TieringConfig};
 use ottla_storage::validation::BatchRules;
 
 use crate::config::log_levels::LogLevels;
@@ -82,6 +83,8 @@ pub struct EffectiveTopicConfig {
     /// `true` if an acks=all write waits for a sync on every in-sync replica (`ack.durability`,
     /// `flush.messages=1`).
     pub ack_waits_for_sync: bool,
+    /// `true` if the topic is tiered, but this broker has no remote storage.
+    pub lacks_remote_storage: bool,
 }
 
 impl EffectiveTopicConfig {
@@ -89,7 +92,11 @@ impl EffectiveTopicConfig {
     #[must_use]
     pub fn of_topic(name: &str, image: &MetadataImage, broker: &BrokerConfig) -> Self {
         let overrides = image.configs.get_or_empty(&ConfigResource::topic(name));
-        let mut config = Self::new(broker.topic_config.with_overrides(&overrides), broker);
+        let mut topic = broker.topic_config.with_overrides(&overrides);
+        // Source: Kafka `UnifiedLog.isRemoteLogEnabled`.
+        topic.remote_storage_enable &=
+            !(topic.cleanup_policy.compact || is_internal(name) || name == REMOTE_LOG_METADATA);
+        let mut config = Self::new(topic, broker);
         // Without eligible leader replicas, the last member of the ISR is elected even after it has lost
         // power.
         config.ack_waits_for_sync |=
@@ -108,6 +115,7 @@ impl EffectiveTopicConfig {
             log: Arc::new(log_config(&topic, broker)),
             rules: batch_rules(&topic),
             ack_waits_for_sync: topic.ack_needs_sync() || topic.flush_messages == 1,
+            lacks_remote_storage: topic.remote_storage_enable && !broker.remote_storage.is_enabled,
             topic,
         }
     }
@@ -137,6 +145,18 @@ fn log_config(topic: &TopicConfig, broker: &BrokerConfig) -> LogConfig {
         },
         file_delete_delay: Duration::from_millis(u64::try_from(topic.file_delete_delay_ms).unwrap_or(0)),
         producer_id_expiration_ms: broker.transactions.producer_id_expiration_ms.into(),
+        tiering: topic.remote_storage_enable.then(|| tiering_config(topic)),
+    }
+}
+
+fn tiering_config(topic: &TopicConfig) -> TieringConfig {
+    // -2 stands for the total retention, and -1 for no limit.
+    let limit = |local: i64, total: i64| Some(if local == -2 { total } else { local }).filter(|it| *it >= 0);
+    TieringConfig {
+        local_retention_ms: limit(topic.local_retention_ms, topic.retention_ms),
+        local_retention_bytes: limit(topic.local_retention_bytes, topic.retention_bytes)
+            .map(i64::unsigned_abs),
+        is_copy_disabled: topic.remote_log_copy_disable,
     }
 }
 

@@ -15,6 +15,7 @@ use ottla_protocol::random::{Random, SecretRandom};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, PartitionId};
 use ottla_storage::io::Disk;
+use ottla_storage::remote::RemoteStorage;
 use rustc_hash::FxBuildHasher;
 
 use crate::budget::{BrokerBudgets, Reservation};
@@ -58,6 +59,8 @@ pub(crate) struct ShardContext {
     pub shard_count: u16,
     pub identity: Identity,
     pub disk: Arc<dyn Disk>,
+    /// The object store; `None` unless the config enables tiered storage.
+    pub remote_storage: Option<Arc<RemoteStorage>>,
     pub source: ConfigResolver,
     pub config: Arc<BrokerConfig>,
     pub image: Arc<MetadataImage>,

@@ -298,6 +298,7 @@ impl BrokerHost {
             config_source: ConfigResolver::new(Arc::clone(&config), node_id),
             image: Arc::clone(&self.image),
             budgets: options.budgets.clone(),
+            remote_storage: None,
             seed: 7 + u64::from(id),
         };
         self.shards = (0..options.shard_count).map(|id| Shard::new(setup(id), self.now).unwrap()).collect();

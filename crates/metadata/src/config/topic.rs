@@ -184,7 +184,9 @@ impl TopicConfig {
             ("remote.copy.lag.bytes", ConfigValue::Long(bytes)) => self.remote_copy_lag_bytes = *bytes,
             ("remote.copy.lag.ms", ConfigValue::Long(ms)) => self.remote_copy_lag_ms = *ms,
             ("remote.log.copy.disable", ConfigValue::Boolean(on)) => self.remote_log_copy_disable = *on,
-            ("remote.log.delete.on.disable", ConfigValue::Boolean(on)) => self.remote_log_delete_on_disable = *on,
+            ("remote.log.delete.on.disable", ConfigValue::Boolean(on)) => {
+                self.remote_log_delete_on_disable = *on
+            }
             ("remote.storage.enable", ConfigValue::Boolean(on)) => self.remote_storage_enable = *on,
             ("retention.bytes", ConfigValue::Long(bytes)) => self.retention_bytes = *bytes,
             ("retention.ms", ConfigValue::Long(ms)) => self.retention_ms = *ms,

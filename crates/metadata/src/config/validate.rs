@@ -118,19 +118,27 @@ fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), 
 
 fn tiered_topic(values: &TopicValues<'_>) -> Result<(), String> {
     if !RemoteStorageConfig::is_enabled_in(values.layers) {
-        return Err("Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote \
+        return Err(
+            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote \
                     log storage. Set ottla.remote.storage.url on every node."
-            .to_owned());
+                .to_owned(),
+        );
     }
-    if matches!(values.value("cleanup.policy"), Some(ConfigValue::List(it)) if it.iter().any(|it| it != "delete")) {
-        return Err("Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being \
+    if matches!(values.value("cleanup.policy"), Some(ConfigValue::List(it)) if it.iter().any(|it| it != "delete"))
+    {
+        return Err(
+            "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being \
                     an empty list."
-            .to_owned());
+                .to_owned(),
+        );
     }
-    for (total_key, lag_key) in [("retention.bytes", "remote.copy.lag.bytes"), ("retention.ms", "remote.copy.lag.ms")] {
+    for (total_key, lag_key) in
+        [("retention.bytes", "remote.copy.lag.bytes"), ("retention.ms", "remote.copy.lag.ms")]
+    {
         let local_key = format!("local.{total_key}");
         let (local, total, lag) = (values.long(&local_key), values.long(total_key), values.long(lag_key));
-        let invalid = |reason: String| Err(format!("Invalid value {local} for configuration {local_key}: {reason}"));
+        let invalid =
+            |reason: String| Err(format!("Invalid value {local} for configuration {local_key}: {reason}"));
         if total >= 0 && local == -1 {
             return invalid(format!("Value must not be -1 as {total_key} value is set as {total}."));
         }
@@ -424,7 +432,9 @@ mod tests {
             let tiered = configs(&[&[("remote.storage.enable", "true")], extra].concat());
             match topic_configs(&tiered, &ConfigMap::new(), &layers) {
                 Ok(()) => assert_eq!(expected, "", "{extra:?}"),
-                Err(error) => assert!(!expected.is_empty() && error.to_string().contains(expected), "{error}"),
+                Err(error) => {
+                    assert!(!expected.is_empty() && error.to_string().contains(expected), "{error}")
+                }
             }
         }
     }

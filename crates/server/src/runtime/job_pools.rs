@@ -83,7 +83,9 @@ impl JobPools {
             JobQueue::Read(path) => self.dir_of(path).map(|dir| &dir.read),
             JobQueue::Bulk(path) => self.dir_of(path).map(|dir| &dir.bulk),
             JobQueue::Metadata => Some(&self.metadata),
-            JobQueue::General => None,
+            JobQueue::General | JobQueue::RemoteRead | JobQueue::RemoteCopy | JobQueue::RemoteExpiration => {
+                None
+            }
         };
         pool.unwrap_or(&self.general)
     }

@@ -243,6 +243,7 @@ impl Threads {
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
             budgets: self.budgets.clone(),
+            remote_storage: None,
             seed: random_seed()?,
         };
         let idle_max = u64::try_from(config.network.connection_idle_ms_max).ok();

@@ -402,7 +402,9 @@ impl Log {
     /// Returns `true` if all batches and the log start offset are durable.
     #[must_use]
     pub fn is_synced(&self) -> bool {
-        self.sync.recovery_point >= self.log_end_offset && self.is_log_start_known() && !self.has_unsynced_segment()
+        self.sync.recovery_point >= self.log_end_offset
+            && self.is_log_start_known()
+            && !self.has_unsynced_segment()
     }
 
     /// Returns the job that advances the recovery point to the log end offset, or `None` if the log is
@@ -450,7 +452,11 @@ impl Log {
         self.sync.forget_epochs();
         self.sync.update_epochs(entries);
         let mut written = self.sync.epochs_writer.lock().unwrap_or_else(PoisonError::into_inner);
-        replace_file(&*self.disk, &self.dir.join(LEADER_EPOCH_CHECKPOINT), format_epochs(entries).as_bytes())?;
+        replace_file(
+            &*self.disk,
+            &self.dir.join(LEADER_EPOCH_CHECKPOINT),
+            format_epochs(entries).as_bytes(),
+        )?;
         (*written, self.sync.epochs_written) = (self.sync.epochs_version, self.sync.epochs_version);
         Ok(())
     }
@@ -538,8 +544,7 @@ impl Log {
             paths.push(dir.join(PARTITION_METADATA));
         }
         // No marker is needed at a segment's base offset, because the segment's name records it.
-        let needs_marker =
-            self.has_unsynced_deletion() && self.log_start_offset > self.implied_log_start();
+        let needs_marker = self.has_unsynced_deletion() && self.log_start_offset > self.implied_log_start();
         if !self.untrusted_snapshots.is_empty() || self.has_unsynced_deletion() {
             self.sync.mark_dir_changed();
         }

@@ -96,7 +96,8 @@ impl Log {
         let mut reasons = self.select_expired(&rules, tiering.map(|_| copied_end))?;
         if tiering.is_some() {
             let is_active_expired = reasons.len() == self.segments.len();
-            reasons.truncate((0..reasons.len()).take_while(|it| self.is_replaceable(*it, copied_end)).count());
+            reasons
+                .truncate((0..reasons.len()).take_while(|it| self.is_replaceable(*it, copied_end)).count());
             if is_active_expired && reasons.len() + 1 == self.segments.len() {
                 self.roll(now)?;
             }
@@ -133,7 +134,11 @@ impl Log {
 
     /// Returns one reason for each segment to delete, starting with the oldest. No segment after the first
     /// retained one, or after the first that is not copied, is accessed.
-    fn select_expired(&mut self, rules: &Rules, copied_end: Option<Offset>) -> Result<Vec<RetentionReason>, StorageError> {
+    fn select_expired(
+        &mut self,
+        rules: &Rules,
+        copied_end: Option<Offset>,
+    ) -> Result<Vec<RetentionReason>, StorageError> {
         let (mut reasons, count) = (Vec::new(), self.segments.len());
         for index in 0..count {
             let candidate = Candidate {

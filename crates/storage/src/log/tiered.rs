@@ -122,7 +122,8 @@ impl Log {
     /// Errors: the disk fails, or the transaction index or the producer snapshot must be rebuilt first.
     pub fn upload(&mut self, segment: &Arc<RemoteSegment>) -> Result<Option<SegmentUpload>, StorageError> {
         let end = segment.end_offset;
-        let is_same = |index: &usize| self.segment_end(*index) == end && self.segments[*index].size == segment.size;
+        let is_same =
+            |index: &usize| self.segment_end(*index) == end && self.segments[*index].size == segment.size;
         let index = self.segments.index_of(segment.start_offset).filter(is_same);
         let Some(index) = index.filter(|_| end > self.log_start_offset) else { return Ok(None) };
         let mut transactions = Vec::new();
@@ -165,7 +166,11 @@ impl Log {
 
     fn replace_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), StorageError> {
         self.untrusted_snapshots.forget(offset);
-        replace_file(&*self.disk, &FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir), bytes)?;
+        replace_file(
+            &*self.disk,
+            &FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir),
+            bytes,
+        )?;
         self.snapshots.insert(offset);
         Ok(())
     }
@@ -200,7 +205,8 @@ impl Log {
             offset,
             log_start_offset: self.log_start_offset,
             epochs: self.epochs_below(offset),
-            producer_snapshot: producer_snapshot.unwrap_or_else(|| snapshot::encode(&ProducerStates::default())),
+            producer_snapshot: producer_snapshot
+                .unwrap_or_else(|| snapshot::encode(&ProducerStates::default())),
         }))
     }
 
@@ -218,7 +224,10 @@ impl Log {
         let segment = Segment::new(offset, now, self.draw_jitter_ms());
         // The rename makes the files above take effect.
         let renamed = self.replace_snapshot(offset, &start.producer_snapshot).and_then(|()| {
-            self.disk.rename(&self.active().path(&self.dir, FileKind::Log), &segment.path(&self.dir, FileKind::Log))
+            self.disk.rename(
+                &self.active().path(&self.dir, FileKind::Log),
+                &segment.path(&self.dir, FileKind::Log),
+            )
         });
         renamed.inspect_err(|_| self.snapshots.clear())?;
         self.segments.pop_back();

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_protocol::record::{BatchBuilder, BatchOptions};
+use ottla_protocol::record::{BatchBuilder, BatchHeader, BatchOptions};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, Uuid};
 use serde::de::DeserializeOwned;
@@ -125,8 +125,10 @@ impl RemoteStorage {
             Owner { cluster_id, .. } if cluster_id != cluster.cluster_id => {
                 format!("the prefix belongs to cluster {cluster_id}")
             }
-            _ => "the prefix belongs to another cluster with the same id, or __remote_log_metadata was deleted"
-                .to_owned(),
+            _ => {
+                "the prefix belongs to another cluster with the same id, or __remote_log_metadata was deleted"
+                    .to_owned()
+            }
         };
         let reason = format!("{reason}; use another prefix, or take this one over with `ottla restore`");
         Err(RemoteError::new(RemoteErrorKind::Foreign, &key, reason))
@@ -178,8 +180,12 @@ impl RemoteStorage {
         now: Timestamp,
     ) -> Result<RemoteSegment, RemoteError> {
         let start_offset = end.plus(-1);
-        let options = BatchOptions { base_offset: start_offset, leader_epoch: epoch, ..BatchOptions::default() };
-        let batch = BatchBuilder::new(options).build();
+        let options =
+            BatchOptions { base_offset: start_offset, leader_epoch: epoch, ..BatchOptions::default() };
+        let mut batch = BatchBuilder::new(options);
+        batch.append(now, None, None, &[]).expect("an empty record fits into a batch");
+        let batch =
+            BatchHeader::parse(&batch.build()).expect("the batch was just built").emptied().to_bytes();
         let segment = RemoteSegment {
             partition: partition.clone(),
             id,
@@ -191,7 +197,7 @@ impl RemoteStorage {
             may_have_aborts: false,
             custom_metadata: None,
         };
-        self.store.put(&segment.key(&self.prefix, LOG), batch.into())?;
+        self.store.put(&segment.key(&self.prefix, LOG), Bytes::copy_from_slice(&batch))?;
         let files = IndexFiles {
             producer_snapshot: snapshot::encode(&ProducerStates::default()),
             leader_epochs: format_epochs(&segment.epochs).into_bytes(),

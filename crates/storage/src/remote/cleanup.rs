@@ -48,7 +48,8 @@ impl RemoteStorage {
         let dir = partition.dir(&self.prefix);
         let (mut segments, mut log_start_offsets) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for object in self.store.list(&dir)? {
-            let Some((digits, rest)) = object.key.strip_prefix(&dir).and_then(|it| it.split_at_checked(20)) else {
+            let Some((digits, rest)) = object.key.strip_prefix(&dir).and_then(|it| it.split_at_checked(20))
+            else {
                 continue;
             };
             let Ok(offset) = digits.parse().map(Offset) else { continue };
@@ -77,7 +78,11 @@ impl RemoteStorage {
     }
 
     /// Deletes listed objects of a partition.
-    pub fn delete_listed(&self, partition: &RemotePartition, listed: &ListedPartition) -> Result<(), RemoteError> {
+    pub fn delete_listed(
+        &self,
+        partition: &RemotePartition,
+        listed: &ListedPartition,
+    ) -> Result<(), RemoteError> {
         self.delete_stems(&listed.segments.iter().map(|it| it.key_stem.clone()).collect::<Vec<_>>())?;
         let markers = listed.log_start_offsets.iter().map(|offset| self.log_start_key(partition, *offset));
         self.store.delete(&markers.collect::<Vec<_>>())

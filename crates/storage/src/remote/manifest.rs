@@ -188,7 +188,11 @@ impl Manifest {
     fn compressed_chunks(&self) -> Result<Option<(u32, Vec<u64>)>, &'static str> {
         match &self.chunk_index {
             _ if !self.compression => Ok(None),
-            ChunkIndex::Variable { original_chunk_size: size @ 1..=CHUNK_SIZE_MAX, transformed_chunks, .. } => {
+            ChunkIndex::Variable {
+                original_chunk_size: size @ 1..=CHUNK_SIZE_MAX,
+                transformed_chunks,
+                ..
+            } => {
                 let positions = chunk_positions(transformed_chunks, self.file_size().div_ceil(*size));
                 Ok(Some((*size, positions.ok_or("invalid chunk sizes")?)))
             }
@@ -282,7 +286,9 @@ impl RemoteStorage {
         let corrupt = |error: &dyn std::fmt::Display| RemoteError::corrupt(&key, error);
         let file = |Position { position, size }| {
             let range = position as usize..position as usize + size as usize;
-            (range.end <= joined.len()).then(|| joined.slice(range)).ok_or_else(|| corrupt(&"it is truncated"))
+            (range.end <= joined.len())
+                .then(|| joined.slice(range))
+                .ok_or_else(|| corrupt(&"it is truncated"))
         };
         let positions = &manifest.segment_indexes;
         let producer_snapshot = file(positions.producer_snapshot)?;
@@ -301,7 +307,9 @@ impl RemoteStorage {
             first_open_offset: producers.iter().filter_map(|it| it.transaction_first_offset).min(),
             epochs,
             producer_snapshot,
-            memory_size: joined.len() + transactions.len() + compressed.as_ref().map_or(0, |it| 8 * it.1.len()),
+            memory_size: joined.len()
+                + transactions.len()
+                + compressed.as_ref().map_or(0, |it| 8 * it.1.len()),
             compressed,
         })
     }

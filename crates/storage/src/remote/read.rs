@@ -16,10 +16,10 @@ use ottla_protocol::types::Offset;
 use super::cache::{Key, Value};
 use super::segment::LOG;
 use super::{RemoteError, RemoteErrorKind, RemoteLog, RemoteSegment, RemoteStorage, SegmentIndexes};
+use crate::index::IndexEntry;
 use crate::index::offset::OffsetEntry;
 use crate::index::time::TimeEntry;
 use crate::index::transaction::AbortedTransactionEntry;
-use crate::index::IndexEntry;
 use crate::io::CopiedRange;
 use crate::log::{AbortedTransaction, ReadRequest, Region, TimestampedOffset, first_record};
 
@@ -87,7 +87,8 @@ impl RemoteRead {
                 break;
             }
             self.check_no_gap_before(index, first)?;
-            let mut cursor = Cursor::at(&self.storage, &self.log.ranges()[index].segment, self.request.offset)?;
+            let mut cursor =
+                Cursor::at(&self.storage, &self.log.ranges()[index].segment, self.request.offset)?;
             let Some(region) = self.read_batches(&mut cursor, offsets)? else { continue };
             let aborted = self.aborted(index, region.end_offset)?;
             return Ok((RemoteRecords { region: Some(region), aborted }, self.read_ahead(index, &cursor)));
@@ -116,7 +117,9 @@ impl RemoteRead {
             };
             if (from..end).contains(&header.last_offset()) {
                 if read.is_none() {
-                    bytes.reserve(size_max.min((cursor.segment.size - cursor.position) as usize + batch.len()));
+                    bytes.reserve(
+                        size_max.min((cursor.segment.size - cursor.position) as usize + batch.len()),
+                    );
                 }
                 bytes.extend_from_slice(&batch);
                 let start = read.map_or(header.base_offset().unwrap_or(from), |read| read.start);
@@ -192,8 +195,14 @@ impl RemoteRead {
         });
         let blocks = blocks.take(if cursor.has_hit_cache { READ_AHEAD_BLOCKS } else { 1 });
         blocks
-            .filter(|(segment, block)| storage.cache.begin_read_ahead(Key::Block(segment.id, *block), block_size))
-            .map(|(segment, block)| ReadAhead { storage: Arc::clone(storage), segment: Arc::clone(segment), block })
+            .filter(|(segment, block)| {
+                storage.cache.begin_read_ahead(Key::Block(segment.id, *block), block_size)
+            })
+            .map(|(segment, block)| ReadAhead {
+                storage: Arc::clone(storage),
+                segment: Arc::clone(segment),
+                block,
+            })
             .collect()
     }
 }
@@ -256,8 +265,9 @@ impl RemoteSearch {
                 continue;
             }
             let is_wanted = |timestamp, offset| timestamp >= self.target && offsets.contains(&offset);
-            let found = first_record(Path::new(""), &batch, &header, is_wanted)
-                .map_err(|error| RemoteError::new(RemoteErrorKind::Unavailable, &cursor.key(), error.source))?;
+            let found = first_record(Path::new(""), &batch, &header, is_wanted).map_err(|error| {
+                RemoteError::new(RemoteErrorKind::Unavailable, &cursor.key(), error.source)
+            })?;
             if let Some((timestamp, offset)) = found {
                 let epoch = segment.epoch_ranges().find(|(_, range)| range.contains(&offset));
                 return Ok(Some(TimestampedOffset { timestamp, offset, leader_epoch: epoch.map(|it| it.0) }));
@@ -314,13 +324,25 @@ struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     /// Creates a cursor at most one index interval before the batch that contains `offset`.
-    fn at(storage: &'a RemoteStorage, segment: &'a RemoteSegment, offset: Offset) -> Result<Self, RemoteError> {
+    fn at(
+        storage: &'a RemoteStorage,
+        segment: &'a RemoteSegment,
+        offset: Offset,
+    ) -> Result<Self, RemoteError> {
         let indexes = storage.indexes(segment)?;
         let last_offset = |entry: &OffsetEntry| segment.start_offset.plus(entry.relative_offset.into());
         let entry = floor(&indexes.offsets, |entry: &OffsetEntry| last_offset(entry) <= offset);
         let (position, next_offset) = (entry.map_or(0, |entry| entry.position), segment.start_offset);
-        let mut cursor =
-            Self { storage, segment, indexes, block: None, has_hit_cache: false, position, next: None, next_offset };
+        let mut cursor = Self {
+            storage,
+            segment,
+            indexes,
+            block: None,
+            has_hit_cache: false,
+            position,
+            next: None,
+            next_offset,
+        };
         cursor.next = cursor.header_at(position)?;
         // Old versions of Kafka index the last of several batches at the position of the first.
         let is_valid = |entry| cursor.next.is_some_and(|header| header.last_offset() <= last_offset(&entry));

@@ -84,7 +84,12 @@ impl SegmentEvent {
             return Self::Add(Arc::clone(segment));
         }
         let RemoteSegment { partition, id, custom_metadata, .. } = &**segment;
-        Self::Update { partition: partition.clone(), id: *id, state, custom_metadata: custom_metadata.clone() }
+        Self::Update {
+            partition: partition.clone(),
+            id: *id,
+            state,
+            custom_metadata: custom_metadata.clone(),
+        }
     }
 
     /// Returns the segment's partition and id, and its new state.
@@ -145,12 +150,13 @@ impl SegmentEvent {
     pub fn decode(value: &[u8]) -> Result<Option<Self>, RecordError> {
         let mut reader = Reader::new(value);
         Ok(match decode_frame(&mut reader)? {
-            (ADD_TYPE, version) => {
-                Some(Self::Add(Arc::new(segment(RemoteLogSegmentMetadataRecord::decode(&mut reader, version)?)?)))
-            }
+            (ADD_TYPE, version) => Some(Self::Add(Arc::new(segment(
+                RemoteLogSegmentMetadataRecord::decode(&mut reader, version)?,
+            )?))),
             (UPDATE_TYPE, version) => {
                 let record = RemoteLogSegmentMetadataUpdateRecord::decode(&mut reader, version)?;
-                let update::RemoteLogSegmentIdEntry { topic_id_partition: of, id } = record.remote_log_segment_id;
+                let update::RemoteLogSegmentIdEntry { topic_id_partition: of, id } =
+                    record.remote_log_segment_id;
                 let state = match record.remote_log_segment_state {
                     1 => SegmentState::CopyFinished,
                     2 => SegmentState::DeleteStarted,

@@ -182,8 +182,9 @@ impl ObjectStore for SimulatedStore {
     fn list(&self, dir: &str) -> Result<Vec<ObjectInfo>, RemoteError> {
         self.call(dir, None, |state| {
             let objects = state.objects.range(dir.to_owned()..).take_while(|(key, _)| key.starts_with(dir));
-            let mut objects: Vec<_> =
-                objects.map(|(key, bytes)| ObjectInfo { key: key.clone(), size: bytes.len() as u64 }).collect();
+            let mut objects: Vec<_> = objects
+                .map(|(key, bytes)| ObjectInfo { key: key.clone(), size: bytes.len() as u64 })
+                .collect();
             // A real store shows an unfinished upload by the object that records its id.
             let unfinished = state.unfinished_uploads.iter().filter(|key| key.starts_with(dir));
             objects.extend(unfinished.map(|key| ObjectInfo { key: format!("{key}.upload"), size: 0 }));

@@ -8,8 +8,8 @@ use super::{
     AuthorizerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelegationTokenConfig,
     GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy,
     MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig,
-    QuotaWindows, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
-    TopicDefaults, TransactionConfig,
+    QuotaWindows, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig,
+    ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::validate::assignor_name;
@@ -460,7 +460,8 @@ impl Keys<'_> {
             read_bytes_per_second_max: self.long("remote.log.manager.fetch.max.bytes.per.second"),
             read_wait_max: Duration::from_millis(count("remote.fetch.max.wait.ms") as u64),
             search_timeout: duration("remote.list.offsets.request.timeout.ms"),
-            skips_tiered_records: self.boolean(SKIP) || (url.is_some() && self.0.set_in(SKIP).next().is_none()),
+            skips_tiered_records: self.boolean(SKIP)
+                || (url.is_some() && self.0.set_in(SKIP).next().is_none()),
             url,
         })
     }
@@ -472,7 +473,8 @@ impl Keys<'_> {
     ) -> Result<Option<T>, StaticConfigError> {
         let key = RemoteMetadataTopicConfig::key(self.0, name);
         let Some(text) = self.0.static_config().get(&key) else { return Ok(None) };
-        let invalid = || format!("Invalid value {text} for configuration {key}: expected a number from {min}");
+        let invalid =
+            || format!("Invalid value {text} for configuration {key}: expected a number from {min}");
         let value = text.trim().parse().ok().filter(|value| *value >= min);
         value.map(Some).ok_or_else(|| StaticConfigError::InvalidValue(invalid()))
     }

@@ -79,6 +79,7 @@ fn start_shard(id: ShardId, authorizer: Option<&str>) -> Shard {
         config_source: ConfigResolver::new(Arc::new(StaticConfig::from_iter(configs)), BrokerId(1)),
         image: Arc::default(),
         budgets: Default::default(),
+        remote_storage: None,
         seed: 7,
         secret_seed: [0; 32],
     };
