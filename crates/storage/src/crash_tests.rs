@@ -45,6 +45,8 @@ struct Guarantee {
     /// End offset of the flushed records.
     durable: i64,
     log_start: i64,
+    /// Highest log start offset that the workload has requested.
+    deleted_to: i64,
     recovery_point: i64,
     /// Lowest truncation offset since the checkpoint files were written.
     truncated_to: i64,
@@ -66,6 +68,7 @@ enum Step {
     Checkpoint,
     Truncate(i64),
     DeleteBefore(i64),
+    /// Apply the retention. All segments of a tiered log count as copied.
     Retain,
     Roll,
     /// Close cleanly and reopen.
@@ -90,6 +93,7 @@ impl Run {
             ended: Vec::new(),
             durable: 0,
             log_start: 0,
+            deleted_to: 0,
             recovery_point: 0,
             truncated_to: i64::MAX,
         };
@@ -144,13 +148,14 @@ impl Run {
                 unlink.run(&*self.log.disk.shared()).unwrap();
             }
             Step::DeleteBefore(offset) => {
+                self.guarantee.deleted_to = self.guarantee.deleted_to.max(*offset);
                 self.begin();
                 self.log.log().advance_log_start_offset(Offset(*offset));
             }
             Step::Retain => {
                 self.begin();
                 let end = self.log.log().log_end_offset();
-                let retained = self.log.log().delete_old_segments(end, at(0).wall).unwrap();
+                let retained = self.log.log().apply_retention(end, end, at(0).wall).unwrap();
                 retained.unlink.run(&*self.log.disk.shared()).unwrap();
             }
             Step::Roll => {
@@ -230,7 +235,7 @@ fn open(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guarantee, na
 /// Reads all batches of a log.
 fn contents(log: &mut Fixture) -> Vec<Vec<u8>> {
     let end = log.log().log_end_offset().0;
-    let mut next = log.log().log_start_offset().0;
+    let mut next = log.log().local_log_start_offset().0;
     let mut found = Vec::new();
     while next < end {
         let bytes = log.read_up_to(next, end, u32::MAX);
@@ -262,7 +267,10 @@ fn check_crash(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guaran
     assert!(end >= guarantee.durable, "{name}: ends at {end}, durable up to {}", guarantee.durable);
     let least = guarantee.log_start.min(guarantee.truncated_to);
     assert!(start >= least, "{name}: begins at {start}, deleted up to {least}");
-    let found = contents(&mut log);
+    if log.log().is_tiered() {
+        check_remote_part(log.log(), guarantee, name);
+    }
+    let (start, found) = (log.log().local_log_start_offset().0, contents(&mut log));
     let histories = std::iter::once(&guarantee.batches).chain(&guarantee.ended);
     let is_prefix = |history: &Vec<Vec<u8>>| {
         let expected: Vec<_> = history
@@ -290,6 +298,16 @@ fn check_crash(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guaran
     let report = log.restart_cleanly();
     assert!(report.is_clean(), "{name}: {report}");
     assert_eq!(log.records_from(next), [(next, "goes on".to_owned())], "{name}");
+}
+
+/// Checks that a tiered log has kept its remote records, and the leader epochs by which they are found.
+fn check_remote_part(log: &Log, guarantee: &Guarantee, name: &str) {
+    let start = log.log_start_offset().0;
+    assert!(start <= guarantee.deleted_to, "{name}: the log start offset has risen to {start}");
+    for batch in guarantee.batches.iter().map(|bytes| batches(bytes).next().unwrap().unwrap()) {
+        let (offset, epoch) = (batch.header().last_offset(), batch.header().leader_epoch);
+        assert!(!log.is_remote(offset) || log.epoch_at(offset) == Some(epoch), "{name}: epoch at {offset}");
+    }
 }
 
 /// Compares the derived state with that of a log that received the same batches and never crashed.

@@ -43,6 +43,9 @@ pub const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
 pub const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 /// Index cache directory of tiered storage. It is not a replica.
 pub const REMOTE_LOG_INDEX_CACHE: &str = "remote-log-index-cache";
+/// Prefix of the shards' snapshots of `__remote_log_metadata` and of their temporary files. Apache Kafka
+/// ignores such files.
+pub const REMOTE_METADATA_SNAPSHOT_PREFIX: &str = "remote-log-metadata-";
 /// Directory of the metadata log.
 pub const CLUSTER_METADATA_DIR: &str = "__cluster_metadata-0";
 /// The quorum's vote and epoch, in [`CLUSTER_METADATA_DIR`].

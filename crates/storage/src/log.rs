@@ -169,7 +169,11 @@ impl Log {
     pub fn set_config(&mut self, config: Arc<LogConfig>) {
         let was_tiered = std::mem::replace(&mut self.config, config).tiering.is_some();
         if was_tiered != self.is_tiered() {
-            // The name of the first segment implies the log start offset only without tiering.
+            // The name of the first segment implies the log start offset only without tiering. A checkpoint
+            // omits such an offset, so a marker must record it.
+            if !was_tiered && self.log_start_offset == self.segments[0].base_offset {
+                self.sync.set_log_start_offset(Offset::ZERO);
+            }
             self.delete_records_before(self.local_log_start_offset());
         }
     }
@@ -334,6 +338,11 @@ impl Log {
         self.log_start_offset = offset;
         self.epochs.truncate_from_start(offset);
         self.producers.forget_replicated(offset);
+        if self.is_tiered() {
+            // The next flush drops the earlier leader epochs. If a crash then lowered the log start offset, no
+            // local batch could restore them.
+            self.sync.on_deletion(offset);
+        }
         true
     }
 

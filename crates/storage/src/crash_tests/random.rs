@@ -6,6 +6,7 @@
 use ottla_protocol::random::Random;
 
 use super::*;
+use crate::config::TieringConfig;
 
 /// Number of crashes in a normal test run.
 const COUNT_DEFAULT: u64 = 3_000;
@@ -64,7 +65,9 @@ impl Producers {
 
 fn workload(seed: u64) -> (Run, LogConfig) {
     let mut dice = Dice(Random::new(seed));
-    let config = small_segments(400 + dice.below(2000) as u32);
+    let tiering = TieringConfig { local_retention_bytes: Some(1), ..TieringConfig::default() };
+    let tiering = (seed % 3 == 2).then_some(tiering);
+    let config = LogConfig { tiering, ..small_segments(400 + dice.below(2000) as u32) };
     let mut run = Run::new(config.clone());
     let (mut epoch, mut producers) = (0, Producers::next());
     for _ in 0..12 + dice.below(20) {
@@ -84,7 +87,7 @@ fn workload(seed: u64) -> (Run, LogConfig) {
                 // A replica truncates only when it follows a new leader.
                 epoch += 1;
                 producers.renew();
-                Step::Truncate(dice.offset(start, end))
+                Step::Truncate(dice.offset(run.log.log().local_log_start_offset().0, end))
             }
         };
         run.step(&step);

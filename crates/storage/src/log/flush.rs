@@ -368,6 +368,9 @@ impl FlushTicket {
             disk.sync_all(log_dir)?;
         }
         for ticket in &tickets {
+            if let Some(offset) = ticket.log_start_marker {
+                log_start::remove_older_markers(disk, &ticket.dir, offset)?;
+            }
             ticket.truncation_markers.run(disk, &ticket.dir, ticket.flushed.up_to)?;
         }
         Ok(tickets.into_iter().map(|ticket| ticket.flushed).collect())

@@ -21,7 +21,7 @@ use crate::layout::{FileKind, FileName};
 use crate::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::producer_state::{ProducerStates, snapshot};
 use crate::remote::{RemotePartition, RemoteSegment, SegmentUpload};
-use crate::segment::Segment;
+use crate::segment::{Segment, is_in_range};
 
 /// The state of a log at the first offset that a new local log stores.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +83,8 @@ impl Log {
     }
 
     /// Describes the copy of the segment that contains `offset`, or of the next one that has batches. Returns
-    /// `None` unless that is closed, synced, and ends at or below `end_max`, the last stable offset.
+    /// `None` unless that is closed, synced, and ends at or below `end_max`, the last stable offset. The copy
+    /// includes the offsets of the segments that compaction has emptied, so that the remote log has no gap.
     ///
     /// Errors: the disk fails, or an index must be rebuilt first.
     pub fn segment_to_copy(
@@ -92,9 +93,11 @@ impl Log {
         offset: Offset,
         end_max: Offset,
     ) -> Result<Option<RemoteSegment>, StorageError> {
-        let mut closed = self.segment_of(offset)..self.segments.len() - 1;
-        let Some(index) = closed.find(|index| self.segments[*index].size > 0) else { return Ok(None) };
-        let (start_offset, end_offset) = (self.segments[index].base_offset, self.segment_end(index));
+        let Some(index) = self.closed_with_batches(offset) else { return Ok(None) };
+        let (first, end_offset) =
+            (self.segments[self.segment_of(offset)].base_offset, self.segment_end(index));
+        let start_offset =
+            if is_in_range(first, end_offset.plus(-1)) { first } else { self.segments[index].base_offset };
         let mut epochs = LeaderEpochs::new(self.epochs_below(end_offset));
         epochs.truncate_from_start(start_offset);
         // Records from before Kafka 0.11 have no leader epoch, by which a reader could find them.
@@ -124,8 +127,10 @@ impl Log {
         let end = segment.end_offset;
         let is_same =
             |index: &usize| self.segment_end(*index) == end && self.segments[*index].size == segment.size;
-        let index = self.segments.index_of(segment.start_offset).filter(is_same);
-        let Some(index) = index.filter(|_| end > self.log_start_offset) else { return Ok(None) };
+        let is_current =
+            end > self.log_start_offset && self.epoch_at(end.plus(-1)) == Some(segment.last_epoch());
+        let index = self.closed_with_batches(segment.start_offset).filter(is_same);
+        let Some(index) = index.filter(|_| is_current) else { return Ok(None) };
         let mut transactions = Vec::new();
         if segment.may_have_aborts {
             self.transaction_entries(index)?.iter().for_each(|entry| entry.encode(&mut transactions));
@@ -211,7 +216,8 @@ impl Log {
     }
 
     /// Removes all local records, and continues a tiered log from `start`. After a crash or an error, the log
-    /// has its earlier state, is empty at offset 0, or has all of `start`. Blocks on disk I/O.
+    /// has a prefix of its earlier records, is empty with no remote part, or has all of `start`. Blocks on
+    /// disk I/O.
     ///
     /// Source: Kafka `TierStateMachine.buildRemoteLogAuxState`.
     pub fn restart_at(&mut self, start: &LocalStart, now: Timestamp) -> Result<Unlink, StorageError> {
@@ -229,7 +235,10 @@ impl Log {
                 &segment.path(&self.dir, FileKind::Log),
             )
         });
-        renamed.inspect_err(|_| self.snapshots.clear())?;
+        renamed.inspect_err(|_| {
+            self.snapshots.clear();
+            self.untrusted_snapshots.add([offset].into());
+        })?;
         self.segments.pop_back();
         self.segments.push_back(segment);
         (self.log_start_offset, self.log_end_offset, self.epochs) = (log_start_offset, offset, epochs);
@@ -238,6 +247,11 @@ impl Log {
         self.disk.sync_dir(&self.dir)?;
         self.sync.set_log_start_offset(log_start_offset);
         self.complete_producers(now).map(|()| unlink)
+    }
+
+    /// Returns the index of the first closed segment with batches, from the one that contains `offset` on.
+    fn closed_with_batches(&self, offset: Offset) -> Option<usize> {
+        (self.segment_of(offset)..self.segments.len() - 1).find(|index| self.segments[*index].size > 0)
     }
 
     fn epochs_below(&self, end: Offset) -> Vec<EpochEntry> {

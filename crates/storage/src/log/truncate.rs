@@ -139,6 +139,9 @@ impl Log {
         self.lacks_producers = false;
         self.log_end_offset = offset;
         self.log_start_offset = log_start_offset.unwrap_or(offset).min(offset);
+        if self.is_tiered() {
+            self.sync.on_deletion(self.log_start_offset);
+        }
         match error {
             None => self.disk.sync_dir(&self.dir).map(|()| unlink),
             Some(error) => {

@@ -4,6 +4,10 @@
 //! at the segment's end, the leader epoch checkpoint and the transaction index. Ottla writes segments as they
 //! are, and also reads those whose chunks the plug-in has compressed.
 //!
+//! Only the producer snapshot has a checksum of its own, and a flipped bit in the transaction index would
+//! expose aborted records. So Ottla appends a checksum to the `.indexes` object, after the ranges that the
+//! plug-in reads.
+//!
 //! Source: `SegmentManifestV1` of Aiven's plug-in, which rejects unknown fields.
 
 use std::collections::BTreeMap;
@@ -14,6 +18,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use ottla_protocol::record::Compression;
+use ottla_protocol::record::checksum::crc32c;
 use ottla_protocol::record::compression::decompress;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, Offset};
@@ -31,6 +36,8 @@ use crate::producer_state::snapshot;
 
 /// Maximum size in bytes of a decompressed chunk, or of the list of chunk sizes.
 const CHUNK_SIZE_MAX: u32 = 256 << 20;
+/// The last bytes of an `.indexes` object that has a [`checksum`] before them.
+const CHECKSUM_MAGIC: &[u8] = b"ottlacrc";
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -62,7 +69,7 @@ enum ChunkIndex {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct IndexPositions {
     offset: Position,
     timestamp: Position,
@@ -135,6 +142,8 @@ pub(super) fn encode(
         leader_epoch: add(&files.leader_epochs),
         transaction: (!files.transactions.is_empty()).then(|| add(&files.transactions)),
     };
+    joined.extend(checksum(&joined, &segment_indexes));
+    joined.extend(CHECKSUM_MAGIC);
     let (RemotePartition { topic, id }, chunk_size) = (&segment.partition, BLOCK_SIZE as u32);
     let manifest = Manifest {
         version: "1".to_owned(),
@@ -166,6 +175,14 @@ pub(super) fn encode(
     (joined.into(), serde_json::to_vec(&manifest).expect("a manifest is valid JSON").into())
 }
 
+/// Returns the CRC-32C of the joined index files, combined with that of their positions and sizes.
+fn checksum(files: &[u8], positions: &IndexPositions) -> [u8; 4] {
+    let IndexPositions { offset, timestamp, producer_snapshot, leader_epoch, transaction } = *positions;
+    let all = [offset, timestamp, producer_snapshot, leader_epoch, transaction.unwrap_or_default()];
+    let positions = all.map(|it| [it.position.to_be_bytes(), it.size.to_be_bytes()]);
+    (crc32c(files) ^ crc32c(positions.as_flattened().as_flattened())).to_be_bytes()
+}
+
 impl Manifest {
     fn read(storage: &RemoteStorage, key: &str) -> Result<Self, RemoteError> {
         let manifest: Self = serde_json::from_slice(&storage.store.get(key, None)?)
@@ -175,6 +192,9 @@ impl Manifest {
         }
         if manifest.encryption.is_some() {
             return Err(RemoteError::corrupt(key, "the plug-in has encrypted it, which Ottla cannot read"));
+        }
+        if i32::try_from(manifest.file_size()).is_err() {
+            return Err(RemoteError::corrupt(key, "its file size exceeds that of a segment"));
         }
         Ok(manifest)
     }
@@ -291,6 +311,11 @@ impl RemoteStorage {
                 .ok_or_else(|| corrupt(&"it is truncated"))
         };
         let positions = &manifest.segment_indexes;
+        if let Some((files, stored)) = joined.strip_suffix(CHECKSUM_MAGIC).and_then(<[u8]>::split_last_chunk)
+            && checksum(files, positions) != *stored
+        {
+            return Err(corrupt(&"its checksum does not match it or the manifest"));
+        }
         let producer_snapshot = file(positions.producer_snapshot)?;
         let producers = snapshot::decode(&producer_snapshot).map_err(|error| corrupt(&error))?;
         let mut epochs = parse_epochs(&file(positions.leader_epoch)?).map_err(|error| corrupt(&error))?;

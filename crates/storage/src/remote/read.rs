@@ -105,8 +105,9 @@ impl RemoteRead {
         let size_max = self.request.max_bytes.min(READ_SIZE_MAX) as usize;
         let (mut bytes, mut read) = (Vec::new(), None::<std::ops::Range<Offset>>);
         while let Some(header) = cursor.next {
-            let is_full = read.is_some() && bytes.len() + header.size_bytes() > size_max;
-            if is_full || (header.last_offset() >= end && cursor.next_offset >= from) {
+            // An unverified header must not end a read that has no batch yet: the segment would be skipped.
+            if read.is_some() && (bytes.len() + header.size_bytes() > size_max || header.last_offset() >= end)
+            {
                 break;
             }
             let batch = match cursor.take() {
@@ -115,7 +116,10 @@ impl RemoteRead {
                 Err(_) if read.is_some() => break,
                 Err(error) => return Err(error),
             };
-            if (from..end).contains(&header.last_offset()) {
+            if header.last_offset() >= end {
+                break;
+            }
+            if header.last_offset() >= from {
                 if read.is_none() {
                     bytes.reserve(
                         size_max.min((cursor.segment.size - cursor.position) as usize + batch.len()),
@@ -169,7 +173,7 @@ impl RemoteRead {
             }
         }
         if searched_to < self.local_start {
-            return Err(gap_error(&self.storage, &self.log.ranges()[first].segment, searched_to));
+            return Err(gap_error(&self.storage, Some(&self.log.ranges()[first].segment), searched_to));
         }
         found.extend(local.iter().filter(|it| it.last_offset >= searched_to && it.first_offset < to));
         Ok(found)
@@ -178,7 +182,7 @@ impl RemoteRead {
     fn check_no_gap_before(&self, index: usize, first: usize) -> Result<(), RemoteError> {
         match &self.log.ranges()[index.saturating_sub(1).max(first)..=index] {
             [before, range] if before.offsets.end < range.offsets.start => {
-                Err(gap_error(&self.storage, &range.segment, before.offsets.end))
+                Err(gap_error(&self.storage, Some(&range.segment), before.offsets.end))
             }
             _ => Ok(()),
         }
@@ -207,8 +211,8 @@ impl RemoteRead {
     }
 }
 
-fn gap_error(storage: &RemoteStorage, near: &RemoteSegment, offset: Offset) -> RemoteError {
-    let dir = near.partition.dir(&storage.prefix);
+fn gap_error(storage: &RemoteStorage, near: Option<&RemoteSegment>, offset: Offset) -> RemoteError {
+    let dir = near.map_or_else(|| storage.prefix.clone(), |near| near.partition.dir(&storage.prefix));
     RemoteError::new(RemoteErrorKind::Missing, &dir, format!("no segment has offset {offset}"))
 }
 
@@ -238,7 +242,7 @@ impl RemoteSearch {
                 break;
             }
             if range.offsets.start > next {
-                return Err(gap_error(&self.storage, &range.segment, next));
+                return Err(gap_error(&self.storage, Some(&range.segment), next));
             }
             if range.segment.max_timestamp >= self.target
                 && let Some(found) = self.search(&range.segment, next..range.offsets.end)?
@@ -246,6 +250,9 @@ impl RemoteSearch {
                 return Ok(Some(found));
             }
             next = range.offsets.end;
+        }
+        if next < self.offsets.end {
+            return Err(gap_error(&self.storage, self.log.ranges().last().map(|it| &*it.segment), next));
         }
         Ok(None)
     }
@@ -298,7 +305,7 @@ impl RemoteStorage {
         is_read_ahead: bool,
     ) -> Result<(Bytes, bool), RemoteError> {
         let start = block * self.block_size;
-        let range = start..(start + self.block_size).min(segment.size);
+        let range = start..start.saturating_add(self.block_size).min(segment.size);
         let download = || self.download(segment, indexes, range).map(Value::Block);
         match self.cache.get(Key::Block(segment.id, block), is_read_ahead, download)? {
             (Value::Block(bytes), is_hit) => Ok((bytes, is_hit)),
@@ -320,6 +327,9 @@ struct Cursor<'a> {
     next: Option<AnyHeader>,
     /// The lowest offset that the batch at `position` may have.
     next_offset: Offset,
+    /// The offset of the index entry at which the cursor began, until a batch has ended with it. Old versions
+    /// of Kafka index the last of several batches at the position of the first.
+    unconfirmed: Option<Offset>,
 }
 
 impl<'a> Cursor<'a> {
@@ -342,11 +352,10 @@ impl<'a> Cursor<'a> {
             position,
             next: None,
             next_offset,
+            unconfirmed: entry.as_ref().map(last_offset),
         };
         cursor.next = cursor.header_at(position)?;
-        // Old versions of Kafka index the last of several batches at the position of the first.
-        let is_valid = |entry| cursor.next.is_some_and(|header| header.last_offset() <= last_offset(&entry));
-        if entry.is_some_and(|entry| !is_valid(entry)) {
+        if entry.is_some() && cursor.next.is_none() {
             return Err(cursor.corrupt(position, "the offset index does not match it"));
         }
         Ok(cursor)
@@ -374,6 +383,10 @@ impl<'a> Cursor<'a> {
         };
         if first_offset(&header) < self.next_offset || header.last_offset() >= limit || !has_valid_epoch {
             return Err(self.corrupt(position, "its offset or leader epoch is out of order"));
+        }
+        self.unconfirmed.take_if(|indexed| *indexed == header.last_offset());
+        if self.unconfirmed.is_some_and(|indexed| indexed < header.last_offset() || next.is_none()) {
+            return Err(self.corrupt(position, "the offset index does not match it"));
         }
         (self.position, self.next, self.next_offset) = (end, next, header.next_offset());
         Ok(bytes)

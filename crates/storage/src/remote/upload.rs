@@ -57,7 +57,18 @@ impl SegmentUpload {
     /// Writes the segment's objects. The manifest is the last, so a segment that has one is complete. Blocks
     /// on the disk and on the store.
     pub fn run(self, storage: &RemoteStorage, broker: BrokerId, now: Timestamp) -> Result<(), UploadError> {
-        let Self { segment, file, snapshot, leader_epochs, transactions, generation } = self;
+        let (segment, (generation, current)) = (Arc::clone(&self.segment), self.generation.clone());
+        let copied = self.copy_batches(storage);
+        // A truncation also makes the files look corrupt.
+        if current.load(Ordering::SeqCst) != generation {
+            return Err(UploadError::Changed);
+        }
+        Ok(storage.put_indexes(&segment, &copied?, broker, now)?)
+    }
+
+    /// Writes the `.log` object, and returns the contents of the `.indexes` object.
+    fn copy_batches(self, storage: &RemoteStorage) -> Result<IndexFiles, UploadError> {
+        let Self { segment, file, snapshot, leader_epochs, transactions, .. } = self;
         let mut producer_snapshot = vec![0; snapshot.len()?.min(snapshot::SNAPSHOT_SIZE_MAX) as usize];
         read_exact_at(&*snapshot, &mut producer_snapshot, 0)?;
         snapshot::decode(&producer_snapshot).map_err(|_| UploadError::Snapshot)?;
@@ -68,11 +79,7 @@ impl SegmentUpload {
             let read = read_exact_at(&*file, &mut part, range.start);
             read.map(|()| part.into()).map_err(|it| RemoteError::new(RemoteErrorKind::Unavailable, &key, it))
         })?;
-        if generation.1.load(Ordering::SeqCst) != generation.0 {
-            return Err(UploadError::Changed);
-        }
-        let files = IndexFiles { offsets, times, producer_snapshot, leader_epochs, transactions };
-        Ok(storage.put_indexes(&segment, &files, broker, now)?)
+        Ok(IndexFiles { offsets, times, producer_snapshot, leader_epochs, transactions })
     }
 }
 
