@@ -56,7 +56,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// Development tools, which may depend on any crate.
-const TOOLS: &[&str] = &["xtask", "ottla-fuzz", "ottla-oracle"];
+const TOOLS: &[&str] = &["xtask", "ottla-fuzz", "ottla-oracle", "ottla-seaweedfs"];
 
 /// Returns one message for each forbidden dependency and each unknown crate. Errors: `cargo metadata` failed.
 pub fn check() -> anyhow::Result<Vec<String>> {

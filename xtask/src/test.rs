@@ -1,4 +1,4 @@
-//! `cargo xtask test`: the first test tier. It needs only Rust and a C compiler.
+//! `cargo xtask test`: the first test tier. It needs Rust, a C compiler and micromamba.
 
 use crate::suite::{self, Selection, Suite};
 

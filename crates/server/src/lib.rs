@@ -10,6 +10,7 @@
 //! monitor thread  samples of the shards; HTTP: metrics, health probes, console
 //! TLS threads     handshakes of each TLS listener; reloading of key stores
 //! job threads     syncs, cold reads, compaction; pools per log directory, shared by all other threads
+//! remote threads  with tiered storage: reads, copies and deletions, and the connections to the object store
 //! ```
 //!
 //! In cluster mode a node has an additional shard without partitions, the controller shard. It serves the
@@ -29,6 +30,7 @@ mod monitor;
 mod network;
 mod options;
 mod process;
+pub mod remote_storage;
 mod runtime;
 mod secure_mode;
 mod security;

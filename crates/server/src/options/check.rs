@@ -18,6 +18,7 @@ use super::{Configuration, review};
 use crate::doctor;
 use crate::http::HttpListener;
 use crate::logging::hide_passwords;
+use crate::remote_storage::{self, plugin::PluginKeys};
 use crate::security::NodeSecurity;
 
 /// The value that a key has at startup. A dynamic config of the cluster may override it.
@@ -40,10 +41,14 @@ impl Configuration {
     #[must_use]
     pub fn values(&self) -> Vec<EffectiveValue> {
         let old_key = |key: &str| old_key(key).filter(|_| self.zookeeper.is_some());
-        let known = self.settings.iter().filter(|(key, _)| review::is_known(key) || old_key(key).is_some());
+        let plugin_keys = PluginKeys::of(&self.static_config());
+        let is_known =
+            |key: &str| review::is_known(key) || old_key(key).is_some() || plugin_keys.get(key).is_some();
+        let known = self.settings.iter().filter(|(key, _)| is_known(key));
         let values = known.map(|(key, setting)| {
             let is_secret = review::definition(key).is_some_and(ConfigDef::is_sensitive)
-                || old_key(key) == Some(OldKey::Secret);
+                || old_key(key) == Some(OldKey::Secret)
+                || plugin_keys.get(key).is_some_and(|it| it.is_secret);
             let value = setting.unresolved.as_ref().unwrap_or(&setting.value).trim();
             EffectiveValue {
                 key: key.to_owned(),
@@ -53,7 +58,9 @@ impl Configuration {
                 why_ignored: match old_key(key) {
                     Some(OldKey::Ignored(reason)) => Some(reason),
                     Some(_) => None,
-                    None => review::why_ignored(key, &setting.value),
+                    None => plugin_keys
+                        .get(key)
+                        .map_or_else(|| review::why_ignored(key, &setting.value), |it| it.why_ignored),
                 },
             }
         });
@@ -97,6 +104,7 @@ impl Configuration {
             imported.check_security()?;
         }
         check_addresses(&config)?;
+        remote_storage::check_config(self)?;
         self.check_storage(&config)?;
         match &self.zookeeper {
             Some(ensemble) if self.check_first_start(&config)? => check_credentials(ensemble),

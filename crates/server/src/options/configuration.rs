@@ -68,6 +68,8 @@ pub struct Configuration {
     pub(crate) topics: Vec<CreatableTopic>,
     /// The `-D` properties of `KAFKA_OPTS`.
     pub(crate) jvm_properties: BTreeMap<String, String>,
+    /// The variables, which include the credentials of the object store.
+    pub(crate) environment: Environment,
 }
 
 impl Configuration {
@@ -164,6 +166,7 @@ impl Configuration {
             release_version: flags.release_version,
             topics,
             jvm_properties,
+            environment: environment.clone(),
         };
         configuration.adopt_node_state();
         configuration.adopt_listener_configs()?;

@@ -103,6 +103,8 @@ impl Configuration {
         );
         let security = self.inspect_security(&config, problems)?;
         problems.extend(check_addresses(&config).err().map(|error| blocker("listeners", &error)));
+        let store = crate::remote_storage::check_config(&self);
+        problems.extend(store.err().map(|error| blocker("remote storage", &error)));
         self.inspect_directories(&config, problems);
         let node = &config.node;
         let inter_broker = node.advertised_listeners.iter().find(|it| it.name == node.inter_broker_listener);

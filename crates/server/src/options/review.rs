@@ -14,6 +14,8 @@ use ottla_migration::settings::old_key;
 use super::listeners;
 use super::settings::{Setting, Settings, Source};
 use crate::logging::hide_passwords;
+use crate::remote_storage::plugin::PluginKeys;
+use crate::remote_storage::{URL_KEY, check_url};
 
 const NO_EFFECT: &str = "configuration key has no effect";
 
@@ -84,17 +86,24 @@ pub(super) fn review(
         let parsed = alone.check().map(drop);
         if let Err(error) = parsed.and_then(|()| support::check(&ConfigLayers::of_static(alone))) {
             rejected.push(Rejected { key: key.to_owned(), error: anyhow!("{source}: {error}") });
+        } else if key == URL_KEY
+            && let Err(error) = check_url(value)
+        {
+            rejected.push(Rejected { key: key.to_owned(), error: anyhow!("{source}: {error:#}") });
         }
     }
     rejected.iter().for_each(|it| settings.remove(&it.key));
     let names = listeners::known_names(settings);
+    let plugin_keys = PluginKeys::of(&settings.to_static());
     for (key, Setting { value, source, .. }) in settings.iter() {
         // The translation has reported the old keys.
         if has_zookeeper && old_key(key).is_some() {
             continue;
         }
-        if !is_known(key) {
-            let suggestion = suggestion(key, &names);
+        if let Some(known) = plugin_keys.get(key) {
+            warnings.extend(known.why_ignored.map(|reason| Warning::new(NO_EFFECT, key, source, reason)));
+        } else if !is_known(key) {
+            let suggestion = suggestion(key, &names).or_else(|| plugin_keys.suggestion(key));
             warnings.push(if suggestion.is_some() || resembles_key(key) {
                 Warning::new(NO_EFFECT, key, source, why_unknown(key, suggestion, has_zookeeper))
             } else {

@@ -8,6 +8,7 @@ use super::review::{self, Warning};
 use super::settings::{Settings, Source, is_continued};
 use super::variable_names::{is_irrelevant, is_service_variable, key_of, variable_of};
 use super::{Environment, bitnami, confluent, flags, listeners};
+use crate::remote_storage::plugin::{PREFIXES, PluginKeys};
 
 const PREFIX: &str = "KAFKA_";
 const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
@@ -25,9 +26,11 @@ pub(super) fn apply(
 ) -> anyhow::Result<()> {
     let mut variables: Vec<_> = environment.iter().filter(|(name, value)| is_config(name, value)).collect();
     variables.retain(|(name, _)| !(has_zookeeper && bitnami::is_zookeeper_variable(name)));
+    let plugin_keys = plugin_keys(environment, settings);
     // Without ZooKeeper, its keys are reported together with those of the file.
     let is_accepted = |key: &str| {
         review::is_known(key)
+            || plugin_keys.get(key).is_some()
             || if has_zookeeper { old_key(key).is_some() } else { key.starts_with("zookeeper.") }
     };
     // The keys of a listener come last, because they need the listeners' names.
@@ -59,6 +62,16 @@ pub(super) fn apply(
     }
     warnings.extend(environment.iter().filter_map(|(name, value)| misspelled_flag(name, value)));
     Ok(())
+}
+
+/// Returns the keys of the plug-ins of tiered storage, whose prefixes may be variables too.
+fn plugin_keys(environment: &Environment, settings: &Settings) -> PluginKeys {
+    let prefix = |(key, _)| {
+        let of_variable =
+            [BITNAMI_PREFIX, PREFIX].iter().find_map(|it| environment.get(&variable_of(it, key)));
+        Some((key, of_variable.or(settings.get(key))?))
+    };
+    PluginKeys::of(&PREFIXES.into_iter().filter_map(prefix).collect())
 }
 
 /// Returns `true` if a variable is meant to set a key.

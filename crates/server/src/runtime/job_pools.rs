@@ -1,6 +1,7 @@
 //! The broker's threads for blocking work, shared by all shards and the control plane.
 //!
 //! Each log directory has its own pools, so that a disk that hangs cannot occupy the threads of another one.
+//! So has the object store, for each of reading, copying and deleting.
 //! Threads start on demand and end when they have been idle for a minute, or when the pools are closed.
 
 use std::collections::VecDeque;
@@ -9,6 +10,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
+use ottla_broker::config::RemoteStorageConfig;
 use ottla_broker::message::JobQueue;
 use ottla_storage::io::posix::DiskProgress;
 
@@ -37,6 +39,14 @@ pub(crate) struct JobPools {
     dirs: Vec<DirPools>,
     metadata: Arc<Pool>,
     general: Arc<Pool>,
+    remote: RemotePools,
+}
+
+/// The pools whose jobs wait for the object store. The watchdog and a shutdown ignore them.
+struct RemotePools {
+    read: Arc<Pool>,
+    copy: Arc<Pool>,
+    expiration: Arc<Pool>,
 }
 
 struct DirPools {
@@ -73,7 +83,16 @@ impl JobPools {
         }
         let metadata = Pool::new("metadata-sync", METADATA_THREADS);
         let general = Pool::new("job", (cpu_count * GENERAL_THREADS_PER_CPU).min(GENERAL_THREADS_MAX));
-        Ok(Self { dirs, metadata, general })
+        let [read, copy, expiration] =
+            ["remote-read", "remote-copy", "remote-expire"].map(|it| Pool::new(it, 1));
+        Ok(Self { dirs, metadata, general, remote: RemotePools { read, copy, expiration } })
+    }
+
+    /// Sets the sizes of the pools of the object store, which have one thread each until then.
+    pub(crate) fn configure(&self, config: &RemoteStorageConfig) {
+        self.remote.read.resize(config.reader_threads);
+        self.remote.copy.resize(config.copy_threads);
+        self.remote.expiration.resize(config.expiration_threads);
     }
 
     /// Returns the pool that serves `queue`.
@@ -83,9 +102,10 @@ impl JobPools {
             JobQueue::Read(path) => self.dir_of(path).map(|dir| &dir.read),
             JobQueue::Bulk(path) => self.dir_of(path).map(|dir| &dir.bulk),
             JobQueue::Metadata => Some(&self.metadata),
-            JobQueue::General | JobQueue::RemoteRead | JobQueue::RemoteCopy | JobQueue::RemoteExpiration => {
-                None
-            }
+            JobQueue::RemoteRead => Some(&self.remote.read),
+            JobQueue::RemoteCopy => Some(&self.remote.copy),
+            JobQueue::RemoteExpiration => Some(&self.remote.expiration),
+            JobQueue::General => None,
         };
         pool.unwrap_or(&self.general)
     }
@@ -98,6 +118,8 @@ impl JobPools {
 
     /// Ends all threads, so that an embedded broker leaves none behind.
     pub(crate) fn close(&self) {
+        let RemotePools { read, copy, expiration } = &self.remote;
+        [read, copy, expiration].into_iter().for_each(|pool| pool.abandon());
         let of_dirs = self.dirs.iter().flat_map(|dir| [&dir.sync, &dir.read, &dir.bulk]);
         of_dirs.chain([&self.metadata, &self.general]).for_each(|pool| pool.close());
     }
@@ -113,7 +135,6 @@ impl JobPools {
 /// A FIFO queue with a bounded number of threads.
 pub(crate) struct Pool {
     name: &'static str,
-    threads_max: usize,
     state: Mutex<State>,
     has_work: Condvar,
     thread_ended: Condvar,
@@ -123,6 +144,7 @@ pub(crate) struct Pool {
 struct State {
     queue: VecDeque<Work>,
     threads: usize,
+    threads_max: usize,
     /// Threads that are not running a job.
     idle: usize,
     is_closed: bool,
@@ -133,36 +155,56 @@ struct State {
 impl Pool {
     fn new(name: &'static str, threads_max: usize) -> Arc<Self> {
         let (has_work, thread_ended) = (Condvar::new(), Condvar::new());
-        Arc::new(Self { name, threads_max, state: Mutex::default(), has_work, thread_ended })
+        let state = Mutex::new(State { threads_max, ..State::default() });
+        Arc::new(Self { name, state, has_work, thread_ended })
     }
 
     /// Queues work. Panics if the pool has no thread and the system cannot start one.
     pub(crate) fn run(self: &Arc<Self>, work: impl FnOnce() + Send + 'static) {
         let mut state = self.lock();
         state.queue.push_back(Box::new(work));
-        if state.queue.len() > state.idle && state.threads < self.threads_max {
-            let pool = Arc::clone(self);
-            match thread::Builder::new().name(self.name.to_owned()).spawn(move || pool.serve()) {
-                Ok(_) => (state.threads, state.idle) = (state.threads + 1, state.idle + 1),
-                Err(error) => assert!(state.threads > 0, "cannot start a {} thread: {error}", self.name),
-            }
-        }
+        self.start_threads(&mut state);
         // Unlock first: a thread that wakes up to a held lock would sleep again, and delay an
         // acknowledgement.
         drop(state);
         self.has_work.notify_one();
     }
 
+    /// Changes the maximum number of threads. Excess threads end after their current jobs.
+    fn resize(self: &Arc<Self>, threads_max: usize) {
+        let mut state = self.lock();
+        state.threads_max = threads_max;
+        self.start_threads(&mut state);
+        self.has_work.notify_all();
+    }
+
+    fn start_threads(self: &Arc<Self>, state: &mut State) {
+        while state.queue.len() > state.idle && state.threads < state.threads_max {
+            let pool = Arc::clone(self);
+            match thread::Builder::new().name(self.name.to_owned()).spawn(move || pool.serve()) {
+                Ok(_) => (state.threads, state.idle) = (state.threads + 1, state.idle + 1),
+                Err(error) => {
+                    return assert!(state.threads > 0, "cannot start a {} thread: {error}", self.name);
+                }
+            }
+        }
+    }
+
     fn serve(&self) {
         let progress = DiskProgress::of_current_thread();
         let mut state = self.lock();
         loop {
-            let is_idle = |state: &mut State| state.queue.is_empty() && !state.is_closed;
+            let is_idle = |state: &mut State| {
+                state.queue.is_empty() && !state.is_closed && state.threads <= state.threads_max
+            };
             let waited = self.has_work.wait_timeout_while(state, IDLE_TIMEOUT, is_idle);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
             state.idle -= 1;
-            let Some(work) = state.queue.pop_front() else {
+            let is_excess = state.threads > state.threads_max;
+            let Some(work) = state.queue.pop_front_if(|_| !is_excess) else {
                 state.threads -= 1;
+                // The notification of a queued job may have woken this thread.
+                self.has_work.notify_one();
                 self.thread_ended.notify_all();
                 return;
             };
@@ -178,6 +220,14 @@ impl Pool {
             state.idle += 1;
             state.running.retain(|running| *running != progress);
         }
+    }
+
+    /// Discards the queued jobs, and ends each thread after its current job, without waiting.
+    fn abandon(&self) {
+        let mut state = self.lock();
+        state.is_closed = true;
+        state.queue.clear();
+        self.has_work.notify_all();
     }
 
     fn close(&self) {
@@ -230,8 +280,36 @@ mod tests {
 
     #[test]
     fn general_pool_has_two_threads_per_cpu_and_at_most_eight() {
-        let threads_max = |cpu_count| JobPools::new(&[], cpu_count).unwrap().general.threads_max;
+        let threads_max = |cpu_count| JobPools::new(&[], cpu_count).unwrap().general.lock().threads_max;
         assert_eq!([1, 2, 64].map(threads_max), [2, 4, 8]);
+    }
+
+    #[test]
+    fn remote_pool_follows_its_size_and_is_ignored_by_watchdog_and_shutdown() {
+        let pools = JobPools::new(&["/data".to_owned()], 1).unwrap();
+        let pool = pools.pool(JobQueue::RemoteCopy);
+        let (to_test, started) = mpsc::channel();
+        let mut releases = Vec::new();
+        for _ in 0..5 {
+            let (to_test, (release, hang)) = (to_test.clone(), mpsc::channel::<()>());
+            releases.push(release);
+            pool.run(move || drop(to_test.send(()).map(|()| hang.recv())));
+        }
+        let threads_and_queued = || {
+            let state = pool.lock();
+            (state.threads, state.queue.len())
+        };
+        pool.resize(3);
+        (0..3).for_each(|_| started.recv().unwrap());
+        assert_eq!(threads_and_queued(), (3, 2));
+        assert_eq!(pools.tick(), JobAges { log_dirs: vec![0], metadata: 0 });
+
+        pool.resize(1);
+        releases.drain(..3);
+        started.recv().unwrap();
+        assert_eq!(threads_and_queued(), (1, 1));
+        pools.close();
+        assert_eq!(threads_and_queued(), (1, 0));
     }
 
     #[test]

@@ -33,6 +33,7 @@ use crate::network::acceptor::Acceptors;
 use crate::network::broker_listeners::BrokerListeners;
 use crate::network::endpoints::Listeners;
 use crate::options::{Configuration, Options};
+use crate::remote_storage::{self, Cancellation};
 use crate::security::NodeSecurity;
 use crate::seed::random_seed;
 use crate::service_manager;
@@ -84,6 +85,7 @@ impl Supervisor {
         let config = configuration.resolve()?;
         configuration.check_directories(&config)?;
         crate::doctor::check_metadata_log(&configuration, &config)?;
+        let remote_owner = remote_storage::check_access(&configuration)?;
         let first_start = FirstStart::prepare(&mut configuration, &config, &*disk)?;
         // A first start has added the listeners' configs from ZooKeeper.
         let (mut static_config, layers) = (configuration.static_config(), configuration.layers());
@@ -142,6 +144,7 @@ impl Supervisor {
             release_version: *release_version,
         };
         let mut booted = Node::boot(Arc::clone(&disk), &setup, clock.now(), random_seed()?)?;
+        remote_storage::check_owner(remote_owner, &booted.cluster_id, &config.remote_storage)?;
         if options.ephemeral {
             booted.node.set_initial_topics(configuration.topics.clone(), &config);
         }
@@ -151,7 +154,10 @@ impl Supervisor {
             booted.log_levels.start_with(&level);
         }
         let inter_broker = listeners.clients.iter().find(|it| *it.name == config.node.inter_broker_listener);
+        let remote_calls = Cancellation::default();
         let resources = Resources {
+            remote_storage: remote_storage::open(&configuration, &remote_calls)?,
+            remote_calls,
             limits,
             descriptors,
             monitor_thread,
@@ -290,8 +296,14 @@ async fn supervise(
                     }
                     service_manager::report_ready();
                 }
-                Some(NodeEvent::Stopping) => is_stopping = true,
-                Some(NodeEvent::Configured(config)) => broker_listeners.configure(&config),
+                Some(NodeEvent::Stopping) => {
+                    is_stopping = true;
+                    threads.remote_calls.cancel();
+                }
+                Some(NodeEvent::Configured(config)) => {
+                    broker_listeners.configure(&config);
+                    threads.pools.configure(&config.remote_storage);
+                }
                 Some(NodeEvent::Stopped) => return Ok(threads),
                 Some(NodeEvent::Failed(reason)) => return Err(anyhow!(reason)),
                 None => bail!("the control plane exited unexpectedly"),

@@ -16,6 +16,7 @@ use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
 use ottla_broker::shard::{Identity, LogDirs, ShardSetup};
 use ottla_storage::io::Disk;
+use ottla_storage::remote::RemoteStorage;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::clock::Clock;
@@ -35,6 +36,7 @@ use crate::network::admission::Admission;
 use crate::network::buffer_pool::BufferPool;
 use crate::network::connection::Limits;
 use crate::network::memory_budget::MemoryBudget;
+use crate::remote_storage::Cancellation;
 use crate::security::{NodeSecurity, TlsReloader};
 use crate::seed::{random_seed, secret_seed};
 
@@ -58,7 +60,9 @@ pub(crate) struct Threads {
     to_monitor: QuerySender,
     /// Dropping it stops the monitor's thread.
     stop_monitor: oneshot::Sender<()>,
-    pools: Arc<JobPools>,
+    pub(crate) pools: Arc<JobPools>,
+    remote_storage: Option<Arc<RemoteStorage>>,
+    pub(crate) remote_calls: Cancellation,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_supervisor: mpsc::UnboundedSender<NodeEvent>,
     running: Vec<thread::JoinHandle<()>>,
@@ -91,6 +95,9 @@ pub(crate) struct Resources {
     pub(crate) monitor_thread: MonitorThread,
     /// The bound address of the inter-broker listener, if the node has one.
     pub(crate) inter_broker_address: Option<SocketAddr>,
+    pub(crate) remote_storage: Option<Arc<RemoteStorage>>,
+    /// The cancellation of the calls to `remote_storage`.
+    pub(crate) remote_calls: Cancellation,
 }
 
 impl Threads {
@@ -103,9 +110,10 @@ impl Threads {
         config: BrokerConfig,
         clock: Clock,
         shard_count: u16,
-        Resources { limits, descriptors, monitor_thread, inter_broker_address }: Resources,
+        resources: Resources,
         security: Arc<NodeSecurity>,
     ) -> anyhow::Result<(Self, Inboxes)> {
+        let Resources { limits, descriptors, monitor_thread, inter_broker_address, .. } = resources;
         let (to_node, node_inbox) = std::sync::mpsc::channel();
         let (to_supervisor, events) = mpsc::unbounded_channel();
         let (node_to_peers, to_peers) = mpsc::unbounded_channel();
@@ -174,6 +182,8 @@ impl Threads {
                 Arc::clone(&monitor.sources.liveness),
             ),
             pools,
+            remote_storage: resources.remote_storage,
+            remote_calls: resources.remote_calls,
             to_node,
             admission,
             peers: PeerOptions::new(&config, Arc::clone(&security)),
@@ -243,7 +253,7 @@ impl Threads {
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
             budgets: self.budgets.clone(),
-            remote_storage: None,
+            remote_storage: self.remote_storage.clone().filter(|_| id < self.shard_count),
             seed: random_seed()?,
         };
         let idle_max = u64::try_from(config.network.connection_idle_ms_max).ok();

@@ -13,6 +13,8 @@ use ottla_migration::review::confluent_tiering;
 use ottla_migration::settings::{KRAFT_MIGRATION_ENABLE, old_key, translate};
 
 use crate::options::review::{definition, is_known, is_tuning_key, why_ignored, why_unknown};
+use crate::remote_storage::URL_KEY;
+use crate::remote_storage::plugin::{self, PluginKeys};
 use crate::security::{NodeSasl, uses_sasl};
 
 /// Configs by key. Kafka hides the values of passwords, and of keys that it does not know: they are `None`.
@@ -50,9 +52,16 @@ pub fn review_file(values: &ReportedValues) -> Vec<Problem> {
     let layers = ConfigLayers::of_static(Arc::new(accepted));
     problems.extend(validate::broker_errors(&layers).into_iter().map(conflict));
     problems.extend(sasl_problems(&layers));
+    problems.extend(plugin_problem(&config));
+    let plugin_keys = PluginKeys::of(&config);
     let ignored = values.iter().filter(|(key, _)| !problems.iter().any(|it| it.subject == **key));
     let ignored = ignored.filter(|(key, _)| !has_zookeeper || old_key(key).is_none());
-    let ignored: Vec<_> = ignored.filter_map(|(key, value)| no_effect(key, value.as_deref())).collect();
+    let ignored: Vec<_> = ignored
+        .filter_map(|(key, value)| match plugin_keys.get(key) {
+            Some(known) => known.why_ignored.map(|reason| no_effect_warning(key, reason)),
+            None => no_effect(key, value.as_deref()),
+        })
+        .collect();
     [problems, ignored].concat()
 }
 
@@ -139,7 +148,18 @@ fn no_effect(key: &str, value: Option<&str>) -> Option<Problem> {
         None if definition(key).is_some_and(|def| !def.is_sensitive()) => return None,
         value => why_ignored(key, value.unwrap_or_default())?.to_owned(),
     };
-    Some(Problem::warning(key, format!("configuration key has no effect: {reason}")))
+    Some(no_effect_warning(key, &reason))
+}
+
+fn no_effect_warning(key: &str, reason: &str) -> Problem {
+    Problem::warning(key, format!("configuration key has no effect: {reason}"))
+}
+
+/// Returns a blocker for a plug-in of tiered storage that is not built in. Kafka hides the plug-in's values.
+fn plugin_problem(config: &StaticConfig) -> Option<Problem> {
+    let is_enabled = config.get("remote.log.storage.system.enable").is_some_and(validate::is_true);
+    let class = config.get(plugin::CLASS_KEY).filter(|_| is_enabled && config.get(URL_KEY).is_none())?;
+    Some(Problem::blocker(plugin::CLASS_KEY, plugin::check_class(Some(class)).err()?.to_string()))
 }
 
 /// Returns the blockers of the SASL listeners that show without their JAAS entries.
