@@ -32,6 +32,12 @@ pub struct BrokerBudgets {
     pub(crate) cleaner_io: ReplicationQuota,
     /// Byte rate of moves between log directories (`replica.alter.log.dirs.io.max.bytes.per.second`).
     pub(crate) move_io: ReplicationQuota,
+    /// Byte rate of copies to remote storage (`remote.log.manager.copy.max.bytes.per.second`).
+    pub(crate) remote_copy_io: ReplicationQuota,
+    /// Byte rate of reads from remote storage (`remote.log.manager.fetch.max.bytes.per.second`).
+    pub(crate) remote_read_io: ReplicationQuota,
+    /// Number of reads from remote storage that are queued or running (`remote.log.reader.max.pending.tasks`).
+    pub remote_reads: Budget,
     /// Number of share sessions (`group.share.max.share.sessions`).
     pub(crate) share_sessions: Budget,
     /// Memory available to the process. The default limits of the memory budgets derive from it.

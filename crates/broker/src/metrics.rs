@@ -14,8 +14,8 @@ use std::time::Duration;
 
 pub use histogram::Histogram;
 pub use requests::{ApiMetrics, RequestKind, RequestMetrics};
-pub use topics::TopicCounters;
 pub(crate) use topics::TopicMetrics;
+pub use topics::{OperationCounters, RemoteCounters, TopicCounters};
 
 /// The metrics of one shard, except those of single topics.
 #[derive(Clone, Debug, Default, PartialEq)]

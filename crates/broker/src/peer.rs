@@ -49,7 +49,7 @@ pub enum PeerChannel {
     /// The broker's own requests to the active controller, such as AlterPartition, which must not queue
     /// behind those of clients.
     Controller,
-    /// Verification of transactional writes with their coordinators.
+    /// Verification of transactional writes with their coordinators, and the offset queries of tiered storage.
     Coordination,
     /// Requests to share coordinators, and for the end offsets of share partitions.
     ShareState,
@@ -61,6 +61,10 @@ pub enum PeerChannel {
     Leadership,
     /// A shard's replica fetcher.
     Fetcher,
+    /// A shard's long poll of `__remote_log_metadata`.
+    RemoteMetadataFetcher,
+    /// Produce requests to `__remote_log_metadata`, whose leaders respond only after replication.
+    RemoteMetadataWriter,
 }
 
 /// A request to another node.

@@ -3,9 +3,9 @@
 //!
 //! ```text
 //!                   api            handlers, sessions, purgatory of delayed operations
-//!                 ┌──┴───┐
-//!        coordinator   share       CoordinatorRuntime, SharePartitionManager
-//!                 └──┬───┘
+//!          ┌─────────┼────────┐
+//!    coordinator   share   remote  CoordinatorRuntime, SharePartitionManager, RemoteLogManager
+//!          └─────────┼────────┘
 //!                 replica          ReplicaManager: partitions, leaders, followers
 //!                    │
 //!               log_manager        LogManager: directories, flushes, retention, compaction
@@ -49,8 +49,11 @@ use crate::security::sasl::SaslListener;
 use crate::telemetry::TelemetryQueue;
 use api::{ApiState, Apis, delayed};
 use context::ShardContext;
+use coordinator::group_pages::OffsetsCollector;
 use coordinator::{CoordinatorEvent, CoordinatorRuntime};
+use job::remote::RemoteReader;
 use job::{Job, JobDone};
+use remote::RemoteLogManager;
 use replica::{ReplicaEvent, ReplicaManager};
 use rpc::fan_out::{FanOutPurpose, SubRequest};
 use rpc::outbound::{OutboundRequestKind, decode_response};
@@ -63,6 +66,7 @@ mod coordinator;
 pub mod job;
 mod log_manager;
 mod purgatory;
+mod remote;
 mod replica;
 mod rpc;
 mod share;
@@ -72,7 +76,7 @@ pub use coordinator::group_pages::{GroupPage, GroupPageCursor};
 pub use log_manager::dirs::LogDirs;
 pub use replica::lag::ReadableRange;
 pub use replica::snapshot::{
-    LogDirSnapshot, LogManagerSnapshot, LogSnapshot, OpenTransaction, ReplicaSnapshot,
+    LogDirSnapshot, LogManagerSnapshot, LogSnapshot, OpenTransaction, ReplicaSnapshot, TieringSnapshot,
 };
 pub use replica::status::ReplicaStatus;
 pub use rpc::{InterShardEnvelope, ShardEffect};
@@ -155,6 +159,8 @@ pub struct Shard {
     api: ApiState,
     coordinators: CoordinatorRuntime,
     share: SharePartitionManager,
+    remote: RemoteLogManager,
+    offsets_collector: OffsetsCollector,
     replicas: ReplicaManager,
     /// Set once [`ShardEffect::Stopped`] is queued.
     has_stopped: bool,
@@ -200,6 +206,8 @@ impl Shard {
             api: ApiState::new(&cx, setup.seed),
             coordinators: CoordinatorRuntime::new(setup.seed),
             share: SharePartitionManager::default(),
+            remote: RemoteLogManager::new(&cx, now),
+            offsets_collector: OffsetsCollector::default(),
             replicas: ReplicaManager::new(&cx, setup.log_dirs, now),
             has_stopped: false,
             round_ended_at: now.mono,
@@ -211,6 +219,7 @@ impl Shard {
         shard.cx.rpc.push(ShardEffect::ToNode(NodeMessage::ShardReady { shard: setup.id }));
         shard.share.on_metadata(&shard.cx, &MetadataChanges::default(), now);
         shard.coordinators.start(&mut shard.cx, &mut shard.replicas, now);
+        shard.remote.on_metadata(&mut shard.cx, &mut shard.replicas, None, now);
         Ok(shard)
     }
 
@@ -318,6 +327,7 @@ impl Shard {
     /// per log directory, and one check of each delayed operation.
     pub fn end_round(&mut self, now: Now) {
         self.round_ended_at = now.mono;
+        self.remote.run(&mut self.cx, &mut self.replicas, now);
         self.run_coordinators(now);
         while let Some(id) = self.replicas.pop_changed() {
             delayed::complete_flushed(&mut self.apis(), id);
@@ -356,7 +366,12 @@ impl Shard {
     pub fn poll_deadline(&self) -> Monotonic {
         let requests = self.api.next_deadline().min(self.cx.topic_creation.next_deadline());
         let coordinators = self.coordinators.next_deadline().min(self.share.next_deadline());
-        requests.min(coordinators).min(self.replicas.next_deadline(&self.cx))
+        let remote = if self.offsets_collector.queue.is_empty() {
+            self.remote.next_deadline(&self.cx)
+        } else {
+            Monotonic(0)
+        };
+        requests.min(coordinators).min(remote).min(self.replicas.next_deadline(&self.cx))
     }
 
     /// Removes and returns the client telemetry that waits for the monitor.
@@ -485,12 +500,11 @@ impl Shard {
             ReplicaEvent::LogJobEnded(id) => {
                 coordinators.on_log_job_ended(cx, replicas, id, now);
                 share.on_log_job_ended(cx, id);
+                self.remote.wake(id);
                 api::log_wait::resume(&mut self.apis(), id, now);
             }
             ReplicaEvent::LeadershipEnded(id) => share.drop_partition(cx, replicas, id),
-            ReplicaEvent::ShareStateLogReopened => {
-                coordinators.reconcile_share_coordinators(cx, replicas, now)
-            }
+            ReplicaEvent::FollowerPaused(follower) => self.remote.on_follower_paused(cx, follower, now),
         }
     }
 
@@ -570,6 +584,9 @@ impl Shard {
                 replicas.on_fetch_response(cx, leader, number, response, now)
             }
             OutboundRequestKind::Interrupt => {}
+            OutboundRequestKind::Remote(request) => {
+                self.remote.on_response(cx, replicas, request, response, now)
+            }
             OutboundRequestKind::Bounds(request) => replicas.on_bounds_response(cx, request, response, now),
             OutboundRequestKind::AlterPartition => {
                 replicas.on_alter_partition_response(decode_response::<AlterPartitionRequest>(response), now);
@@ -648,6 +665,19 @@ impl Shard {
             JobDone::Searched { waiter, index, result } => {
                 api::list_offsets::on_search_done(&mut self.apis(), waiter, index, result)
             }
+            JobDone::RemoteRead(done) => {
+                let (reader, offset) = (done.reader, done.offset);
+                let result = replicas.on_remote_read(cx, *done, now);
+                match reader {
+                    RemoteReader::Fetch(waiter, index) => {
+                        api::fetch::on_remote_read(&mut self.apis(), waiter, index, result, now)
+                    }
+                    RemoteReader::Share(waiter) => {
+                        share.on_remote_read(cx, replicas, waiter, (offset, result), now)
+                    }
+                }
+            }
+            JobDone::Remote(done) => self.remote.on_job_done(cx, replicas, *done, now),
             JobDone::Validated(validated) => api::produce::validated(&mut self.apis(), validated, now),
             JobDone::Described { request, frame } => {
                 cx.respond(request, ResponseSink { bytes: frame, ..ResponseSink::default() });
@@ -673,6 +703,7 @@ impl Shard {
         if changes.acls && self.cx.authorizer.is_enabled() {
             delayed::end_revoked_fetches(&mut self.apis(), now);
         }
+        self.remote.on_metadata(&mut self.cx, &mut self.replicas, Some(changes), now);
         self.share.on_metadata(&self.cx, changes, now);
         self.coordinators.on_metadata(&mut self.cx, &mut self.replicas, changes, now);
         self.run_coordinators(now);
@@ -684,6 +715,13 @@ impl Shard {
         self.share.tick(&mut self.cx, &mut self.replicas, now);
         if self.replicas.tick(&mut self.cx, now) && !self.cx.is_stopping {
             api::evict_idle(&mut self.apis(), now);
+        }
+        self.remote.run(&mut self.cx, &mut self.replicas, now);
+        if self.offsets_collector.queue.is_empty() {
+            self.offsets_collector.queue = self.remote.take_due_offsets(&self.cx, &self.replicas);
+        }
+        if let Some((partition, backup)) = self.coordinators.collect_offsets(&mut self.offsets_collector) {
+            self.remote.back_up_offsets(&mut self.cx, partition, backup, now);
         }
         self.cx.authorizer.tick(now.mono);
         self.cx.rejections.tick(now.mono);

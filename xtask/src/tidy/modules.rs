@@ -14,10 +14,11 @@ const ROOT: &str = "crates/broker/src";
 const DRIVERS: [&str; 3] = ["doctor", "fuzzing", "testkit"];
 
 /// The children of `shard` and their ranks.
-const RANKS: [(&str, i8); 9] = [
+const RANKS: [(&str, i8); 10] = [
     ("api", 5),
     ("coordinator", 4),
     ("share", 4),
+    ("remote", 4),
     ("replica", 3),
     ("log_manager", 2),
     ("context", 1),

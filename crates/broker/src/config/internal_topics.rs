@@ -9,7 +9,7 @@ use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use crate::request::RequestContext;
 use crate::security::Principal;
 
-pub use ottla_metadata::topic_name::{INTERNAL_TOPICS, is_internal};
+pub use ottla_metadata::topic_name::{INTERNAL_TOPICS, REMOTE_LOG_METADATA, is_internal};
 
 /// Committed offsets and group metadata.
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
@@ -74,6 +74,29 @@ pub fn share_group_state(config: &BrokerConfig) -> CreatableTopic {
             entry("segment.bytes", &coordinator.topic_segment_bytes),
             entry("min.insync.replicas", &coordinator.topic_min_isr),
             entry("retention.ms", &-1),
+        ],
+        ..CreatableTopic::default()
+    }
+}
+
+/// Returns the creation request for `__remote_log_metadata`.
+/// Source: Kafka `TopicBasedRemoteLogMetadataManager.createRemoteLogMetadataTopicRequest`.
+#[must_use]
+pub fn remote_log_metadata(config: &BrokerConfig) -> CreatableTopic {
+    let topic = &config.remote_storage.metadata_topic;
+    let is_automatic = config.topics.has_automatic_replication_factor[0];
+    let factor = if is_automatic { -1 } else { config.groups.offsets_topic_replication_factor };
+    CreatableTopic {
+        name: REMOTE_LOG_METADATA.to_owned(),
+        num_partitions: topic.partition_count,
+        replication_factor: topic.replication_factor.unwrap_or(factor),
+        configs: vec![
+            entry("cleanup.policy", &"delete"),
+            entry("retention.ms", &topic.retention_ms),
+            entry("retention.bytes", &-1),
+            entry("remote.storage.enable", &false),
+            entry("unclean.leader.election.enable", &false),
+            entry("min.insync.replicas", &topic.isr_size_min.unwrap_or(config.transactions.topic_min_isr)),
         ],
         ..CreatableTopic::default()
     }

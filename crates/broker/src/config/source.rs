@@ -101,6 +101,8 @@ impl EffectiveTopicConfig {
         // power.
         config.ack_waits_for_sync |=
             config.topic.ack_durability == AckDurability::Auto && !image.features.is_elr_enabled();
+        // Its records allow the deletion of local segments, so they must survive a power loss of all nodes.
+        config.ack_waits_for_sync |= name == REMOTE_LOG_METADATA;
         config
     }
 

@@ -26,6 +26,43 @@ pub struct TopicCounters {
     pub failed_produce_requests: u64,
     /// Reads that failed with an error that Kafka does not expect in normal operation.
     pub failed_fetch_requests: u64,
+    /// The traffic with remote storage.
+    pub remote: RemoteCounters,
+}
+
+/// The traffic of a topic with remote storage. Source: KIP-405, KIP-963.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RemoteCounters {
+    /// Copies of segments.
+    pub copy: OperationCounters,
+    /// Reads for consumers.
+    pub fetch: OperationCounters,
+    /// Deletions of segments.
+    pub delete: OperationCounters,
+}
+
+/// The counts of one kind of operation on remote storage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OperationCounters {
+    /// Operations, including failed ones.
+    pub requests: u64,
+    /// Failed operations.
+    pub errors: u64,
+    /// Bytes of the records of the successful ones.
+    pub bytes: u64,
+}
+
+impl OperationCounters {
+    pub(crate) fn count(&mut self, bytes: u64, is_success: bool) {
+        let bytes = if is_success { bytes } else { 0 };
+        self.add(&Self { requests: 1, errors: u64::from(!is_success), bytes });
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.requests += other.requests;
+        self.errors += other.errors;
+        self.bytes += other.bytes;
+    }
 }
 
 impl TopicCounters {
@@ -39,6 +76,9 @@ impl TopicCounters {
         self.fetch_requests += other.fetch_requests;
         self.failed_produce_requests += other.failed_produce_requests;
         self.failed_fetch_requests += other.failed_fetch_requests;
+        self.remote.copy.add(&other.remote.copy);
+        self.remote.fetch.add(&other.remote.fetch);
+        self.remote.delete.add(&other.remote.delete);
     }
 
     /// Counts the append of a batch of `size` bytes, whose result is its number of records or an error.

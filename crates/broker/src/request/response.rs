@@ -72,6 +72,24 @@ impl ResponseSink {
         self.bytes.len() + self.splices.iter().map(|splice| splice.file.memory_size()).sum::<usize>()
     }
 
+    /// Returns all bytes, with the file regions read into them, or `None` if a read fails. A region is selected
+    /// only once it is in the page cache.
+    pub(crate) fn into_bytes(self) -> Option<Vec<u8>> {
+        if self.splices.is_empty() {
+            return Some(self.bytes);
+        }
+        let (mut all, mut copied) = (Vec::with_capacity(self.size() as usize), 0);
+        for Splice { at, file, position, size } in &self.splices {
+            all.extend_from_slice(&self.bytes[copied..*at]);
+            let start = all.len();
+            all.resize(start + *size as usize, 0);
+            ottla_storage::io::read_exact_at(&**file, &mut all[start..], *position).ok()?;
+            copied = *at;
+        }
+        all.extend_from_slice(&self.bytes[copied..]);
+        Some(all)
+    }
+
     /// Appends the responses in `later`.
     pub fn append(&mut self, mut later: Self) {
         later.is_broken |= self.is_broken;

@@ -449,7 +449,7 @@ impl CoordinatorRuntime {
     }
 
     /// Loads and unloads share coordinators to match the partitions that this shard leads.
-    pub(crate) fn reconcile_share_coordinators(
+    fn reconcile_share_coordinators(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,

@@ -11,6 +11,7 @@ use ottla_storage::journal::Journal;
 use ottla_storage::log::{
     ColdRead, FlushTicket, Flushed, JournalTicket, Log, TimestampLookup, TimestampedOffset, Unlink,
 };
+use ottla_storage::remote::ReadAhead;
 
 use crate::message::JobQueue;
 use crate::request::RequestId;
@@ -22,6 +23,7 @@ use list_transactions::TransactionListing;
 use load::LoadRead;
 use log::{LogJob, LogJobDone};
 use regexes::RegexResolution;
+use remote::{RemoteJob, RemoteJobDone, RemoteReadDone, RemoteReadJob, TieredSearch};
 use replica_copy::{Copied, CopyError, CopyTask};
 use validation::{Validated, ValidationJob};
 
@@ -31,6 +33,7 @@ pub(crate) mod list_transactions;
 pub(crate) mod load;
 pub(crate) mod log;
 pub(crate) mod regexes;
+pub(crate) mod remote;
 pub(crate) mod replica_copy;
 pub(crate) mod validation;
 
@@ -112,6 +115,21 @@ pub enum Job {
         /// The search.
         lookup: TimestampLookup,
     },
+    /// Search both tiers of a log for a timestamp.
+    SearchTiers {
+        /// The delayed ListOffsets.
+        waiter: DelayedOperationId,
+        /// The position of the partition in the response.
+        index: ResponseIndex,
+        /// The search.
+        search: Box<TieredSearch>,
+    },
+    /// Read records from remote storage.
+    RemoteRead(Box<RemoteReadJob>),
+    /// Download a block of a remote segment into the cache.
+    ReadAhead(ReadAhead),
+    /// Other work of tiered storage.
+    Remote(Box<RemoteJob>),
     /// Read a log's timestamps ahead of later searches.
     ReadTimestamps(TimestampLookup),
     /// Read a slice of a coordinator's log.
@@ -242,7 +260,7 @@ pub enum JobDone {
         /// The number of the write to the dead-letter topic.
         number: u64,
         /// The batch, or `None` if only the index was read and the lookup must be repeated.
-        result: Result<Option<DeadLetterBatch>, StorageError>,
+        result: Result<Option<DeadLetterBatch>, String>,
     },
     /// A search ended.
     Searched {
@@ -250,9 +268,13 @@ pub enum JobDone {
         waiter: DelayedOperationId,
         /// The position of the partition in the response.
         index: ResponseIndex,
-        /// The offset that was found, if any.
-        result: Result<Option<TimestampedOffset>, StorageError>,
+        /// The offset that was found, if any, or the description of the error.
+        result: Result<Option<TimestampedOffset>, String>,
     },
+    /// Records were read from remote storage.
+    RemoteRead(Box<RemoteReadDone>),
+    /// Other work of tiered storage ended.
+    Remote(Box<RemoteJobDone>),
     /// A slice of a coordinator's log was read.
     Load {
         /// The coordinator's partition.
@@ -334,7 +356,9 @@ impl Job {
             Self::Log { job, .. } => JobQueue::Read(job.path()),
             Self::Warm { read, .. } | Self::WarmShare { read, .. } => JobQueue::Read(read.path()),
             Self::Load { read, .. } => JobQueue::Read(read.path()),
-            Self::CopyDeadLetters { copy, .. } => JobQueue::Read(copy.read.path()),
+            Self::CopyDeadLetters { copy, .. } => copy.queue(),
+            Self::SearchTiers { .. } | Self::RemoteRead(_) | Self::ReadAhead(_) => JobQueue::RemoteRead,
+            Self::Remote(job) => job.queue(),
             Self::Clean { cleaning, .. } => JobQueue::Read(cleaning.dir()),
             Self::Copy { task, .. } => JobQueue::Read(task.path()),
             // A search may visit every segment of a log.
@@ -368,8 +392,15 @@ impl Job {
                 JobDone::DeadLettersCopied { number, result: copy.run() }
             }
             Self::Search { waiter, index, lookup } => {
-                JobDone::Searched { waiter, index, result: lookup.run() }
+                JobDone::Searched { waiter, index, result: lookup.run().map_err(|it| it.to_string()) }
             }
+            Self::SearchTiers { waiter, index, search } => search.run(waiter, index),
+            Self::RemoteRead(job) => JobDone::RemoteRead(Box::new(job.run())),
+            Self::ReadAhead(read) => {
+                read.run();
+                JobDone::Unawaited
+            }
+            Self::Remote(job) => JobDone::Remote(Box::new(job.run())),
             Self::ReadTimestamps(lookup) => {
                 // A client's search would hit the same error, and report it.
                 let _ = lookup.run();

@@ -41,6 +41,8 @@ pub(crate) trait ManagedLog {
     fn log_dir(&self) -> usize;
     fn topic_config(&self) -> &EffectiveTopicConfig;
     fn high_watermark(&self) -> Offset;
+    /// Returns the offset below which remote storage has all records of the local log.
+    fn copied_end(&mut self) -> Offset;
     /// Returns the log if it is open.
     fn log_if_open(&mut self) -> Option<&mut Log>;
     /// Returns `true` while a job opens the log or has it.
@@ -60,7 +62,7 @@ pub(crate) type Logs<L> = FxHashMap<PartitionId, L>;
 pub(crate) enum LogEvent {
     /// An operation on the partition's log failed, which may take its directory offline.
     Failed { id: PartitionId, error: StorageError },
-    /// The cleaner has rolled a segment. It can be compacted once the log is flushed up to `end`.
+    /// The cleaner or retention has rolled a segment. It can be compacted or copied once the log is flushed up to `end`.
     Rolled { id: PartitionId, end: Offset },
 }
 

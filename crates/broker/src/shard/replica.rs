@@ -25,6 +25,7 @@ use future_replicas::ReplicaMoves;
 use leader::IsrChanges;
 use partition::{Partition, PartitionWaiters};
 use producer_limit::ProducerEntries;
+use tiered::PausedFollower;
 
 mod checkpoints;
 mod configs;
@@ -46,7 +47,7 @@ mod resignation;
 mod shutdown;
 pub(crate) mod snapshot;
 pub(crate) mod status;
-mod tiered;
+pub(crate) mod tiered;
 pub(crate) mod verification;
 
 /// Maximum number of logs that are opened in the background per tick, and at a time.
@@ -63,8 +64,8 @@ pub(crate) enum ReplicaEvent {
     LogJobEnded(PartitionId),
     /// The leader epoch that share partitions were loaded in has ended.
     LeadershipEnded(PartitionId),
-    /// A log of `__share_group_state` is online again: its coordinator can be loaded.
-    ShareStateLogReopened,
+    /// A follower of a tiered partition waits for [`ReplicaManager::resume_follower`].
+    FollowerPaused(PausedFollower),
 }
 
 /// The replicas of one shard.
@@ -209,7 +210,7 @@ impl ReplicaManager {
         self.continue_move(cx, id, now);
         self.apply_flush_policy(id, now);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        if partition.is_leader && partition.replicas.is_some() {
+        if partition.is_leader && (partition.replicas.is_some() || partition.commits_only_flushed()) {
             partition.advance_high_watermark(now.mono);
         }
         if partition.needs_flush() {

@@ -229,7 +229,7 @@ impl Rpc {
                 self.push(ShardEffect::Respond { request: id, response });
             }
             SubResponse::Api(response) if self.outbound.contains_key(&id.sequence) => {
-                self.complete_with_frame(id.sequence, Some(response.bytes));
+                self.complete_with_frame(id.sequence, response.into_bytes());
             }
             response => self.collect(id.sequence, response),
         }

@@ -21,7 +21,6 @@ use ottla_protocol::messages::list_offsets_response::ListOffsetsResponse;
 use ottla_protocol::messages::produce_response::ProduceResponse;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, TopicId};
-use ottla_storage::io::StorageError;
 
 use crate::peer::PeerResponseBody;
 use crate::request::RequestId;
@@ -48,6 +47,8 @@ mod recovery;
 enum Delayed {
     /// A read, for the disk.
     Read(RequestId, Box<ShareReadRequest>),
+    /// A read that waits for remote storage.
+    RemoteRead(RequestId, Box<ShareReadRequest>),
     /// A call to share coordinators, for its next attempt.
     Call(Box<Call>),
     /// A write of dead letters, for its next attempt, with the number of failed ones.
@@ -105,7 +106,7 @@ impl SharePartitionManager {
         &mut self,
         cx: &mut ShardContext,
         number: u64,
-        result: Result<Option<DeadLetterBatch>, StorageError>,
+        result: Result<Option<DeadLetterBatch>, String>,
         now: Now,
     ) {
         dead_letters::on_batch(self, cx, number, result, now);
@@ -218,9 +219,26 @@ impl SharePartitionManager {
             Some(Delayed::Read(reply_to, request)) => {
                 read::warmed(self, cx, replicas, reply_to, *request, is_read, now)
             }
+            Some(Delayed::RemoteRead(reply_to, request)) => {
+                read::on_remote_read(self, cx, replicas, reply_to, *request, None, now)
+            }
             Some(Delayed::Call(call)) => persister::send(self, cx, call),
             Some(Delayed::DeadLetters(key, failures)) => self.dead_letters.enqueue(key, failures),
             None => {}
+        }
+    }
+
+    /// Resumes a read with the result of reading an offset from remote storage.
+    pub(crate) fn on_remote_read(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        waiter: DelayedOperationId,
+        result: read::RemoteResult,
+        now: Now,
+    ) {
+        if let Some(Delayed::RemoteRead(reply_to, request)) = self.delayed.take(waiter) {
+            read::on_remote_read(self, cx, replicas, reply_to, *request, Some(result), now);
         }
     }
 

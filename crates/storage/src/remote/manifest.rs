@@ -260,7 +260,12 @@ impl RemoteStorage {
             offset: segment.end_offset,
             log_start_offset: indexes.epochs[0].start_offset,
             epochs: indexes.epochs.clone(),
-            producer_snapshot: indexes.producer_snapshot.to_vec(),
+            producer_snapshot: match ottla_protocol::planted::has_bug(
+                ottla_protocol::planted::Bug::SkipRemoteSnapshot,
+            ) {
+                true => crate::producer_state::snapshot::encode(&Default::default()),
+                false => indexes.producer_snapshot.to_vec(),
+            },
         })
     }
 

@@ -20,20 +20,24 @@ use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
+use crate::shard::job::remote::{PermittedRead, RemoteReader};
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, ReaderKind};
 use crate::shard::rpc::{InterShardMessage, ShardEffect};
 use inter_shard::{ShardPart, read_again};
 use read::{Access, Read, Reader, failed, read_one};
+use remote::{RemoteReads, RemoteResult};
 
 mod authorization;
 mod inter_shard;
 mod read;
+mod remote;
 
 pub(crate) use authorization::end_if_revoked;
 pub(crate) use inter_shard::{Watch, changed, notify_watcher, on_read_done, read_for_shard, watch_for_shard};
 pub(crate) use read::resolve;
+pub(crate) use remote::on_remote_read;
 
 /// A delayed Fetch, or this shard's part of another shard's Fetch.
 pub(crate) struct DelayedFetch {
@@ -49,6 +53,7 @@ pub(crate) struct DelayedFetch {
     /// Set while a job reads records into the page cache, or has a log. The request is retried when the job
     /// ends.
     is_warming: bool,
+    remote: RemoteReads,
 }
 
 /// The receiver of a fetch's results.
@@ -86,6 +91,8 @@ enum Cold {
     Read(ColdRead),
     /// The job that has the log of this partition.
     Log(PartitionId),
+    /// Reads from remote storage with their indexes in the request, and the end of the wait for them.
+    Remote(Vec<(usize, PartitionId, PermittedRead)>, Monotonic),
 }
 
 impl Cold {
@@ -94,7 +101,21 @@ impl Cold {
         match self {
             Self::Read(read) => apis.cx.rpc.push(ShardEffect::Run(Job::Warm { waiter, read })),
             Self::Log(id) => apis.state.log_waiters.add(id, waiter),
+            Self::Remote(reads, deadline) => {
+                for (index, id, read) in reads {
+                    apis.replicas.start_remote_read(
+                        apis.cx,
+                        (id, read),
+                        RemoteReader::Fetch(waiter, index),
+                        deadline,
+                    );
+                }
+            }
         }
+    }
+
+    fn is_local(&self) -> bool {
+        !matches!(self, Self::Remote(..))
     }
 }
 
@@ -136,8 +157,9 @@ pub(crate) fn handle(
     let shard_parts = inter_shard::parts(apis.cx, apis.replicas, &targets);
     let requester = Requester::Client(origin, context);
     let (refilled_at, is_warming) = (Monotonic::NEVER, false);
+    let remote = RemoteReads::default();
     let mut delayed =
-        DelayedFetch { requester, params, targets, shard_parts, deadline, refilled_at, is_warming };
+        DelayedFetch { requester, params, targets, shard_parts, deadline, refilled_at, is_warming, remote };
     if !delayed.shard_parts.is_empty() {
         let waiter = park(apis, delayed, None, now);
         inter_shard::send_reads(apis, waiter);
@@ -172,11 +194,14 @@ impl DelayedFetch {
 
     /// Returns `true` if a read is in flight that must end before the fetch can complete.
     fn is_blocked(&self) -> bool {
-        self.is_warming || self.awaits_shard()
+        self.is_warming || self.remote.deadline.is_some() || self.awaits_shard()
     }
 
     /// Returns the latest time at which the fetch must be checked again.
     fn next_check(&self, now: Now) -> Monotonic {
+        if let Some(deadline) = self.remote.deadline {
+            return deadline;
+        }
         let wait = match (self.awaits_shard(), self.is_warming) {
             (true, _) => SHARD_WAIT,
             (false, true) => DISK_WAIT,
@@ -187,7 +212,7 @@ impl DelayedFetch {
 }
 
 fn park(apis: &mut Apis<'_>, mut delayed: DelayedFetch, cold: Option<Cold>, now: Now) -> DelayedOperationId {
-    delayed.is_warming = cold.is_some();
+    delayed.is_warming = cold.as_ref().is_some_and(Cold::is_local);
     let (deadline, reader) = (delayed.next_check(now), delayed.params.reader());
     let (connection, ids) = match &delayed.requester {
         Requester::Client(origin, _) => {
@@ -249,11 +274,12 @@ pub(crate) fn retry(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -
         deadline: entry.deadline,
         refilled_at: Monotonic::NEVER,
         is_warming: false,
+        remote: RemoteReads::default(),
     };
     let mut delayed = std::mem::replace(&mut **entry, placeholder);
     let mut read = read_all(apis.cx, apis.replicas, &mut delayed, Access::Cached, now);
     if let Some(cold) = read.cold.take() {
-        delayed.is_warming = true;
+        delayed.is_warming = cold.is_local();
         cold.begin(apis, waiter);
     } else if is_satisfied(&delayed, &read, now) {
         apis.state.purgatory.take(waiter);
@@ -274,6 +300,13 @@ pub(crate) fn retry(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -
 pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) -> bool {
     let is_stopping = apis.cx.is_stopping;
     match apis.state.purgatory.get_mut(waiter) {
+        Some(DelayedOperation::Fetch(delayed)) if delayed.remote.deadline.is_some() && !is_stopping => {
+            delayed.remote.give_up();
+            let next_check = delayed.next_check(now);
+            apis.state.purgatory.set_deadline(waiter, next_check);
+            retry(apis, waiter, now);
+            true
+        }
         Some(DelayedOperation::Fetch(delayed)) if delayed.deadline > now.mono && !is_stopping => {
             let throttled_shards = delayed.throttled_shards(now.mono);
             // Throttled shards must read again. Their results trigger the retry.
@@ -384,9 +417,10 @@ fn read_all(
     let mut unknown = 0;
     // A follower backs off for the one partition instead, so that its others keep replicating.
     let awaits_logs = access == Access::Cached && delayed.params.reader() == ReaderKind::Consumer;
-    let (mut copied, mut awaited_log) = (0, None);
+    let (mut copied, mut awaited_log, mut remote_reads) = (0, None, Vec::new());
     for (index, target) in delayed.targets.iter().enumerate() {
-        let is_first = all.bytes == 0;
+        let is_first = all.bytes == 0 && remote_reads.is_empty();
+        let mut reserved = 0;
         let fetched = if let Some(mut fetched) = by_shards.get_mut(index).and_then(Option::take) {
             let size = fetched.region.as_ref().map_or(0, |region| u64::from(region.size));
             if size > remaining && !is_first {
@@ -399,7 +433,8 @@ fn read_all(
         } else {
             let copy_max = COPIED_BYTES_MAX.saturating_sub(copied);
             let remaining = if cx.disk.files().is_scarce() { remaining.min(copy_max) } else { remaining };
-            let reader = Reader { params: &delayed.params, remaining, is_first, access, now };
+            let remote = delayed.remote.results.get(&index);
+            let reader = Reader { params: &delayed.params, remaining, is_first, access, remote, now };
             let id = resolve(cx, replicas, target);
             unknown += usize::from(id.is_err());
             let read = id.and_then(|id| read_one(cx, replicas, id, target, &reader));
@@ -407,6 +442,11 @@ fn read_all(
                 (Ok(Read::Done(fetched)), _) => fetched,
                 (Ok(Read::Cold(cold)), _) => {
                     all.cold = all.cold.or(Some(Cold::Read(cold)));
+                    Fetched::default()
+                }
+                (Ok(Read::Remote(read)), id) => {
+                    reserved = read.read.request.max_bytes.into();
+                    remote_reads.extend(id.ok().map(|id| (index, id, *read)));
                     Fetched::default()
                 }
                 (Err(ErrorCode::KAFKA_STORAGE_ERROR), Ok(id))
@@ -425,7 +465,7 @@ fn read_all(
             fetched
         };
         let size = fetched.region.as_ref().map_or(0, |region| u64::from(region.size));
-        remaining = remaining.saturating_sub(size);
+        remaining = remaining.saturating_sub(size + reserved);
         all.bytes += size;
         all.fetched.push(fetched);
     }
@@ -434,6 +474,17 @@ fn read_all(
     delayed.refilled_at = held.min().unwrap_or(Monotonic::NEVER);
     // Jobs start in order, so the others have mostly ended when the last one does.
     all.cold = all.cold.or(awaited_log.map(Cold::Log));
+    if !remote_reads.is_empty() {
+        let deadline = now.mono + cx.config.remote_storage.read_wait_max;
+        delayed
+            .remote
+            .results
+            .extend(remote_reads.iter().map(|(index, ..)| (*index, RemoteResult::InFlight)));
+        delayed.remote.deadline = Some(deadline);
+        all.cold = Some(Cold::Remote(remote_reads, deadline));
+    } else if all.cold.is_none() {
+        delayed.remote.results.retain(|_, result| !matches!(result, RemoteResult::Overdue));
+    }
     delayed.params.is_new = false;
     all
 }

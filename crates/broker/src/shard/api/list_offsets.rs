@@ -5,6 +5,7 @@
 //! `Partition.fetchOffsetForTimestamp`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
@@ -16,11 +17,13 @@ use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use ottla_storage::io::StorageError;
 use ottla_storage::log::{Log, TimestampLookup, TimestampedOffset};
+use ottla_storage::remote::{RemoteLog, RemoteSearch};
 
 use super::Apis;
 use super::delayed::DelayedOperation;
 use crate::request::RequestOrigin;
-use crate::shard::context::ShardContext;
+use crate::shard::context::{ShardContext, millis};
+use crate::shard::job::remote::TieredSearch;
 use crate::shard::job::{Job, ResponseIndex};
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
@@ -39,9 +42,9 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 /// The first offset on the broker's own disk: without tiering the log start offset.
 const EARLIEST_LOCAL: i64 = -4;
-/// The last offset in tiered storage: none.
+/// The last offset in tiered storage.
 const LATEST_TIERED: i64 = -5;
-/// The first offset that is not in tiered storage yet: without tiering none.
+/// The first offset that is not in tiered storage yet; without tiering none.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// Maximum duration of a search.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,6 +70,7 @@ enum Found {
     Offset(Timestamp, Offset, Option<LeaderEpoch>),
     None,
     Search(TimestampLookup, Bound),
+    SearchTiers(Box<TieredSearch>, Bound),
 }
 
 /// Handles a ListOffsets. Returns `None` if it is delayed.
@@ -95,8 +99,8 @@ pub(crate) fn handle(
                 find(apis.cx, apis.replicas, &origin, request, id, requested, now)
             };
             partitions.push(entry(requested.partition_index, &result));
-            if let Ok(Found::Search(lookup, bound)) = result {
-                searches.push(((topic_at, partitions.len() - 1), lookup, bound));
+            if let Ok(search @ (Found::Search(_, bound) | Found::SearchTiers(_, bound))) = result {
+                searches.push(((topic_at, partitions.len() - 1), search, bound));
             }
         }
         response.topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions });
@@ -107,11 +111,22 @@ pub(crate) fn handle(
     let waiting = searches.iter().map(|(index, _, bound)| (*index, *bound)).collect();
     let connection = origin.request.connection;
     let delayed = Box::new(DelayedListOffsets { origin, response, waiting });
-    let deadline = now.mono + SEARCH_TIMEOUT;
+    let is_remote = searches.iter().any(|(_, search, _)| matches!(search, Found::SearchTiers(..)));
+    // Source: KIP-1075.
+    let timeout = match millis(request.timeout_ms.into()) {
+        _ if !is_remote => SEARCH_TIMEOUT,
+        Duration::ZERO => apis.cx.config.remote_storage.search_timeout,
+        requested => requested,
+    };
+    let deadline = now.mono + timeout;
     let waiter =
         apis.state.purgatory.park(DelayedOperation::ListOffsets(delayed), deadline, Some(connection));
-    for (index, lookup, _) in searches {
-        apis.cx.rpc.push(ShardEffect::Run(Job::Search { waiter, index, lookup }));
+    for (index, search, _) in searches {
+        apis.cx.rpc.push(ShardEffect::Run(match search {
+            Found::Search(lookup, _) => Job::Search { waiter, index, lookup },
+            Found::SearchTiers(search, _) => Job::SearchTiers { waiter, index, search },
+            Found::Offset(..) | Found::None => continue,
+        }));
     }
     None
 }
@@ -121,7 +136,7 @@ pub(crate) fn on_search_done(
     apis: &mut Apis<'_>,
     waiter: DelayedOperationId,
     index: ResponseIndex,
-    result: Result<Option<TimestampedOffset>, StorageError>,
+    result: Result<Option<TimestampedOffset>, String>,
 ) {
     let Some(DelayedOperation::ListOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let Some(bound) = delayed.waiting.remove(&index) else { return };
@@ -191,6 +206,7 @@ fn find(
         let is_known = origin.context.api_version >= NOT_AVAILABLE_FROM;
         if is_known { ErrorCode::OFFSET_NOT_AVAILABLE } else { ErrorCode::LEADER_NOT_AVAILABLE }
     });
+    let (remote, is_loaded) = (partition.remote_log(), partition.is_remote_loaded() || !partition.is_leader);
     let log = partition.get_or_open_log(cx, now)?;
     let end = match (request.replica_id, request.isolation_level) {
         (-1, 1) => log.last_stable_offset(high_watermark),
@@ -201,6 +217,10 @@ fn find(
         tracing::error!(%error, "offset lookup failed");
         ErrorCode::KAFKA_STORAGE_ERROR
     })?;
+    let found = match remote {
+        Some(remote) => find_in_tiers(cx, log, (remote, is_loaded), requested.timestamp, found)?,
+        None => found,
+    };
     match stale_error {
         Some(error) if requested.timestamp == LATEST || matches!(found, Found::None) => Err(error),
         _ => Ok(found),
@@ -222,14 +242,59 @@ fn is_known(timestamp: i64, version: i16) -> bool {
 }
 
 fn find_in(log: &mut Log, timestamp: i64, bound: Bound) -> Result<Found, StorageError> {
-    let start = log.log_start_offset();
     Ok(match timestamp {
         LATEST => Found::Offset(Timestamp::NONE, bound.end, log.latest_epoch()),
-        EARLIEST | EARLIEST_LOCAL => Found::Offset(Timestamp::NONE, start, log.epoch_at(start)),
+        EARLIEST => at(log, log.log_start_offset()),
+        EARLIEST_LOCAL => at(log, log.local_log_start_offset()),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Found::None,
         MAX_TIMESTAMP => Found::Search(log.offset_of_max_timestamp()?, bound),
         _ => Found::Search(log.offset_for_timestamp(Timestamp(timestamp))?, bound),
     })
+}
+
+/// Completes the `local` result with the remote part of a log. `is_loaded` is `false` while a new leader may not
+/// know all remote segments.
+fn find_in_tiers(
+    cx: &ShardContext,
+    log: &Log,
+    (remote, is_loaded): (Arc<RemoteLog>, bool),
+    timestamp: i64,
+    local: Found,
+) -> Result<Found, ErrorCode> {
+    let offsets = log.log_start_offset()..log.local_log_start_offset();
+    let end = remote.end_offset();
+    let (local, bound) = match (timestamp, local) {
+        (LATEST_TIERED | EARLIEST_PENDING_UPLOAD, _) if !is_loaded => {
+            return Err(ErrorCode::LEADER_NOT_AVAILABLE);
+        }
+        (LATEST_TIERED, _) => return Ok(end.map_or(Found::None, |end| at(log, end.plus(-1)))),
+        (EARLIEST_PENDING_UPLOAD, _) => {
+            return Ok(at(log, end.map_or(offsets.end, |end| end.max(offsets.start))));
+        }
+        (_, Found::Search(local, bound)) => (local, bound),
+        (_, found) => return Ok(found),
+    };
+    if remote.first_gap(offsets.clone()).is_some() {
+        return Err(if is_loaded { ErrorCode::KAFKA_STORAGE_ERROR } else { ErrorCode::LEADER_NOT_AVAILABLE });
+    }
+    let remote_only = remote
+        .ranges()
+        .iter()
+        .filter(|it| it.offsets.end.min(offsets.end) > it.offsets.start.max(offsets.start));
+    let largest =
+        remote_only.map(|range| range.segment.max_timestamp).max().filter(|largest| largest.0 >= timestamp);
+    let (Some(largest), Some(storage)) = (largest, cx.remote_storage.clone()) else {
+        return Ok(Found::Search(local, bound));
+    };
+    let permit = cx.budgets.remote_reads.try_reserve(1, cx.config.remote_storage.pending_reads_max);
+    let (finds_maximum, permit) = (timestamp == MAX_TIMESTAMP, permit.ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?);
+    let target = if finds_maximum { largest } else { Timestamp(timestamp) };
+    let remote = RemoteSearch { storage, log: remote, offsets, target };
+    Ok(Found::SearchTiers(Box::new(TieredSearch { remote, local, finds_maximum, _permit: permit }), bound))
+}
+
+fn at(log: &Log, offset: Offset) -> Found {
+    Found::Offset(Timestamp::NONE, offset, log.epoch_at(offset))
 }
 
 fn entry(index: i32, result: &Result<Found, ErrorCode>) -> ListOffsetsPartitionResponse {
@@ -247,7 +312,7 @@ fn entry(index: i32, result: &Result<Found, ErrorCode>) -> ListOffsetsPartitionR
             leader_epoch: epoch.unwrap_or(LeaderEpoch::UNKNOWN).0,
             ..none
         },
-        Ok(Found::None | Found::Search(..)) => none,
+        Ok(Found::None | Found::Search(..) | Found::SearchTiers(..)) => none,
         Err(error) => ListOffsetsPartitionResponse { error_code: (*error).into(), ..none },
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct TopicCreation {
     /// Expiry and error message, by topic name.
     failures: BTreeMap<String, (Monotonic, String)>,
     /// One for each internal topic, and one for all other topics.
-    failure_logs: [LogThrottle; 4],
+    failure_logs: [LogThrottle; 5],
 }
 
 impl TopicCreation {
@@ -73,7 +73,7 @@ impl TopicCreation {
 
     /// Logs a failed creation. Its client sees only a retriable error, and so appears to hang.
     fn log_failure(&mut self, topic: &str, error: ErrorCode, reason: &str, now: Monotonic) {
-        let [offsets, transactions, share_states, others] = &mut self.failure_logs;
+        let [offsets, transactions, share_states, remote, others] = &mut self.failure_logs;
         let (log, users, key) = match topic {
             internal_topics::CONSUMER_OFFSETS => (offsets, "groups", "offsets.topic.replication.factor"),
             internal_topics::TRANSACTION_STATE => {
@@ -82,6 +82,11 @@ impl TopicCreation {
             internal_topics::SHARE_GROUP_STATE => {
                 (share_states, "share groups", "share.coordinator.state.topic.replication.factor")
             }
+            internal_topics::REMOTE_LOG_METADATA => (
+                remote,
+                "copies to remote storage",
+                "rlmm.config.remote.log.metadata.topic.replication.factor",
+            ),
             _ => {
                 if let Some(suppressed) = others.allow(now) {
                     tracing::warn!(topic, %error, reason, suppressed, "cannot create a topic automatically");
@@ -126,6 +131,7 @@ impl ShardContext {
             internal_topics::CONSUMER_OFFSETS => internal_topics::consumer_offsets(&self.config),
             internal_topics::TRANSACTION_STATE => internal_topics::transaction_state(&self.config),
             internal_topics::SHARE_GROUP_STATE => internal_topics::share_group_state(&self.config),
+            internal_topics::REMOTE_LOG_METADATA => internal_topics::remote_log_metadata(&self.config),
             _ => internal_topics::auto_created(name, &self.config),
         };
         let internal = internal_topics::INTERNAL_TOPICS.iter().position(|internal| *internal == name);

@@ -1,7 +1,9 @@
-//! Read-only views of a shard's group and share coordinators, for monitoring.
+//! Read-only views of a shard's group and share coordinators, for monitoring and backups.
 
 use ottla_coordinator::group::{GroupSnapshot, SnapshotCursor};
 use ottla_coordinator::share_state::{SharePartitionKey, StateSummary};
+use ottla_protocol::types::Offset;
+use ottla_storage::remote::backup::OffsetsBackup;
 
 use super::{CoordinatorRuntime, CoordinatorState};
 use crate::shard::context::ShardContext;
@@ -26,7 +28,38 @@ pub struct GroupPageCursor {
     within: Option<SnapshotCursor>,
 }
 
+/// The collection of coordinators' committed offsets for their backups, one page at a time.
+#[derive(Default)]
+pub(crate) struct OffsetsCollector {
+    /// The partitions of `__consumer_offsets` with their high watermarks. The last is in progress.
+    pub queue: Vec<(i32, Offset)>,
+    cursor: Option<SnapshotCursor>,
+    backup: OffsetsBackup,
+}
+
 impl CoordinatorRuntime {
+    /// Collects one page. Returns the backup of a coordinator once it is complete.
+    pub(crate) fn collect_offsets(
+        &self,
+        collector: &mut OffsetsCollector,
+    ) -> Option<((i32, Offset), OffsetsBackup)> {
+        let (partition, _) = collector.queue.last()?;
+        let slot = self.groups.slots.get(partition).filter(|it| matches!(it.state, CoordinatorState::Active));
+        let (mut groups, mut work, cursor) = (Vec::new(), PAGE_WORK, collector.cursor.take());
+        collector.cursor = slot.and_then(|slot| slot.coordinator.snapshot(cursor, &mut work, &mut groups));
+        for group in groups.into_iter().filter(|group| !group.offsets.is_empty()) {
+            let topics = collector.backup.groups.entry(group.id.to_string()).or_default();
+            for it in group.offsets {
+                topics.entry(it.topic.to_string()).or_default().insert(it.partition, it.offset.0);
+            }
+        }
+        if collector.cursor.is_some() {
+            return None;
+        }
+        let backup = std::mem::take(&mut collector.backup);
+        collector.queue.pop().zip(slot.map(|_| backup))
+    }
+
     pub(crate) fn group_page(&self, mut cursor: GroupPageCursor) -> GroupPage {
         let (mut groups, mut work) = (Vec::new(), PAGE_WORK);
         for (&partition, slot) in self.groups.slots.range(cursor.partition..) {

@@ -11,9 +11,10 @@ use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
 use ottla_protocol::record::{BatchBuilder, BatchOptions, BatchView, RecordHeader, records};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
-use ottla_storage::io::StorageError;
 
 use super::load::LoadRead;
+use super::remote::PermittedRead;
+use crate::message::JobQueue;
 
 /// Maximum size in bytes of a batch with several dead letters.
 const BATCH_SIZE_MAX: usize = 512 << 10;
@@ -161,15 +162,40 @@ impl DeadLetterBuilder {
 pub struct CopyRecords {
     pub(crate) builder: DeadLetterBuilder,
     /// The source log, from the builder's next offset.
-    pub(crate) read: LoadRead,
+    pub(crate) read: SourceRead,
     /// Maximum decompressed size of one source batch, in bytes.
     pub(crate) decompressed_max: usize,
 }
 
+/// The read of the records to copy.
+#[derive(Debug)]
+pub(crate) enum SourceRead {
+    Local(LoadRead),
+    Remote(PermittedRead),
+}
+
 impl CopyRecords {
-    /// Returns the batch, or `None` if only the index was read. Blocks on disk I/O.
-    pub(super) fn run(mut self) -> Result<Option<DeadLetterBatch>, StorageError> {
-        let Some(bytes) = self.read.run()? else { return Ok(None) };
+    pub(super) fn queue(&self) -> JobQueue<'_> {
+        match &self.read {
+            SourceRead::Local(read) => JobQueue::Read(read.path()),
+            SourceRead::Remote(_) => JobQueue::RemoteRead,
+        }
+    }
+
+    /// Returns the batch, or `None` if only the index was read. Blocks on I/O. Errors: a description.
+    pub(super) fn run(mut self) -> Result<Option<DeadLetterBatch>, String> {
+        let read = match self.read {
+            SourceRead::Local(read) => read,
+            SourceRead::Remote(PermittedRead { read, _permit }) => {
+                let next = read.request.offset.next();
+                let Some(region) = read.run().map_err(|error| error.to_string())?.0.region else {
+                    self.builder.append_empty(next);
+                    return Ok(Some(self.builder.build()));
+                };
+                LoadRead::Records { file: region.file, position: region.position, size: region.size }
+            }
+        };
+        let Some(bytes) = read.run().map_err(|error| error.to_string())? else { return Ok(None) };
         self.builder.visit_batches(&bytes, self.decompressed_max);
         Ok(Some(self.builder.build()))
     }

@@ -8,7 +8,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::{Disk, StorageError};
-use ottla_storage::log::{Log, LogFence, OpenContext, Unlink};
+use ottla_storage::log::{LocalStart, Log, LogFence, OpenContext, Unlink};
 use ottla_storage::recovery::{OpenError, RecoveryReport};
 
 /// Work on one log that must not run on its shard.
@@ -41,12 +41,14 @@ pub(crate) struct OpenTask {
 }
 
 /// The records that a follower removes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Truncation {
     /// Those from this offset on.
     To(Offset),
     /// All; the log restarts at this offset.
     Fully(Offset),
+    /// All local ones; the tiered log restarts after a remote segment.
+    Restart(Box<LocalStart>),
 }
 
 /// The result of a [`LogJob`].
@@ -96,6 +98,7 @@ impl LogJob {
                 let truncated = match truncation {
                     Truncation::To(offset) => log.truncate_to(offset, now),
                     Truncation::Fully(offset) => log.truncate_fully_and_start_at(offset, None, now),
+                    Truncation::Restart(start) => log.restart_at(&start, now),
                 };
                 let result = truncated.and_then(|unlink| finish(&mut log).map(|()| unlink));
                 LogOutcome::Truncated(log, result)

@@ -10,7 +10,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::{Disk, StorageError, read_exact_at};
-use ottla_storage::log::{ColdRead, Log, OpenContext, ReadError, ReadRequest, Region};
+use ottla_storage::log::{ColdRead, LocalStart, Log, OpenContext, ReadError, ReadRequest, Region};
 use ottla_storage::recovery::OpenError;
 
 /// Bytes that are read at once when a copy is finished.
@@ -30,6 +30,8 @@ pub(crate) enum CopyLog {
 pub(crate) struct Step {
     /// The offset from which the copy diverges from the original.
     pub truncate_to: Option<Offset>,
+    /// The state at the first local record of a tiered original, if the copy ends before it.
+    pub restart: Option<Box<LocalStart>>,
     /// Data to read into the page cache for the next step.
     pub warm: Option<ColdRead>,
     /// Batches of the original to append.
@@ -100,6 +102,10 @@ impl CopyTask {
             // `finish` rolls the copy on the shard.
             log.sync_truncation()?;
         }
+        if let Some(local_start) = &step.restart {
+            log.restart_at(local_start, now.wall)?.run(&*disk)?;
+            log.sync_truncation()?;
+        }
         if log.log_end_offset() < start {
             log.truncate_fully_and_start_at(start, None, now.wall)?.run(&*disk)?;
         }
@@ -148,7 +154,7 @@ pub(crate) fn finish(copy: &mut Log, original: &mut Log, now: Now) -> Result<(),
     let end = original.log_end_offset();
     while copy.log_end_offset() < end {
         let request = ReadRequest {
-            offset: copy.log_end_offset().max(original.log_start_offset()),
+            offset: copy.log_end_offset().max(original.local_log_start_offset()),
             upper_bound: end,
             max_bytes: REST_BYTES,
             min_one_batch: true,

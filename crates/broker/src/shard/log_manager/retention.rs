@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::PartitionId;
 use ottla_storage::log::Unlink;
@@ -80,7 +81,8 @@ impl LogManager {
             return;
         }
         let Some(partition) = logs.get_mut(&id) else { return };
-        let high_watermark = partition.high_watermark();
+        let (high_watermark, copied_end) = (partition.high_watermark(), partition.copied_end());
+        let copied_end = if has_bug(Bug::DeleteBeforeCopied) { high_watermark } else { copied_end };
         let delay = partition.topic_config().log.file_delete_delay;
 
         if partition.has_log_job() {
@@ -89,7 +91,11 @@ impl LogManager {
         let Some(log) = partition.log_if_open() else { return };
         log.expire_producers(now.wall);
         let checked = log.check_transaction_indexes();
-        match checked.and_then(|()| log.delete_old_segments(high_watermark, now.wall)) {
+        let retained = checked.and_then(|()| log.apply_retention(high_watermark, copied_end, now.wall));
+        if log.has_unsynced_segment() {
+            self.events.push_back(LogEvent::Rolled { id, end: log.active_segment_base_offset() });
+        }
+        match retained {
             Ok(retained) if retained.dropped.is_empty() => {}
             Ok(retained) => {
                 tracing::info!(partition = partition.name(), dropped = ?retained.dropped, "segments deleted");

@@ -57,6 +57,8 @@ impl ReplicaManager {
                 config.replication.throttled_bytes_out_max,
                 config.log_manager.cleaner_bytes_per_second_max as i64,
                 config.log_manager.move_bytes_per_second_max,
+                config.remote_storage.copy_bytes_per_second_max,
+                config.remote_storage.read_bytes_per_second_max,
             ]
         };
         let budgets = &cx.budgets;
@@ -65,6 +67,8 @@ impl ReplicaManager {
             &budgets.replication.leader,
             &budgets.cleaner_io,
             &budgets.move_io,
+            &budgets.remote_copy_io,
+            &budgets.remote_read_io,
         ];
         for ((quota, old), new) in quotas.into_iter().zip(rates(old)).zip(rates(&cx.config)) {
             if new > old {
@@ -84,8 +88,9 @@ impl ReplicaManager {
             if *partition.topic_config == **topic_config {
                 continue;
             }
-            let was_tiered = partition.is_tiered();
+            let was_offline = partition.lacks_remote_storage();
             partition.topic_config = Arc::clone(topic_config);
+            partition.update_tiering();
             if let Some(log) = partition.log_if_open() {
                 log.set_config(Arc::clone(&topic_config.log));
             }
@@ -93,8 +98,8 @@ impl ReplicaManager {
                 replicas.configured(topic_config, &cx.config, now.mono);
             }
             partition.flush_if_exposed();
-            if partition.is_tiered() != was_tiered {
-                self.tiering_changed(cx, id, now);
+            if partition.lacks_remote_storage() != was_offline {
+                self.on_remote_storage_need_changed(cx, id, now);
             }
             // The new config may require a flush, and a lower minimum ISR may complete delayed requests.
             self.mark_changed(id);

@@ -73,6 +73,8 @@ pub(crate) enum Next {
     Retry,
     /// The fetch offset is out of range: request the leader's log start and end offsets.
     RequestBounds,
+    /// The log of a tiered partition may restart after a remote segment; see `PausedFollower::is_optional`.
+    Pause { is_optional: bool },
     /// Remove the partition, because its log is gone.
     Forget,
 }
@@ -445,7 +447,7 @@ impl Fetcher {
                 self.next_wake = self.next_wake.min(until);
                 State::Waiting(until)
             }
-            Next::RequestBounds => State::AwaitsBounds,
+            Next::RequestBounds | Next::Pause { .. } => State::AwaitsBounds,
             Next::Forget => return self.forget(id),
         };
         self.changed.insert(id);

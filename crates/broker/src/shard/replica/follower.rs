@@ -19,8 +19,9 @@ use ottla_replication::partition::follower::{self, LogBounds, OutOfRange};
 use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::log::Log;
 
-use super::ReplicaManager;
 use super::fetcher::{Fetcher, Identity, Next, Position, Readiness};
+use super::tiered::PausedFollower;
+use super::{ReplicaEvent, ReplicaManager};
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
 use crate::shard::job::log::Truncation;
@@ -219,11 +220,13 @@ impl ReplicaManager {
             if let Some(fetcher) = self.fetchers.get_mut(&leader) {
                 fetcher.on_processed(id, next, &config.replication, now.mono);
             }
-            if next == Next::RequestBounds
-                && let Some(leader_epoch) = self.partitions.get(&id).map(|partition| partition.leader_epoch)
-            {
+            let Some(leader_epoch) = self.partitions.get(&id).map(|it| it.leader_epoch) else { continue };
+            if next == Next::RequestBounds {
                 let bounds_request = BoundsRequest { leader, partition: id, leader_epoch, leader_end: None };
                 self.request_bounds(cx, bounds_request);
+            } else if let Next::Pause { is_optional } = next {
+                let follower = PausedFollower { partition: id, leader, leader_epoch, is_optional };
+                self.events.push_back(ReplicaEvent::FollowerPaused(follower));
             }
         }
     }
@@ -248,6 +251,16 @@ impl ReplicaManager {
         if partition.has_log_job() {
             return Next::Fetch;
         }
+        let is_empty = partition.log_if_open().is_some_and(|log| log.is_tiered() && log.size() == 0);
+        if is_empty
+            && records.is_some()
+            && cx.config.remote_storage.skips_tiered_records
+            && !cx.is_in_sync(id, cx.identity.node_id)
+            && let Some(remote) = &mut partition.remote
+            && remote.skip_tried_in.replace(leader_epoch) != Some(leader_epoch)
+        {
+            return Next::Pause { is_optional: true };
+        }
         let Some(log) = partition.log_if_open() else { return Next::Wait };
         if log.log_end_offset() != position.offset {
             return Next::Fetch;
@@ -255,13 +268,8 @@ impl ReplicaManager {
         match ErrorCode::from(data.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => return Next::RequestBounds,
-            // Restarting the log at the leader's first local offset would raise the log start offset.
-            ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE => {
-                tracing::error!(
-                    partition = name(),
-                    "cannot replicate: the next records are in tiered storage, which Ottla does not support yet"
-                );
-                return Next::Wait;
+            ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE if log.is_tiered() => {
+                return Next::Pause { is_optional: false };
             }
             error => {
                 tracing::debug!(partition = name(), %error, "fetch rejected by the leader");
@@ -325,7 +333,7 @@ impl ReplicaManager {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         partition.leader_high_watermark = high_watermark;
         let Some(log) = partition.log_if_open() else { return };
-        let bounds = (log.log_start_offset(), log.log_end_offset());
+        let bounds = (log.local_log_start_offset(), log.log_end_offset());
         let high_watermark = follower::high_watermark(high_watermark, bounds);
         // Records that the leader has deleted were committed: they are below its high watermark.
         log.delete_records_before(log_start.min(high_watermark));
@@ -337,7 +345,7 @@ impl ReplicaManager {
     /// fetch waits for the job.
     fn truncate(&mut self, cx: &mut ShardContext, id: PartitionId, truncation: Truncation, now: Now) -> Next {
         let Some(partition) = self.partitions.get_mut(&id) else { return Next::Forget };
-        if let (Truncation::To(offset), Some(log)) = (truncation, partition.log_if_open())
+        if let (&Truncation::To(offset), Some(log)) = (&truncation, partition.log_if_open())
             && offset >= log.log_end_offset()
         {
             let Err(error) = log.truncate_to(offset, now.wall) else { return Next::Fetch };

@@ -359,7 +359,8 @@ impl ReplicaManager {
         let Ok(original) = partition.get_or_open_log(cx, now) else {
             return Ok(Next::Wait(now.mono + LONG_PAUSE));
         };
-        let Some(CopyLog::Open(copy)) = &dir_move.copy else { return Ok(Next::Run(Step::default())) };
+        let Some(CopyLog::Open(copy)) = &mut dir_move.copy else { return Ok(Next::Run(Step::default())) };
+        copy.set_config(Arc::clone(original.config()));
         if dir_move.generation != Some(original.generation()) {
             let common =
                 copy.common_end(original).min(dir_move.unverified_from.unwrap_or(copy.log_end_offset()));
@@ -367,6 +368,11 @@ impl ReplicaManager {
                 return Ok(Next::Run(Step { truncate_to: Some(common), ..Step::default() }));
             }
             (dir_move.generation, dir_move.unverified_from) = (Some(original.generation()), None);
+        }
+        if copy.log_end_offset() < original.local_log_start_offset()
+            && let Some(start) = original.local_start()?
+        {
+            return Ok(Next::Run(Step { restart: Some(Box::new(start)), ..Step::default() }));
         }
         let end = original.log_end_offset();
         let request = ReadRequest {
@@ -403,7 +409,7 @@ impl ReplicaManager {
         }
         if region.is_some() || warm.is_some() || (is_closing && !is_flushed) {
             let flushes = is_closing || dir_move.unflushed_bytes > UNFLUSHED_BYTES_MAX;
-            return Ok(Next::Run(Step { region, warm, truncate_to: None, flushes }));
+            return Ok(Next::Run(Step { region, warm, flushes, ..Step::default() }));
         }
         Ok(Next::Wait(if let Phase::Assigning(retry_at) = dir_move.phase {
             retry_at

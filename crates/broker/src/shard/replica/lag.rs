@@ -29,13 +29,17 @@ impl ReplicaManager {
         let LogState::Open(log) = partition.log_state() else { return None };
         let (config, high_watermark) = (log.config(), partition.high_watermark);
         let deletes = config.cleanup_policy.delete;
+        let remote_size =
+            partition.remote.as_ref().map(|it| (it.copy_status.remote_size.0, it.copy_status.copied_end));
+        let size = remote_size
+            .map_or(log.size(), |(size, end)| size + log.size_between(end, log.log_end_offset()).0);
         let is_stalled = self.log_dirs().get(partition.log_dir).is_stalled;
         Some(ReadableRange {
             log_start_offset: log.log_start_offset(),
             high_watermark,
             last_stable_offset: log.last_stable_offset(high_watermark),
             retention_ms: config.retention_ms.filter(|_| deletes),
-            size_and_retention_bytes: config.retention_bytes.filter(|_| deletes).map(|it| (log.size(), it)),
+            size_and_retention_bytes: config.retention_bytes.filter(|_| deletes).map(|it| (size, it)),
             next_record: offset.filter(|_| !is_stalled).map(|offset| log.next_record(offset, high_watermark)),
         })
     }

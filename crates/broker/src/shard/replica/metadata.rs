@@ -17,7 +17,7 @@ use ottla_storage::recovery::OnCorruption;
 
 use super::checkpoints::checkpoint_interval;
 use super::partition::{LogState, Partition, Replicas};
-use super::tiered::report_tiered;
+use super::tiered::report_missing_remote_storage;
 use super::{ReplicaEvent, ReplicaManager};
 use crate::config::source::EffectiveTopicConfig;
 use crate::shard::context::ShardContext;
@@ -103,8 +103,8 @@ impl ReplicaManager {
                 });
                 let partition =
                     self.create_partition(cx, id, topic, registration, Arc::clone(topic_config), now);
-                if partition.is_tiered() {
-                    report_tiered(&partition);
+                if partition.lacks_remote_storage() {
+                    report_missing_remote_storage(&partition);
                 }
                 self.logs.dirs_mut().adjust_replica_count(partition.log_dir, 1);
                 self.partitions.insert(id, partition);

@@ -19,10 +19,12 @@ use crate::config::source::EffectiveTopicConfig;
 use crate::shard::log_manager::ManagedLog;
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::fetch::ReaderKind;
+use remote::RemoteReplica;
 use replicas::LeaderLog;
 
 mod log_check;
 mod log_job;
+pub(crate) mod remote;
 mod replicas;
 
 pub(crate) use log_check::LogCheck;
@@ -69,6 +71,8 @@ pub(crate) struct Partition {
     pub cleaned_up_to: Option<Offset>,
     /// The other replicas; `None` if this is the only one.
     pub replicas: Option<Box<Replicas>>,
+    /// The remote segments; `None` unless the topic is tiered.
+    pub remote: Option<Box<RemoteReplica>>,
     log: LogState,
     /// The fence of the job that opens the log or has it.
     log_job: Option<LogFence>,
@@ -139,8 +143,9 @@ impl Partition {
         log: LogState,
         high_watermark: Offset,
     ) -> Self {
-        Self {
+        let mut partition = Self {
             id,
+            remote: None,
             topic,
             log_dir,
             topic_config,
@@ -173,7 +178,9 @@ impl Partition {
             copied_up_to: None,
             fetch_paused_until: Monotonic(0),
             leader_high_watermark: Offset::ZERO,
-        }
+        };
+        partition.update_tiering();
+        partition
     }
 
     /// Returns `topic-index`, as Kafka writes a partition in log messages.
@@ -188,19 +195,13 @@ impl Partition {
 
     /// Returns the log if it is open.
     pub fn log_if_open(&mut self) -> Option<&mut Log> {
-        if self.is_tiered() {
+        if self.lacks_remote_storage() {
             return None;
         }
         match &mut self.log {
             LogState::Open(log) => Some(log),
             LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => None,
         }
-    }
-
-    /// Returns `true` if the topic uses tiered storage. The replica is offline then, and its log must stay
-    /// unchanged.
-    pub fn is_tiered(&self) -> bool {
-        self.topic_config.topic.remote_storage_enable
     }
 
     /// Returns the log's state, for reports that must not open it.
@@ -310,14 +311,14 @@ impl Partition {
 
     /// Initializes the leader state and the high watermark, if this replica leads and its log is open.
     pub fn restore_leadership(&mut self, now: Monotonic) {
-        if !self.is_leader || self.is_tiered() {
+        if !self.is_leader || self.lacks_remote_storage() {
             return;
         }
         let (epoch, offsets) = (self.leader_epoch, self.leader_log());
         if let (LogState::Open(log), Some(offsets)) = (&mut self.log, offsets) {
             log.assign_leader_epoch(epoch);
             self.high_watermark = match &mut self.replicas {
-                None => offsets.end,
+                None => offsets.committed_alone(),
                 Some(replicas) => replicas.become_leader(offsets, self.high_watermark, now),
             };
             log.on_high_watermark(self.high_watermark);
@@ -333,7 +334,7 @@ impl Partition {
         if let (LogState::Open(log), Some(offsets)) = (&mut self.log, offsets) {
             let from = self.high_watermark;
             let to = match &mut self.replicas {
-                None => offsets.end,
+                None => offsets.committed_alone().max(from),
                 Some(replicas) => replicas.appended(offsets, now).unwrap_or(from),
             };
             assert!(to >= from, "high watermark decreased: {from} -> {to}");
@@ -344,7 +345,8 @@ impl Partition {
 
     fn leader_log(&self) -> Option<LeaderLog> {
         let LogState::Open(log) = &self.log else { return None };
-        let synced_end = self.replicates_only_flushed().then(|| log.recovery_point());
+        let synced_end =
+            (self.replicates_only_flushed() || self.commits_only_flushed()).then(|| log.recovery_point());
         Some(LeaderLog { start: log.log_start_offset(), end: log.log_end_offset(), synced_end })
     }
 
@@ -365,6 +367,10 @@ impl Partition {
     /// Returns `true` if the high watermark covers everything that earlier leaders committed. A new leader
     /// must wait for its followers' fetches first.
     pub fn is_high_watermark_current(&self) -> bool {
+        if self.commits_only_flushed() {
+            // The checkpointed recovery point may be below the one from before a crash.
+            return self.high_watermark >= self.readable_end(ReaderKind::Follower);
+        }
         let leader = self.replicas.as_ref().and_then(|replicas| replicas.leading());
         leader.is_none_or(|leader| leader.is_high_watermark_current())
     }
@@ -438,7 +444,8 @@ impl Partition {
     pub fn needs_flush(&self) -> bool {
         let LogState::Open(log) = &self.log else { return false };
         // Persist a new log start offset soon, so that deleted records do not reappear after a crash.
-        !self.is_flush_in_flight && (self.flush_target > log.recovery_point() || !log.is_log_start_known())
+        let is_due = self.flush_target > log.recovery_point() || !log.is_log_start_known();
+        !self.is_flush_in_flight && (is_due || log.has_unsynced_segment())
     }
 
     /// Requests a flush up to `end`, whatever the topic's durability.
@@ -476,7 +483,8 @@ impl Partition {
     pub fn limit_unflushed(&mut self) {
         let end = self.readable_end(ReaderKind::Follower);
         let LogState::Open(log) = &self.log else { return };
-        if self.is_flush_due(end) || self.replicates_only_flushed() || log.has_unsynced_truncation() {
+        let is_awaited = self.replicates_only_flushed() || self.commits_only_flushed();
+        if self.is_flush_due(end) || is_awaited || log.has_unsynced_truncation() {
             self.request_flush(end);
         }
     }
@@ -612,7 +620,7 @@ impl Partition {
 
     /// Returns `true` unless the log is known to be unusable.
     pub fn is_online(&self) -> bool {
-        !matches!(self.log, LogState::Offline) && !self.is_tiered()
+        !matches!(self.log, LogState::Offline) && !self.lacks_remote_storage()
     }
 }
 
@@ -631,6 +639,10 @@ impl ManagedLog for Partition {
 
     fn high_watermark(&self) -> Offset {
         self.high_watermark
+    }
+
+    fn copied_end(&mut self) -> Offset {
+        self.copied_end()
     }
 
     fn log_if_open(&mut self) -> Option<&mut Log> {

@@ -152,7 +152,8 @@ impl ReplicaManager {
             // A leader cannot resign, but the controller replaces one whose directory is lost. The last
             // in-sync replica stays the leader: it must remain electable for the time after tiered storage is
             // disabled.
-            let must_hand_over = partition.is_tiered() && partition.is_leader && registration.isr.len() > 1;
+            let must_hand_over =
+                partition.lacks_remote_storage() && partition.is_leader && registration.isr.len() > 1;
             return (must_hand_over && known != DirectoryId::LOST).then_some(DirectoryId::LOST);
         }
         if let Some(directory) = partition.log_check.and_then(LogCheck::directory_to_report) {

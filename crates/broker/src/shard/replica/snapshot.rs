@@ -47,6 +47,29 @@ pub struct LogSnapshot {
     pub follower_lag: u64,
     /// The open transaction with the lowest first offset. It is boxed because most logs have none.
     pub oldest_transaction: Option<Box<OpenTransaction>>,
+    /// The state of a tiered log.
+    pub tiering: Option<Box<TieringSnapshot>>,
+}
+
+/// The tiers of a log. A follower reports only `local_log_start_offset`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TieringSnapshot {
+    /// The first offset on the broker's disk.
+    pub local_log_start_offset: Offset,
+    /// The offset below which all records are in remote storage.
+    pub copied_end_offset: Offset,
+    /// Size of the remote segments in bytes. Each offset counts once.
+    pub remote_size: u64,
+    /// Number of remote segments.
+    pub remote_segment_count: u32,
+    /// Size in bytes of the closed segments that are not copied yet.
+    pub copy_lag_size: u64,
+    /// Number of those segments.
+    pub copy_lag_segment_count: u32,
+    /// The time since which the next segment is due for its copy.
+    pub copy_pending_since: Option<Monotonic>,
+    /// The reason why copying makes no progress.
+    pub copy_failure: Option<std::sync::Arc<str>>,
 }
 
 /// A transaction without a marker in a log.
@@ -102,7 +125,23 @@ impl ReplicaManager {
                 last_sequence: producer.last_sequence,
             }))
         });
+        let tiering = partition.remote.as_ref().map(|remote| {
+            let status = if partition.is_leader { remote.copy_status.clone() } else { Default::default() };
+            let (active, is_loaded) = (log.active_segment_base_offset(), partition.is_remote_loaded());
+            let lag = if is_loaded { log.size_between(status.copied_end, active) } else { (0, 0) };
+            Box::new(TieringSnapshot {
+                local_log_start_offset: log.local_log_start_offset(),
+                copied_end_offset: status.copied_end,
+                remote_size: status.remote_size.0,
+                remote_segment_count: narrow(status.remote_size.1),
+                copy_lag_size: lag.0,
+                copy_lag_segment_count: narrow(lag.1),
+                copy_pending_since: status.pending_since,
+                copy_failure: status.failure,
+            })
+        });
         ReplicaSnapshot::Open(LogSnapshot {
+            tiering,
             is_leader: partition.is_leader,
             is_uncleanable: self.logs.is_uncleanable(id),
             log_dir: narrow(partition.log_dir),

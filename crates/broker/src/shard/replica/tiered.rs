@@ -1,24 +1,151 @@
-//! Replicas of topics for which a Kafka controller has enabled tiered storage (KIP-405).
+//! The replica manager's part of tiered storage (KIP-405): logs that restart after a remote segment, reads of
+//! remote records, and replicas of tiered topics on a broker without remote storage.
 //!
-//! Ottla cannot read the remote tier. As a leader or follower it would raise the log start offset to its
-//! first local segment, and Kafka would then delete the remote history. Such a replica is therefore offline,
-//! with its files and checkpoints unchanged, until tiered storage is disabled (docs/decisions/0033).
+//! Such a broker would raise the log start offset to its first local segment, and the others would then delete
+//! the remote history. Its replica is therefore offline, with its files and checkpoints unchanged
+//! (docs/decisions/0033).
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::time::Now;
-use ottla_protocol::types::PartitionId;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
+use ottla_storage::StorageError;
+use ottla_storage::log::LocalStart;
+use ottla_storage::remote::RemoteRecords;
 
+use super::fetcher::Next;
 use super::partition::Partition;
 use super::{ReplicaEvent, ReplicaManager};
-use crate::config::internal_topics::SHARE_GROUP_STATE;
+use crate::metrics::TopicCounters;
 use crate::shard::context::ShardContext;
+use crate::shard::job::Job;
+use crate::shard::job::log::Truncation;
+use crate::shard::job::remote::{PermittedRead, RemoteReadDone, RemoteReadJob, RemoteReader};
+use crate::shard::rpc::ShardEffect;
+
+/// A follower that stops fetching until it knows after which remote segment its log restarts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PausedFollower {
+    pub partition: PartitionId,
+    pub leader: BrokerId,
+    pub leader_epoch: LeaderEpoch,
+    /// `true` if the leader still has the next records, so that a restart only saves copying them (KIP-1023).
+    pub is_optional: bool,
+}
 
 impl ReplicaManager {
-    /// Takes a replica offline, or back online, after `remote.storage.enable` of its topic has changed.
-    pub(super) fn tiering_changed(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+    /// Returns `true` if the follower is still paused in its leader epoch.
+    pub(crate) fn is_paused(&self, follower: &PausedFollower) -> bool {
+        let fetcher = self.fetchers.get(&follower.leader);
+        fetcher.is_some_and(|fetcher| fetcher.awaits_bounds(follower.partition, follower.leader_epoch))
+    }
+
+    /// Lets a paused follower fetch again: from `start` if there is one, else from its log end offset.
+    pub(crate) fn resume_follower(
+        &mut self,
+        cx: &mut ShardContext,
+        follower: &PausedFollower,
+        start: Option<LocalStart>,
+        now: Now,
+    ) {
+        if self.is_paused(follower) {
+            let is_restarting =
+                start.is_some_and(|start| self.restart_log(cx, follower.partition, start, now));
+            let next = if is_restarting || follower.is_optional { Next::Fetch } else { Next::Wait };
+            if let Some(fetcher) = self.fetchers.get_mut(&follower.leader) {
+                fetcher.on_processed(follower.partition, next, &cx.config.replication, now.mono);
+            }
+        }
+    }
+
+    /// Begins to replace a tiered log with an empty one at `start`. Returns `false` if it cannot now.
+    pub(crate) fn restart_log(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        start: LocalStart,
+        now: Now,
+    ) -> bool {
+        let Some(partition) = self.partitions.get_mut(&id) else { return false };
+        if !partition.log_if_open().is_some_and(|log| log.is_tiered() && log.log_end_offset() < start.offset)
+        {
+            return false;
+        }
+        let (offset, log_start_offset) = (start.offset, start.log_start_offset);
+        partition.begin_truncation(cx, Truncation::Restart(Box::new(start)), now);
+        if partition.has_log_job() {
+            tracing::info!(partition = partition.name(), %offset, %log_start_offset, "restarting the log after a remote segment");
+            // A leader's state is rebuilt from the new offsets when the log returns.
+            partition.replicas.iter_mut().for_each(|replicas| replicas.resign());
+        }
+        partition.has_log_job()
+    }
+
+    /// Handles the failure of an operation on a partition's log, which may have deferred work to a job.
+    pub(crate) fn on_log_error(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        error: &StorageError,
+        now: Now,
+    ) {
+        if error.is_would_block() {
+            self.await_deferred_work(cx, id, now);
+        } else if !error.is_corruption() {
+            self.fail_directory(cx, id, error);
+        }
+    }
+
+    /// Starts a read of remote records, for which its request waits until `deadline`.
+    pub(crate) fn start_remote_read(
+        &mut self,
+        cx: &mut ShardContext,
+        (id, read): (PartitionId, PermittedRead),
+        reader: RemoteReader,
+        deadline: Monotonic,
+    ) {
+        if let Some(partition) = self.partitions.get_mut(&id) {
+            partition.on_remote_read_started(read.read.request.offset, deadline);
+        }
+        cx.rpc.push(ShardEffect::Run(Job::RemoteRead(Box::new(RemoteReadJob {
+            partition: id,
+            reader,
+            read,
+        }))));
+    }
+
+    /// Accounts for a read of remote records, starts its read-ahead, and returns the result for its reader.
+    pub(crate) fn on_remote_read(
+        &mut self,
+        cx: &mut ShardContext,
+        RemoteReadDone { partition: id, offset, result, .. }: RemoteReadDone,
+        now: Now,
+    ) -> Result<RemoteRecords, ErrorCode> {
+        let region = result.as_ref().ok().and_then(|(records, _)| records.region.as_ref());
+        let size = region.map_or(0, |region| region.size.into());
+        let mut counts = TopicCounters::default();
+        counts.remote.fetch.count(size, result.is_ok());
+        cx.count_traffic(id.topic_id, &counts);
+        cx.budgets.remote_read_io.record(size, cx.config.remote_storage.read_bytes_per_second_max, now.mono);
+        let partition = self.partitions.get_mut(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        partition.on_remote_read_ended(offset);
+        let (records, ahead) =
+            result.map_err(|error| partition.on_remote_read_failed(offset, &error, now))?;
+        for read in ahead.into_iter().filter(|_| !cx.is_stopping) {
+            cx.rpc.push(ShardEffect::Run(Job::ReadAhead(read)));
+        }
+        Ok(records)
+    }
+
+    /// Takes a replica offline, or back online, after [`Partition::lacks_remote_storage`] has changed.
+    pub(super) fn on_remote_storage_need_changed(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        now: Now,
+    ) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        if partition.is_tiered() {
-            report_tiered(partition);
+        if partition.lacks_remote_storage() {
+            report_missing_remote_storage(partition);
             if let Some(replicas) = &mut partition.replicas {
                 // The followers' fetches are rejected; they must not leave the ISR for that.
                 replicas.resign();
@@ -31,10 +158,6 @@ impl ReplicaManager {
             self.events.push_back(ReplicaEvent::LeadershipEnded(id));
         } else {
             partition.restore_leadership(now.mono);
-            // The other coordinator topics are compacted, and Kafka cannot tier those.
-            if &*partition.topic == SHARE_GROUP_STATE {
-                self.events.push_back(ReplicaEvent::ShareStateLogReopened);
-            }
             self.unopened.push_back(id);
             let interval = Self::lag_check_interval(cx);
             self.isr_changes.check_lag_at(now.mono + interval);
@@ -44,11 +167,10 @@ impl ReplicaManager {
 }
 
 /// Logs that a replica is offline because its topic is tiered.
-pub(super) fn report_tiered(partition: &Partition) {
+pub(super) fn report_missing_remote_storage(partition: &Partition) {
     tracing::error!(
         partition = partition.name(),
-        "replica is offline: its topic uses tiered storage, which Ottla does not support yet. Reassign the \
-         partition to Kafka brokers or disable tiered storage; until then this broker will not start with the \
-         partition's directory"
+        "replica is offline: its topic uses tiered storage, but this broker has no remote storage. Set \
+         ottla.remote.storage.url and restart the broker, or reassign the partition"
     );
 }

@@ -126,7 +126,7 @@ pub(crate) struct Fetched {
     pub end: Offset,
     /// `true` if the follower is throttled: the sent bytes count against the quota.
     pub is_throttled: bool,
-    /// Set if there are records, but the quota is exhausted until this time.
+    /// Set if there are records, but a quota is exhausted, or remote storage is busy, until this time.
     pub held_until: Option<Monotonic>,
     /// `true` if more records follow in another segment, so that waiting would not add any to this read.
     pub is_at_segment_end: bool,

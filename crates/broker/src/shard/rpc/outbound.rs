@@ -49,6 +49,23 @@ pub(crate) enum OutboundRequestKind {
     DeadLetters(u64),
     /// ListOffsets: log end offsets for the lag in DescribeShareGroupOffsets.
     ShareEnds(DelayedOperationId),
+    /// A request of tiered storage.
+    Remote(RemoteRequest),
+}
+
+/// The purpose of a request of the `RemoteLogManager`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RemoteRequest {
+    /// Fetch: the partitions of `__remote_log_metadata` that a broker leads.
+    Fetch(BrokerId),
+    /// ListOffsets: the bounds of those partitions.
+    ListOffsets(BrokerId),
+    /// Produce: events for the partition of that topic with this index.
+    Produce(i32),
+    /// ListOffsets or OffsetForLeaderEpoch: a follower's restart, with its number.
+    Restart(PartitionId, u64),
+    /// AlterPartition: the check whether topics exist.
+    ProbeTopics,
 }
 
 /// An outbound request in flight.

@@ -7,6 +7,7 @@ use ottla_coordinator::share_state::SharePartitionKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::log::Region;
+use ottla_storage::remote::RemoteRecords;
 
 use crate::request::ShardId;
 use crate::shard::purgatory::DelayedOperationId;
@@ -54,6 +55,8 @@ pub(crate) struct ShareReadRequest {
     /// Index of the next target.
     pub next_target: usize,
     pub results: Vec<AcquiredPartition>,
+    /// Records of the next target from remote storage, with the offset from which they were read.
+    pub remote: Option<(Offset, RemoteRecords)>,
 }
 
 /// The id of one loaded share partition: a partition, a group, and a generation.

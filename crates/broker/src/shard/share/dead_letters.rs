@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::shard::job::dead_letters::SourceRead;
+use crate::shard::replica::partition::remote::RemoteAccess;
 use ottla_coordinator::share_partition::DeadLetterRange;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -21,8 +23,7 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceReq
 use ottla_protocol::messages::produce_response::ProduceResponse;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, Offset, PartitionId};
-use ottla_storage::io::StorageError;
-use ottla_storage::log::{CachedRead, ReadError, ReadRequest};
+use ottla_storage::log::{CachedRead, ReadError, ReadRequest, Region};
 
 use super::{Delayed, SharePartitionManager, partitions};
 use crate::config::source::EffectiveTopicConfig;
@@ -187,13 +188,15 @@ fn start_write(
         let request =
             ReadRequest { offset: first, upper_bound, max_bytes: READ_BYTES_MAX, min_one_batch: true };
         match log.read_cached(&request) {
-            Ok(CachedRead::Cold(cold)) => read = Some(LoadRead::Index(cold)),
-            Ok(CachedRead::Region(region)) => {
-                read = Some(LoadRead::Records {
-                    file: region.file,
-                    position: region.position,
-                    size: region.size,
-                });
+            Ok(CachedRead::Cold(cold)) => read = Some(SourceRead::Local(LoadRead::Index(cold))),
+            Ok(CachedRead::Region(Region { file, position, size, .. })) => {
+                read = Some(SourceRead::Local(LoadRead::Records { file, position, size }));
+            }
+            Err(ReadError::OffsetOutOfRange { .. }) if log.is_remote(first) => {
+                match partition.prepare_remote_read(cx, request, false, now) {
+                    Ok(RemoteAccess::Read(remote)) => read = Some(SourceRead::Remote(remote)),
+                    _ => return Err("the records cannot be read from remote storage now".to_owned()),
+                }
             }
             // Retention or compaction has removed the records.
             Ok(CachedRead::Empty) | Err(ReadError::OffsetOutOfRange { .. }) => {
@@ -275,7 +278,7 @@ pub(super) fn on_batch(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
     number: u64,
-    result: Result<Option<DeadLetterBatch>, StorageError>,
+    result: Result<Option<DeadLetterBatch>, String>,
     now: Now,
 ) {
     let writer = &mut share.dead_letters;
@@ -284,7 +287,7 @@ pub(super) fn on_batch(
         Ok(Some(batch)) if !batch.ranges.is_empty() => batch,
         Ok(Some(_)) => return retry(share, cx, write.key, write.failures, "the records cannot be read", now),
         Ok(None) => return writer.enqueue(write.key, write.failures),
-        Err(error) => return retry(share, cx, write.key, write.failures, &error.to_string(), now),
+        Err(error) => return retry(share, cx, write.key, write.failures, &error, now),
     };
     let Destination { topic, partition, leader, .. } = &write.destination;
     if batch.uncopied_count > 0 && writer.copy_warnings.is_due(&write.key.group, now) {

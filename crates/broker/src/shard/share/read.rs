@@ -15,13 +15,16 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::io::{StorageError, read_exact_at};
 use ottla_storage::log::{AbortedTransaction, CachedRead, ColdRead, Log, ReadError, ReadRequest, Region};
+use ottla_storage::remote::RemoteRecords;
 
 use super::partitions::{self, EntryState};
 use super::{Delayed, SharePartitionManager};
 use crate::request::RequestId;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
+use crate::shard::job::remote::RemoteReader;
 use crate::shard::replica::ReplicaManager;
+use crate::shard::replica::partition::remote::RemoteAccess;
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::fan_out::SubResponse;
 use crate::shard::rpc::share::{AcquiredPartition, ShareError, ShareReadRequest, share_error};
@@ -41,7 +44,12 @@ enum Read {
     Nothing,
     Acquired(AcquiredPartition),
     Cold(ColdRead),
+    /// The next records are only in remote storage.
+    Remote(ReadRequest),
 }
+
+/// An offset, and the result of reading it from remote storage.
+pub(crate) type RemoteResult = (Offset, Result<RemoteRecords, ErrorCode>);
 
 /// Opens the request's share partitions, and begins to read them.
 pub(super) fn begin(
@@ -84,10 +92,32 @@ fn read_targets(
                 let waiter = share.delayed.park(Delayed::Read(reply_to, Box::new(request)), deadline, None);
                 return cx.rpc.push(ShardEffect::Run(Job::WarmShare { waiter, read }));
             }
+            Ok(Read::Remote(read)) => {
+                let is_committed = cx.reads_share_committed(&request.member.group);
+                match replicas.partition_mut(id).map(|it| it.prepare_remote_read(cx, read, is_committed, now))
+                {
+                    Some(Ok(RemoteAccess::Read(read))) => {
+                        let deadline = now.mono + cx.config.remote_storage.read_wait_max;
+                        let waiter = share.delayed.park(
+                            Delayed::RemoteRead(reply_to, Box::new(request)),
+                            deadline,
+                            None,
+                        );
+                        return replicas.start_remote_read(
+                            cx,
+                            (id, read),
+                            RemoteReader::Share(waiter),
+                            deadline,
+                        );
+                    }
+                    Some(Err(error)) => request.add_result(failed(id, share_error(error))),
+                    Some(Ok(RemoteAccess::Held(_))) | None => watch(share, replicas, &request, id),
+                }
+            }
             Err(_) if replicas.await_deferred_work(cx, id, now) => watch(share, replicas, &request, id),
             Err(error) => request.add_result(failed(id, error)),
         }
-        request.next_target += 1;
+        (request.next_target, request.remote) = (request.next_target + 1, None);
     }
     cx.rpc.reply(reply_to, SubResponse::ShareRead(request.results));
 }
@@ -106,6 +136,27 @@ pub(super) fn warmed(
         request.add_result(failed(*id, share_error(ErrorCode::KAFKA_STORAGE_ERROR)));
         request.next_target += 1;
     }
+    read_targets(share, cx, replicas, reply_to, request, now);
+}
+
+/// Resumes a read after it has waited for remote storage; without a result if it waited in vain.
+pub(super) fn on_remote_read(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    replicas: &mut ReplicaManager,
+    reply_to: RequestId,
+    mut request: ShareReadRequest,
+    result: Option<RemoteResult>,
+    now: Now,
+) {
+    let id = request.targets[request.next_target];
+    request.remote = None;
+    match result {
+        Some((offset, Ok(records))) => request.remote = Some((offset, records)),
+        Some((_, Err(error))) => request.add_result(failed(id, share_error(error))),
+        None => watch(share, replicas, &request, id),
+    }
+    request.next_target += usize::from(request.remote.is_none());
     read_targets(share, cx, replicas, reply_to, request, now);
 }
 
@@ -223,7 +274,29 @@ fn acquire(
             max_bytes: request.partition_bytes_max(),
             min_one_batch: true,
         };
-        let region = match log.read_cached(&log_read) {
+        // Another member may have acquired the first of the records meanwhile.
+        let has_offset = |(from, records): &&(Offset, RemoteRecords)| {
+            *from <= fetch_offset && records.region.as_ref().is_none_or(|it| fetch_offset < it.end_offset)
+        };
+        let remote = request.remote.as_ref().filter(has_offset).map(|(_, records)| records);
+        let read = match remote.map(|records| records.region.clone()) {
+            _ if !log.is_remote(fetch_offset) => log.read_cached(&log_read),
+            _ if request.is_probe => {
+                let (partition, available) = (bounds.id, request.bytes_max);
+                let acquired = AcquiredPartition {
+                    partition,
+                    error: None,
+                    available,
+                    acquired: Vec::new(),
+                    region: None,
+                };
+                return Ok(Read::Acquired(acquired));
+            }
+            None => return Ok(Read::Remote(log_read)),
+            Some(Some(region)) => Ok(CachedRead::Region(region)),
+            Some(None) => log.read_cached(&ReadRequest { offset: log.local_log_start_offset(), ..log_read }),
+        };
+        let region = match read {
             Ok(CachedRead::Region(region)) => region,
             Ok(CachedRead::Empty) | Err(ReadError::OffsetOutOfRange { .. }) => return Ok(Read::Nothing),
             Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
@@ -248,9 +321,10 @@ fn acquire(
                 None,
             ));
         }
-        let aborted = match bounds.is_committed {
-            true => log.aborted_transactions(fetch_offset, region.end_offset)?,
-            false => Vec::new(),
+        let aborted = match remote.filter(|it| it.region.is_some() && log.is_remote(fetch_offset)) {
+            Some(records) => records.aborted.clone(),
+            None if bounds.is_committed => log.aborted_transactions(fetch_offset, region.end_offset)?,
+            None => Vec::new(),
         };
         let batches = batches(&region, &aborted)?;
         let fetched: Vec<FetchedBatch> = batches.iter().map(|(batch, _)| *batch).collect();

@@ -109,6 +109,7 @@ pub(crate) fn read_for_shard(apis: &mut Apis<'_>, from: ShardId, request: ShardR
         deadline: now.mono,
         refilled_at: Monotonic::NEVER,
         is_warming: false,
+        remote: Default::default(),
     };
     let read = read_all(apis.cx, apis.replicas, &mut delayed, Access::Cached, now);
     if read.cold.is_some() {

@@ -11,10 +11,13 @@ use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, Partitio
 use ottla_replication::partition::leader::FollowerFetch;
 use ottla_storage::log::{CachedRead, ColdRead, Log, ReadError, ReadRequest, Region};
 
+use super::remote::RemoteResult;
 use crate::shard::api::fetch_session::Reported;
 use crate::shard::context::ShardContext;
+use crate::shard::job::remote::PermittedRead;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;
+use crate::shard::replica::partition::remote::{READ_BACKOFF, RemoteAccess};
 use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, Isolation, ReaderKind, TopicKey};
 
 /// First version of consumers that may read from followers (KIP-392).
@@ -61,12 +64,15 @@ pub(super) struct Reader<'a> {
     /// Set if the response has no records yet. The first batch is then returned whole, whatever its size.
     pub is_first: bool,
     pub access: Access,
+    /// The result of an earlier read of this partition from remote storage.
+    pub remote: Option<&'a RemoteResult>,
     pub now: Now,
 }
 
 pub(super) enum Read {
     Done(Fetched),
     Cold(ColdRead),
+    Remote(Box<PermittedRead>),
 }
 
 pub(super) fn read_one(
@@ -115,6 +121,9 @@ pub(super) fn read_one(
         return Err(error);
     }
     let diverging_epoch = divergence(log, target)?;
+    if kind == ReaderKind::Follower && diverging_epoch.is_none() && log.is_remote(target.fetch_offset) {
+        return Err(ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
+    }
     if kind == ReaderKind::Follower && reader.params.is_new && diverging_epoch.is_none() {
         update_follower_state(partition, target, reader)?;
         replicas.mark_changed(id);
@@ -157,12 +166,33 @@ pub(super) fn read_one(
         Isolation::ReadCommitted => last_stable_offset,
     };
     let max_bytes = u64::try_from(target.max_bytes).unwrap_or(0).min(reader.remaining);
-    let request = ReadRequest {
+    let mut request = ReadRequest {
         offset: target.fetch_offset,
         upper_bound,
         max_bytes: u32::try_from(max_bytes).unwrap_or(u32::MAX),
         min_one_batch: reader.is_first,
     };
+    if log.is_remote(target.fetch_offset) {
+        // Compaction before the topic was tiered may have left no remote batch from the offset on.
+        if matches!(reader.remote, Some(RemoteResult::Read(Ok(records))) if records.region.is_none()) {
+            request.offset = log.local_log_start_offset();
+        } else {
+            let data = PartitionData {
+                partition_index: target.partition,
+                high_watermark: high_watermark.0,
+                last_stable_offset: last_stable_offset.0,
+                log_start_offset: log_start_offset.0,
+                ..PartitionData::default()
+            };
+            return read_remote(
+                cx,
+                partition,
+                request,
+                reader,
+                Fetched { partition: data, end, ..Fetched::default() },
+            );
+        }
+    }
     let quota = Some(&cx.budgets.replication.leader).filter(|_| is_throttled);
     let held_until = quota
         .and_then(|quota| quota.exceeded_until(reader.now.mono))
@@ -226,6 +256,40 @@ pub(super) fn read_one(
         held_until,
         is_at_segment_end: is_at_border,
     }))
+}
+
+/// Completes `fetched` with records that only remote storage has, or returns the job that must read them first.
+fn read_remote(
+    cx: &ShardContext,
+    partition: &mut Partition,
+    request: ReadRequest,
+    reader: &Reader<'_>,
+    mut fetched: Fetched,
+) -> Result<Read, ErrorCode> {
+    let is_committed = reader.params.isolation == Isolation::ReadCommitted;
+    let mut aborted = Vec::new();
+    match reader.remote {
+        Some(RemoteResult::Read(result)) => {
+            let records = result.as_ref().map_err(|error| *error)?;
+            let fits = |region: &Region| request.min_one_batch || region.size <= request.max_bytes;
+            fetched.region = records.region.clone().filter(fits);
+            aborted.extend(records.aborted.iter().filter(|_| fetched.region.is_some()).map(|it| {
+                AbortedTransaction { producer_id: it.producer_id.0, first_offset: it.first_offset.0 }
+            }));
+            fetched.is_at_segment_end = true;
+        }
+        None if request.offset >= request.upper_bound
+            || (request.max_bytes == 0 && !request.min_one_batch) => {}
+        None if reader.access == Access::Cached => {
+            match partition.prepare_remote_read(cx, request, is_committed, reader.now)? {
+                RemoteAccess::Read(read) => return Ok(Read::Remote(Box::new(read))),
+                RemoteAccess::Held(until) => fetched.held_until = Some(until),
+            }
+        }
+        _ => fetched.held_until = Some(reader.now.mono + READ_BACKOFF),
+    }
+    fetched.partition.aborted_transactions = is_committed.then_some(aborted);
+    Ok(Read::Done(fetched))
 }
 
 /// Returns the preferred read replica for a consumer: the most caught-up replica in its rack, unless the

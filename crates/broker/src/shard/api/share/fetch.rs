@@ -384,6 +384,7 @@ fn advance(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
                 .saturating_sub(fetch.bytes()),
             targets: targets.clone(),
             next_target: 0,
+            remote: None,
             results: Vec::new(),
         };
         let owner = *owner;

@@ -35,12 +35,16 @@ impl Partition {
     ///
     /// Errors: `KAFKA_STORAGE_ERROR` if the log is offline, could not be opened, or [has a
     /// job](Self::has_log_job). In the last case the caller should wait for the job, if it can.
+    /// `NOT_LEADER_OR_FOLLOWER` while the partition [awaits its remote start](Self::awaits_remote_start).
     pub fn get_or_open_log(&mut self, cx: &mut ShardContext, now: Now) -> Result<&mut Log, ErrorCode> {
         self.last_used = now.mono;
         match &self.log {
             LogState::Open(_) => self.maybe_run_deferred_work(cx, now),
             LogState::Closed { .. } => self.begin_opening(cx, now),
             LogState::Busy { .. } | LogState::Offline => {}
+        }
+        if self.awaits_remote_start() {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         self.log_if_open().ok_or(ErrorCode::KAFKA_STORAGE_ERROR)
     }
@@ -65,7 +69,7 @@ impl Partition {
     pub fn awaits_first_open(&self) -> bool {
         matches!(self.log, LogState::Closed { is_new: false, .. })
             && self.next_log_job == Monotonic(0)
-            && !(self.has_log_job() || self.is_tiered() || self.is_quarantined())
+            && !(self.has_log_job() || self.lacks_remote_storage() || self.is_quarantined())
     }
 
     /// Hands the log to a job if one of its operations has failed because it would block.
@@ -135,7 +139,7 @@ impl Partition {
     /// Returns the arguments for opening the log, or `None` if it must not be opened.
     fn open_task(&self, now: Now) -> Option<OpenTask> {
         let LogState::Closed { partition_dir, open, .. } = &self.log else { return None };
-        if self.is_tiered() || self.is_quarantined() || self.has_log_job() {
+        if self.lacks_remote_storage() || self.is_quarantined() || self.has_log_job() {
             return None;
         }
         let on_corruption =
@@ -198,14 +202,14 @@ impl Partition {
     fn install_log(&mut self, mut log: Box<Log>, now: Monotonic) {
         log.set_nonblocking(true);
         log.set_config(Arc::clone(&self.topic_config.log));
-        self.high_watermark = self.high_watermark.clamp(log.log_start_offset(), log.log_end_offset());
+        self.high_watermark = self.high_watermark.clamp(log.local_log_start_offset(), log.log_end_offset());
         self.log = LogState::Open(log);
         self.restore_leadership(now);
     }
 
     fn hand_over_log(&mut self, cx: &mut ShardContext, task: impl FnOnce(Box<Log>) -> LogTask, now: Now) {
         let LogState::Open(log) = &self.log else { return };
-        if self.is_tiered() || !self.may_start_log_job(cx, now) {
+        if self.lacks_remote_storage() || !self.may_start_log_job(cx, now) {
             return;
         }
         self.cleaned_up_to = log.cleaner_checkpoint();

@@ -24,6 +24,13 @@ pub(crate) struct LeaderLog {
     pub synced_end: Option<Offset>,
 }
 
+impl LeaderLog {
+    /// Returns the high watermark of a partition without other replicas.
+    pub fn committed_alone(self) -> Offset {
+        self.synced_end.map_or(self.end, |synced| synced.clamp(self.start, self.end))
+    }
+}
+
 /// The assignment and the leader state of a replicated partition. A partition with one replica has none.
 #[derive(Debug)]
 pub(crate) struct Replicas {

@@ -1,0 +1,46 @@
+//! The part of a metadata image that a restore needs.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::config::{ConfigDef, broker_def};
+use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage, TopicImage};
+use ottla_metadata::topic_name::{REMOTE_LOG_METADATA, is_internal};
+use ottla_storage::remote::backup::{AclBackup, ClusterBackup, TopicBackup};
+
+/// Returns the backup of `image`, without a timestamp. Secrets and unknown broker configs are left out.
+pub(super) fn of(image: &MetadataImage) -> ClusterBackup {
+    let configs = |resource: &ConfigResource| -> BTreeMap<String, String> {
+        let configs = image.configs.get_or_empty(resource);
+        configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
+    };
+    let topic = |topic: &TopicImage| TopicBackup {
+        id: topic.id.to_string(),
+        partition_count: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+        replication_factor: topic.partition(0).map_or(1, |first| {
+            i16::try_from(first.replicas.len().saturating_sub(first.removing_replicas.len())).unwrap_or(1)
+        }),
+        leader_epoch: topic.partitions.values().map(|it| it.leader_epoch.0).max().unwrap_or(0),
+        configs: configs(&ConfigResource::topic(&topic.name)),
+    };
+    let topics = image.topics.iter().filter(|it| !is_internal(&it.name) && &*it.name != REMOTE_LOG_METADATA);
+    let groups = image.configs.iter().filter(|(resource, _)| resource.kind == ConfigResourceType::Group);
+    let acls = image.acls.by_id().values().map(|acl| AclBackup {
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name.clone(),
+        pattern_type: acl.pattern_type,
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    });
+    let mut broker_configs = configs(&ConfigResource::cluster_default());
+    broker_configs.retain(|key, _| !broker_def(key).is_none_or(ConfigDef::is_sensitive));
+    ClusterBackup {
+        timestamp_ms: 0,
+        topics: topics.map(|it| (it.name.to_string(), topic(it))).collect(),
+        broker_configs,
+        group_configs: groups.map(|(group, _)| (group.name.to_string(), configs(group))).collect(),
+        acls: acls.collect(),
+        next_producer_id: image.producer_ids.next_producer_id.map_or(0, |id| id.0),
+    }
+}

@@ -1,0 +1,285 @@
+//! A leader's copying of closed segments, oldest first and one at a time.
+//!
+//! ```text
+//!  choose ─► COPY_SEGMENT_STARTED is committed ─► upload ─► COPY_SEGMENT_FINISHED is committed
+//! ```
+//! A failed upload is repeated under the same id, so that an outage adds no records.
+//! Source: Kafka `RemoteLogManager.RLMCopyTask`; KIP-956, KIP-1241.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{Offset, PartitionId, Uuid};
+use ottla_storage::StorageError;
+use ottla_storage::remote::record::{SegmentEvent, SegmentState};
+use ottla_storage::remote::{RemoteSegment, UploadError};
+
+use super::{Backoff, LeaderTask, RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL, start_write};
+use crate::metrics::TopicCounters;
+use crate::shard::context::{ShardContext, millis};
+use crate::shard::job::remote::Write;
+use crate::shard::replica::ReplicaManager;
+use crate::shard::replica::partition::Partition;
+
+#[derive(Default)]
+pub(super) struct CopyTask {
+    current: Option<(Arc<RemoteSegment>, Stage)>,
+    backoff: Backoff,
+    /// The time of the previous run.
+    checked_at: Option<Monotonic>,
+    /// The base offset of the active segment, and the earliest time at which it may have got its first record.
+    active_since: Option<(Offset, Monotonic)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Starting,
+    Started,
+    Uploading,
+    Finishing,
+}
+
+impl CopyTask {
+    /// Returns `true` if this task is copying the segment.
+    pub fn is_copying(&self, id: Uuid) -> bool {
+        self.current.as_ref().is_some_and(|(segment, _)| segment.id == id)
+    }
+}
+
+impl RemoteLogManager {
+    /// Advances the copy. Returns the time at which it must run again.
+    pub(super) fn run_copy(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        task: &mut LeaderTask,
+        now: Now,
+    ) -> Monotonic {
+        let id = task.partition.id;
+        let Some(partition) = replicas.partition_mut(id) else { return Monotonic::NEVER };
+        update_status(partition);
+        if partition.topic_config.log.tiering.is_none_or(|tiering| tiering.is_copy_disabled) {
+            task.copy.current = None;
+            partition
+                .remote
+                .iter_mut()
+                .for_each(|it| (it.copy_status.pending_since, it.copy_status.failure) = (None, None));
+            return Monotonic::NEVER;
+        }
+        let result = maybe_roll(cx, partition, &mut task.copy, now)
+            .and_then(|roll_at| Ok(roll_at.min(self.advance_copy(cx, partition, task, now)?)));
+        if partition.needs_flush() {
+            replicas.mark_changed(id);
+        }
+        result.unwrap_or_else(|error| {
+            replicas.on_log_error(cx, id, &error, now);
+            if !error.is_would_block() {
+                self.on_copy_failed(cx, replicas, (id, &mut task.copy), &error, now);
+            }
+            task.copy.backoff.until.max(now.mono + RETRY_BACKOFF)
+        })
+    }
+
+    fn advance_copy(
+        &mut self,
+        cx: &mut ShardContext,
+        partition: &mut Partition,
+        task: &mut LeaderTask,
+        now: Now,
+    ) -> Result<Monotonic, StorageError> {
+        let (id, copy) = (task.partition.id, &mut task.copy);
+        if let Some((segment, stage)) = &mut copy.current {
+            let is_pending = self.writer.pending_state(segment.id).is_some();
+            match (*stage, self.segments.state(id, segment.id)) {
+                (Stage::Uploading, _) => return Ok(Monotonic::NEVER),
+                (Stage::Starting, None) if is_pending => return Ok(Monotonic::NEVER),
+                (Stage::Starting | Stage::Started, Some(SegmentState::CopyStarted)) => {
+                    *stage = Stage::Started
+                }
+                (Stage::Finishing, Some(SegmentState::CopyStarted)) => {
+                    self.writer.write(SegmentEvent::new(segment, SegmentState::CopyFinished));
+                    return Ok(Monotonic::NEVER);
+                }
+                // The copy is finished, or another leader has deleted it.
+                _ => {
+                    copy.current = None;
+                    partition.remote.iter_mut().for_each(|it| it.copy_status.pending_since = None);
+                }
+            }
+        }
+        let Some((segment, stage)) = &mut copy.current else {
+            return self.choose_segment(cx, partition, task, now);
+        };
+        let Some(owner) = self.owner(cx, now) else { return Ok(now.mono + SETUP_INTERVAL) };
+        let not_before =
+            copy.backoff.until.max(cx.budgets.remote_copy_io.exceeded_until(now.mono).unwrap_or(now.mono));
+        if not_before > now.mono {
+            return Ok(not_before);
+        }
+        // Queued jobs would keep their files open.
+        if self.upload_count >= cx.config.remote_storage.copy_threads.max(1) {
+            self.queued_uploads.insert(id);
+            return Ok(Monotonic::NEVER);
+        }
+        let Some(upload) = partition.log_if_open().map(|log| log.upload(segment)).transpose()?.flatten()
+        else {
+            copy.current = None;
+            return Ok(now.mono + RETRY_BACKOFF);
+        };
+        let rate = cx.config.remote_storage.copy_bytes_per_second_max;
+        cx.budgets.remote_copy_io.record(segment.size.into(), rate, now.mono);
+        (*stage, self.upload_count) = (Stage::Uploading, self.upload_count + 1);
+        let write =
+            Write::Upload { id: (id, segment.id), upload, broker: cx.identity.node_id, now: now.wall };
+        start_write(cx, owner, write);
+        Ok(Monotonic::NEVER)
+    }
+
+    /// Begins the copy of the next segment, if one is due.
+    fn choose_segment(
+        &mut self,
+        cx: &mut ShardContext,
+        partition: &mut Partition,
+        task: &mut LeaderTask,
+        now: Now,
+    ) -> Result<Monotonic, StorageError> {
+        let (copied_end, high_watermark) = (partition.copied_end(), partition.high_watermark);
+        let Some(log) = partition.log_if_open() else { return Ok(Monotonic::NEVER) };
+        let (end_max, is_flushing) = (log.last_stable_offset(high_watermark), log.has_unsynced_segment());
+        let segment = log.segment_to_copy((&task.partition, cx.random.uuid()), copied_end, end_max)?;
+        let later_size =
+            segment.as_ref().map_or(0, |it| log.size_between(it.end_offset, log.log_end_offset()).0);
+        let segment = segment.filter(|it| has_reached_lag(partition, it, later_size, now));
+        let owner = self.owner(cx, now);
+        let Some(status) = partition.remote.as_mut().map(|it| &mut it.copy_status) else {
+            return Ok(Monotonic::NEVER);
+        };
+        let Some(segment) = segment.map(Arc::new) else {
+            status.pending_since = None;
+            status.failure.take_if(|_| owner.is_some());
+            return Ok(if is_flushing { now.mono + RETRY_BACKOFF } else { Monotonic::NEVER });
+        };
+        status.pending_since.get_or_insert(now.mono);
+        if owner.is_none() {
+            return Ok(now.mono + SETUP_INTERVAL);
+        }
+        self.writer.write(SegmentEvent::Add(Arc::clone(&segment)));
+        task.copy.current = Some((segment, Stage::Starting));
+        Ok(Monotonic::NEVER)
+    }
+
+    pub(super) fn on_uploaded(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        (id, segment_id): (PartitionId, Uuid),
+        result: Result<(), UploadError>,
+        now: Now,
+    ) {
+        self.upload_count -= 1;
+        std::mem::take(&mut self.queued_uploads).into_iter().for_each(|id| self.wake(id));
+        self.wake(id);
+        let Some(mut task) = self.tasks.remove(&id) else { return };
+        if let Some((segment, stage)) = task.copy.current.as_mut().filter(|(it, _)| it.id == segment_id) {
+            let mut counts = TopicCounters::default();
+            counts.remote.copy.count(segment.size.into(), result.is_ok());
+            cx.count_traffic(id.topic_id, &counts);
+            *stage = if result.is_ok() { Stage::Finishing } else { Stage::Started };
+            let end_offset = segment.end_offset;
+            match result {
+                Ok(()) => {
+                    task.copy.backoff = Backoff::default();
+                    let remote = replicas.partition_mut(id).and_then(|it| it.remote.as_mut());
+                    remote.into_iter().for_each(|remote| remote.copy_status.failure = None);
+                }
+                Err(UploadError::Changed) => task.copy.current = None,
+                Err(error) => {
+                    match (&error, replicas.partition_mut(id).and_then(Partition::log_if_open)) {
+                        (UploadError::Snapshot, Some(log)) => log.discard_snapshot(end_offset),
+                        (UploadError::Remote(error), _) => self.on_write_failed("copy a segment", error, now),
+                        _ => {}
+                    }
+                    self.on_copy_failed(cx, replicas, (id, &mut task.copy), &error, now);
+                }
+            }
+        }
+        self.tasks.insert(id, task);
+    }
+
+    fn on_copy_failed(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        (id, copy): (PartitionId, &mut CopyTask),
+        error: &dyn std::fmt::Display,
+        now: Now,
+    ) {
+        copy.backoff.fail(cx, now);
+        self.log_failure("copy a segment", error, now);
+        if let Some(remote) = replicas.partition_mut(id).and_then(|it| it.remote.as_mut()) {
+            remote.copy_status.failure = Some(error.to_string().into());
+        }
+    }
+}
+
+fn update_status(partition: &mut Partition) {
+    let start = partition.log_if_open().map_or(Offset::ZERO, |log| log.log_start_offset());
+    let (copied_end, log) = (partition.copied_end(), partition.remote_log());
+    if let (Some(remote), Some(log)) = (&mut partition.remote, log) {
+        let live = log.ranges().iter().filter(|range| range.offsets.end > start);
+        remote.copy_status.remote_size =
+            live.fold((0, 0), |(size, count), range| (size + range.size(), count + 1));
+        remote.copy_status.copied_end = copied_end;
+    }
+}
+
+/// Returns `true` if a segment is old enough to be copied, or followed by enough bytes (KIP-1241).
+fn has_reached_lag(partition: &Partition, segment: &RemoteSegment, later_size: u64, now: Now) -> bool {
+    let (topic, tiering) =
+        (&partition.topic_config.topic, partition.topic_config.log.tiering.unwrap_or_default());
+    // -1 stands for the local retention, and 0 for no condition.
+    let ms = if topic.remote_copy_lag_ms == -1 {
+        tiering.local_retention_ms
+    } else {
+        Some(topic.remote_copy_lag_ms)
+    };
+    let bytes = u64::try_from(topic.remote_copy_lag_bytes).ok().or(tiering.local_retention_bytes);
+    let age = now.wall.0.saturating_sub(segment.max_timestamp.0);
+    let reached =
+        [ms.filter(|ms| *ms > 0).map(|ms| age >= ms), bytes.filter(|it| *it > 0).map(|it| later_size >= it)];
+    reached == [None, None] || reached.contains(&Some(true))
+}
+
+/// Rolls the active segment once its first record has waited for `ottla.remote.upload.delay.max.ms`, unless the
+/// topic delays its copies on purpose. Returns the time of the next check.
+fn maybe_roll(
+    cx: &ShardContext,
+    partition: &mut Partition,
+    copy: &mut CopyTask,
+    now: Now,
+) -> Result<Monotonic, StorageError> {
+    let (delay, topic) = (cx.config.remote_storage.upload_delay_max, &partition.topic_config.topic);
+    let has_lag = topic.remote_copy_lag_ms != 0 || topic.remote_copy_lag_bytes > 0;
+    let Some(log) = partition.log_if_open().filter(|_| !has_lag) else { return Ok(Monotonic::NEVER) };
+    let (base, checked_at) = (log.active_segment_base_offset(), copy.checked_at.replace(now.mono));
+    if log.log_end_offset() == base {
+        return Ok(now.mono + delay.max(RETRY_BACKOFF));
+    }
+    let since = match (copy.active_since, checked_at) {
+        (Some((offset, since)), _) if offset == base => since,
+        (_, Some(checked_at)) => checked_at,
+        // Producers choose the timestamps, so only a new leader, which has nothing better, relies on them.
+        (_, None) => {
+            let age =
+                millis(log.active_first_timestamp()?.map_or(0, |first| now.wall.0.saturating_sub(first.0)));
+            Monotonic(now.mono.0.saturating_sub(age.min(delay).as_nanos().try_into().unwrap_or(u64::MAX)))
+        }
+    };
+    copy.active_since = Some((base, since));
+    if since + delay > now.mono {
+        return Ok(since + delay);
+    }
+    log.roll(now.wall)?;
+    Ok(now.mono + delay.max(Duration::from_millis(10)))
+}

@@ -1,0 +1,158 @@
+//! Removal of the objects of deleted topics, by the leader of the metadata partition that has their records.
+//!
+//! Kafka leaves this to the last leader of each partition, which may be down. A topic that the image lacks may
+//! also be newer than the image, so the controller must first confirm that it does not exist.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData, TopicData};
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{PartitionId, TopicId};
+use ottla_storage::remote::RemotePartition;
+
+use super::expiration::DELETE_BATCH_MAX;
+use super::{RemoteLogManager, SETUP_INTERVAL, start_write};
+use crate::peer::PeerResponseBody;
+use crate::shard::context::ShardContext;
+use crate::shard::job::remote::{Cleanup, Write};
+use crate::shard::rpc::outbound::{OutboundRequestKind, RemoteRequest, decode_response};
+
+/// Timeout of the controller's confirmation.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of task intervals after which a partition's directory is emptied once more, because an upload may have
+/// been in flight.
+const FINAL_PURGE_INTERVALS: u32 = 20;
+/// Maximum number of cleanup jobs in flight at which another purge starts.
+const PURGES_MAX: usize = 8;
+
+pub(super) struct DeletedTopics {
+    next_run: Monotonic,
+    /// The topics that the controller does not have.
+    confirmed: BTreeSet<TopicId>,
+    /// The sequence number and the deadline of the request in flight.
+    probe: Option<(u64, Monotonic)>,
+    /// The time of each partition's last successful purge, and `true` if that was the final one.
+    purged: BTreeMap<PartitionId, (Monotonic, bool)>,
+    /// Partitions whose final purge is in flight.
+    finishing: BTreeSet<PartitionId>,
+}
+
+impl DeletedTopics {
+    pub fn new(next_run: Monotonic) -> Self {
+        Self {
+            next_run,
+            confirmed: BTreeSet::new(),
+            probe: None,
+            purged: BTreeMap::new(),
+            finishing: BTreeSet::new(),
+        }
+    }
+
+    pub fn deadline(&self) -> Monotonic {
+        self.next_run
+    }
+
+    pub fn wake(&mut self, time: Monotonic) {
+        self.next_run = self.next_run.min(time);
+    }
+}
+
+impl RemoteLogManager {
+    pub(super) fn run_deleted_topics(&mut self, cx: &mut ShardContext, now: Now) {
+        if self.deleted_topics.next_run > now.mono {
+            return;
+        }
+        let interval = cx.config.remote_storage.task_interval;
+        self.deleted_topics.next_run = now.mono + interval;
+        let led = cx.led_partitions(REMOTE_LOG_METADATA);
+        let unknown = self.segments.partitions().filter(|it| cx.image.topics.by_id(it.id.topic_id).is_none());
+        let (own, others): (Vec<RemotePartition>, Vec<_>) = unknown
+            .cloned()
+            .partition(|it| self.consumer.partition_of(it.id).is_some_and(|it| led.contains(&it)));
+        others.iter().for_each(|partition| self.segments.remove_if_empty(partition.id));
+        let topics: BTreeSet<TopicId> = own.iter().map(|partition| partition.id.topic_id).collect();
+        let state = &mut self.deleted_topics;
+        state.confirmed.retain(|topic| topics.contains(topic));
+        state.purged.retain(|id, _| topics.contains(&id.topic_id));
+        // During a restore the records precede their topics, but the prefix is claimed only afterwards.
+        let Some(owner) = self.owner(cx, now) else { return };
+        self.probe(cx, &topics, now);
+        for partition in own {
+            let (id, state) = (partition.id, &mut self.deleted_topics);
+            if !state.confirmed.contains(&id.topic_id)
+                || self.cleaning.contains(&id)
+                || self.cleaning.len() >= PURGES_MAX
+            {
+                continue;
+            }
+            let segments: Vec<_> =
+                self.segments.of(id).map(|(it, _)| Arc::clone(it)).take(DELETE_BATCH_MAX).collect();
+            let segments = match state.purged.get(&id) {
+                _ if !segments.is_empty() => self.begin_deletion(id, segments),
+                None => Some(segments),
+                Some((_, true)) => {
+                    self.segments.remove_if_empty(id);
+                    None
+                }
+                Some((at, false)) if *at + interval.saturating_mul(FINAL_PURGE_INTERVALS) > now.mono => None,
+                Some(_) => {
+                    state.finishing.insert(id);
+                    Some(segments)
+                }
+            };
+            if let Some(segments) = segments {
+                self.cleaning.insert(id);
+                start_write(cx, owner.clone(), Write::Cleanup(partition, Cleanup::Purge(segments)));
+            }
+        }
+    }
+
+    /// Sends an AlterPartition that cannot succeed, and whose error shows whether each topic exists.
+    fn probe(&mut self, cx: &mut ShardContext, topics: &BTreeSet<TopicId>, now: Now) {
+        let state = &mut self.deleted_topics;
+        if let Some((sequence, _)) = state.probe.take_if(|(_, deadline)| *deadline <= now.mono) {
+            cx.rpc.cancel(sequence);
+        }
+        let partition = PartitionData { leader_epoch: -1, partition_epoch: -1, ..PartitionData::default() };
+        let topic = |id: &TopicId| TopicData { topic_id: id.0, partitions: vec![partition.clone()] };
+        let topics: Vec<_> = topics.difference(&state.confirmed).map(topic).collect();
+        let broker = cx.image.cluster.broker(cx.identity.node_id);
+        if let Some(broker) = broker.filter(|_| state.probe.is_none() && !topics.is_empty()) {
+            let request =
+                AlterPartitionRequest { broker_id: broker.id.0, broker_epoch: broker.epoch.0, topics };
+            let sequence =
+                cx.rpc.send_to_controller(&request, OutboundRequestKind::Remote(RemoteRequest::ProbeTopics));
+            state.probe = Some((sequence, now.mono + PROBE_TIMEOUT));
+        }
+    }
+
+    pub(super) fn on_topics_probed(&mut self, response: Option<&PeerResponseBody>, now: Now) {
+        let state = &mut self.deleted_topics;
+        state.probe = None;
+        for topic in
+            decode_response::<AlterPartitionRequest>(response).map(|it| it.topics).unwrap_or_default()
+        {
+            if topic
+                .partitions
+                .first()
+                .is_some_and(|it| ErrorCode::from(it.error_code) == ErrorCode::UNKNOWN_TOPIC_ID)
+            {
+                state.confirmed.insert(TopicId(topic.topic_id));
+                state.wake(now.mono);
+            }
+        }
+    }
+
+    pub(super) fn on_purged(&mut self, id: PartitionId, is_success: bool, now: Now) {
+        let state = &mut self.deleted_topics;
+        let is_final = state.finishing.remove(&id);
+        if is_success {
+            state.purged.insert(id, (now.mono, is_final));
+        }
+        state.wake(if is_success { now.mono } else { now.mono + SETUP_INTERVAL });
+    }
+}

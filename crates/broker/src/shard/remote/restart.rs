@@ -1,0 +1,273 @@
+//! The restart of a log after a remote segment, with that segment's leader epochs and producer snapshot.
+//!
+//! A follower restarts if the leader's disk no longer has the next records, or to skip them (KIP-1023):
+//!
+//! ```text
+//!  ListOffsets (local start, log start) ─► barrier ─► choose ─► OffsetForLeaderEpoch ─► download ─► restart
+//! ```
+//! A leader restarts if its log is empty although the partition has remote segments.
+//! Source: Kafka `TierStateMachine`.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use ottla_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{Offset, PartitionId};
+use ottla_storage::log::LocalStart;
+use ottla_storage::remote::{RemoteError, RemoteLog, RemoteSegment};
+
+use super::consumer::Barrier;
+use super::{RemoteLogManager, send, start_job};
+use crate::peer::PeerResponseBody;
+use crate::shard::context::ShardContext;
+use crate::shard::job::remote::RemoteWork;
+use crate::shard::replica::ReplicaManager;
+use crate::shard::replica::partition::Partition;
+use crate::shard::replica::tiered::PausedFollower;
+use crate::shard::rpc::outbound::{RemoteRequest, decode_response};
+
+/// The ListOffsets timestamps of the log start offset and of the local one.
+const EARLIEST: i64 = -2;
+const EARLIEST_LOCAL: i64 = -4;
+/// Time after which a follower that can do without a restart fetches from its leader instead.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Restart {
+    /// `None` for a leader.
+    follower: Option<PausedFollower>,
+    /// Distinguishes the responses of this restart from those of earlier ones.
+    number: u64,
+    deadline: Monotonic,
+    /// The leader's local log start offset and log start offset.
+    leader_starts: (Offset, Offset),
+    step: Step,
+}
+
+enum Step {
+    ListingLocalStart,
+    ListingLogStart,
+    AwaitingBarrier(Barrier),
+    /// The candidates, of which the last is the best, and is being checked against the leader's epochs.
+    Verifying(Vec<Arc<RemoteSegment>>),
+    Chosen(Arc<RemoteSegment>),
+    Downloading(Arc<RemoteSegment>),
+}
+
+impl RemoteLogManager {
+    /// Begins the restart of a paused follower.
+    pub fn on_follower_paused(&mut self, cx: &mut ShardContext, follower: PausedFollower, now: Now) {
+        let (id, leader_starts) = (follower.partition, (Offset::ZERO, Offset::ZERO));
+        let deadline = if follower.is_optional { now.mono + OPTIONAL_TIMEOUT } else { Monotonic::NEVER };
+        let (number, step) = (cx.random.next_u64(), Step::ListingLocalStart);
+        self.restarts.insert(id, Restart { follower: Some(follower), number, deadline, leader_starts, step });
+        self.timers.extend(follower.is_optional.then_some((deadline, id)));
+        list_offset(cx, &follower, number, EARLIEST_LOCAL);
+    }
+
+    /// Begins the restart of a leader with an empty log, unless it has begun. Returns `false` if the partition
+    /// has no remote segment.
+    pub(super) fn begin_leader_restart(&mut self, partition: &Partition) -> bool {
+        let finished = partition.remote.iter().flat_map(|remote| remote.finished());
+        let earlier = finished.filter(|segment| segment.last_epoch() < partition.leader_epoch);
+        let Some(last) = earlier.max_by_key(|it| (it.last_epoch(), it.end_offset)) else { return false };
+        if self.restarts.get(&partition.id).is_none_or(|restart| restart.follower.is_some()) {
+            let (deadline, leader_starts) = (Monotonic::NEVER, (Offset::ZERO, Offset::ZERO));
+            let restart = Restart {
+                follower: None,
+                number: 0,
+                deadline,
+                leader_starts,
+                step: Step::Chosen(Arc::clone(last)),
+            };
+            self.restarts.insert(partition.id, restart);
+            self.wake(partition.id);
+        }
+        true
+    }
+
+    /// Advances a restart that waits for no response.
+    pub(super) fn run_restart(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        id: PartitionId,
+        now: Now,
+    ) {
+        let Some(mut restart) = self.restarts.remove(&id) else { return };
+        if restart.deadline <= now.mono || restart.follower.is_some_and(|it| !replicas.is_paused(&it)) {
+            return give_up(cx, replicas, &restart, now);
+        }
+        match (&restart.step, cx.remote_storage.clone()) {
+            (Step::AwaitingBarrier(barrier), _) if self.has_passed(*barrier, id) => {
+                let skips = cx.config.remote_storage.skips_tiered_records;
+                let partition = replicas.partition_mut(id);
+                let candidates =
+                    partition.map(|it| candidates(it, restart.leader_starts.0, skips)).unwrap_or_default();
+                if !verify(cx, &mut restart, candidates) {
+                    return give_up(cx, replicas, &restart, now);
+                }
+            }
+            (Step::Chosen(segment), Some(storage)) => {
+                start_job(cx, RemoteWork::Start(storage, Arc::clone(segment)));
+                restart.step = Step::Downloading(Arc::clone(segment));
+            }
+            _ => {}
+        }
+        self.restarts.insert(id, restart);
+    }
+
+    pub(super) fn on_restart_response(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        (id, number): (PartitionId, u64),
+        response: Option<&PeerResponseBody>,
+        now: Now,
+    ) {
+        let Some(restart) = self.restarts.get_mut(&id).filter(|restart| restart.number == number) else {
+            return;
+        };
+        let Some(follower) = restart.follower else { return };
+        let offset = || {
+            let found = decode_response::<ListOffsetsRequest>(response)?.topics.pop()?.partitions.pop()?;
+            (found.error_code == 0 && found.offset >= 0).then_some(Offset(found.offset))
+        };
+        let advanced = match &mut restart.step {
+            Step::ListingLocalStart => offset().map(|offset| {
+                (restart.leader_starts.0, restart.step) = (offset, Step::ListingLogStart);
+                list_offset(cx, &follower, number, EARLIEST);
+            }),
+            Step::ListingLogStart => offset().map(|offset| {
+                (restart.leader_starts.1, restart.step) =
+                    (offset, Step::AwaitingBarrier(self.consumer.barrier(id)));
+            }),
+            Step::Verifying(candidates) => {
+                let candidates = std::mem::take(candidates);
+                on_epoch_end(cx, restart, candidates, response)
+            }
+            _ => return,
+        };
+        if advanced.is_some() {
+            self.wake(id);
+        } else if let Some(restart) = self.restarts.remove(&id) {
+            give_up(cx, replicas, &restart, now);
+        }
+    }
+
+    pub(super) fn on_start_downloaded(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        segment: &RemoteSegment,
+        result: Result<LocalStart, RemoteError>,
+        now: Now,
+    ) {
+        let id = segment.partition.id;
+        if !self
+            .restarts
+            .get(&id)
+            .is_some_and(|it| matches!(&it.step, Step::Downloading(it) if it.id == segment.id))
+        {
+            return;
+        }
+        let (Some(restart), Some(partition)) = (self.restarts.remove(&id), replicas.partition(id)) else {
+            return;
+        };
+        let result =
+            result.inspect_err(|error| self.log_failure("start a replica from a remote segment", error, now));
+        let (Ok(mut start), Some(remote)) = (result, &partition.remote) else {
+            return give_up(cx, replicas, &restart, now);
+        };
+        let log = RemoteLog::new(remote.finished(), &start.epochs, start.offset);
+        if let Some(follower) = restart.follower {
+            let (local_start, log_start) = restart.leader_starts;
+            start.log_start_offset = log_start;
+            // Records that only the leader's disk has must be replicated.
+            let is_complete = log.first_gap(local_start..start.offset).is_none();
+            replicas.resume_follower(cx, &follower, is_complete.then_some(start), now);
+        } else if partition.awaits_remote_start() && segment.last_epoch() < partition.leader_epoch {
+            let extend = |from: Offset, range: &ottla_storage::remote::RemoteRange| {
+                if range.offsets.end == from { range.offsets.start } else { from }
+            };
+            start.log_start_offset = log.ranges().iter().rev().fold(start.offset, extend);
+            replicas.restart_log(cx, id, start, now);
+        }
+    }
+}
+
+/// Ends a restart without changing the log. The follower or the leader's task begins another one later.
+fn give_up(cx: &mut ShardContext, replicas: &mut ReplicaManager, restart: &Restart, now: Now) {
+    if let Some(follower) = &restart.follower {
+        replicas.resume_follower(cx, follower, None, now);
+    }
+}
+
+/// Returns the segments after which the follower can fetch from the leader's disk, with the best one last.
+fn candidates(
+    partition: &mut Partition,
+    local_start: Offset,
+    skips_tiered_records: bool,
+) -> Vec<Arc<RemoteSegment>> {
+    let end_min =
+        local_start.max(partition.log_if_open().map_or(Offset(i64::MAX), |log| log.log_end_offset().next()));
+    let finished = partition.remote.iter().flat_map(|remote| remote.finished());
+    let mut candidates: Vec<_> = finished.filter(|segment| segment.end_offset >= end_min).cloned().collect();
+    if skips_tiered_records {
+        candidates.sort_by_key(|segment| segment.end_offset);
+    } else {
+        candidates.sort_by_key(|segment| Reverse(segment.end_offset));
+    }
+    candidates
+}
+
+/// Requests the leader's end of the last epoch of the best candidate. Returns `false` if there is none.
+fn verify(cx: &mut ShardContext, restart: &mut Restart, candidates: Vec<Arc<RemoteSegment>>) -> bool {
+    let (Some(follower), Some(segment)) = (restart.follower, candidates.last()) else { return false };
+    let partitions = vec![OffsetForLeaderPartition {
+        partition: follower.partition.partition,
+        current_leader_epoch: follower.leader_epoch.0,
+        leader_epoch: segment.last_epoch().0,
+    }];
+    let topics = vec![OffsetForLeaderTopic { topic: segment.partition.topic.to_string(), partitions }];
+    let request = OffsetForLeaderEpochRequest { replica_id: cx.identity.node_id.0, topics };
+    send(cx, follower.leader, request, RemoteRequest::Restart(follower.partition, restart.number));
+    restart.step = Step::Verifying(candidates);
+    true
+}
+
+/// Chooses the best candidate if the leader's log has its last record, and otherwise verifies the next one.
+fn on_epoch_end(
+    cx: &mut ShardContext,
+    restart: &mut Restart,
+    mut candidates: Vec<Arc<RemoteSegment>>,
+    response: Option<&PeerResponseBody>,
+) -> Option<()> {
+    let end = decode_response::<OffsetForLeaderEpochRequest>(response)?.topics.pop()?.partitions.pop()?;
+    let (epoch, best) =
+        candidates.last().filter(|_| end.error_code == 0).map(|it| (it.last_epoch(), it.id))?;
+    let is_shared = |it: &RemoteSegment| end.leader_epoch == epoch.0 && it.end_offset.0 <= end.end_offset;
+    candidates.retain(|segment| segment.last_epoch() != epoch || is_shared(segment));
+    if let Some(segment) = candidates.pop_if(|segment| segment.id == best) {
+        restart.step = Step::Chosen(segment);
+        return Some(());
+    }
+    verify(cx, restart, candidates).then_some(())
+}
+
+fn list_offset(cx: &mut ShardContext, follower: &PausedFollower, number: u64, timestamp: i64) {
+    let PartitionId { topic_id, partition: partition_index } = follower.partition;
+    let name = cx.image.topics.by_id(topic_id).map(|topic| topic.name.to_string()).unwrap_or_default();
+    let partition =
+        ListOffsetsPartition { partition_index, current_leader_epoch: follower.leader_epoch.0, timestamp };
+    let topics = vec![ListOffsetsTopic { name, partitions: vec![partition] }];
+    let request =
+        ListOffsetsRequest { replica_id: cx.identity.node_id.0, topics, ..ListOffsetsRequest::default() };
+    send(cx, follower.leader, request, RemoteRequest::Restart(follower.partition, number));
+}

@@ -1,0 +1,103 @@
+//! The committed states of the remote segments. Source: Kafka `RemoteLogMetadataCache`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_protocol::types::{PartitionId, Uuid};
+use ottla_storage::remote::record::{SegmentEvent, SegmentState};
+use ottla_storage::remote::{RemotePartition, RemoteSegment};
+
+/// The segments of all partitions that a shard would own, whether or not the broker has a replica.
+#[derive(Default)]
+pub(super) struct Segments {
+    partitions: BTreeMap<PartitionId, PartitionSegments>,
+    changed: BTreeSet<PartitionId>,
+    count: usize,
+}
+
+/// The entry outlives its segments, so that the deletion of the topic also removes the log start marker.
+struct PartitionSegments {
+    partition: RemotePartition,
+    by_id: BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>,
+}
+
+impl Segments {
+    /// Applies an event. A state never goes back, because events can be repeated, or come from a deposed leader.
+    pub fn apply(&mut self, event: SegmentEvent) {
+        let id = event.target().0.id;
+        match event {
+            SegmentEvent::Add(segment) => {
+                let by_id = &mut self.entry(&segment.partition).by_id;
+                let is_new = !by_id.contains_key(&segment.id);
+                by_id.entry(segment.id).or_insert((segment, SegmentState::CopyStarted));
+                self.count += usize::from(is_new);
+            }
+            SegmentEvent::Update { id: segment_id, state, custom_metadata, .. } => {
+                let Some(by_id) = self.partitions.get_mut(&id).map(|it| &mut it.by_id) else { return };
+                let Some((segment, current)) = by_id.get_mut(&segment_id).filter(|it| it.1 < state) else {
+                    return;
+                };
+                *current = state;
+                if custom_metadata.is_some() && custom_metadata != segment.custom_metadata {
+                    Arc::make_mut(segment).custom_metadata = custom_metadata;
+                }
+                if state == SegmentState::DeleteFinished {
+                    by_id.remove(&segment_id);
+                    self.count -= 1;
+                }
+            }
+        }
+        self.changed.insert(id);
+    }
+
+    fn entry(&mut self, partition: &RemotePartition) -> &mut PartitionSegments {
+        let empty = || PartitionSegments { partition: partition.clone(), by_id: BTreeMap::new() };
+        self.partitions.entry(partition.id).or_insert_with(empty)
+    }
+
+    /// Returns the partitions that have changed since the last call.
+    pub fn take_changed(&mut self) -> BTreeSet<PartitionId> {
+        std::mem::take(&mut self.changed)
+    }
+
+    /// Returns the number of segments.
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    pub fn partitions(&self) -> impl Iterator<Item = &RemotePartition> {
+        self.partitions.values().map(|it| &it.partition)
+    }
+
+    /// Forgets a partition of a deleted topic, unless it still has segments.
+    pub fn remove_if_empty(&mut self, id: PartitionId) {
+        if self.of(id).next().is_none() {
+            self.partitions.remove(&id);
+        }
+    }
+
+    pub fn of(&self, id: PartitionId) -> impl Iterator<Item = (&Arc<RemoteSegment>, SegmentState)> {
+        let segments = self.partitions.get(&id).into_iter().flat_map(|it| it.by_id.values());
+        segments.map(|(segment, state)| (segment, *state))
+    }
+
+    pub fn state(&self, id: PartitionId, segment: Uuid) -> Option<SegmentState> {
+        Some(self.partitions.get(&id)?.by_id.get(&segment)?.1)
+    }
+
+    /// Returns the readable segments of a tiered partition.
+    pub fn finished(&mut self, partition: &RemotePartition) -> Vec<Arc<RemoteSegment>> {
+        let finished = self.entry(partition).by_id.values().filter(|it| it.1 == SegmentState::CopyFinished);
+        finished.map(|(segment, _)| Arc::clone(segment)).collect()
+    }
+
+    /// Returns events that rebuild the state.
+    pub fn events(&self) -> Vec<SegmentEvent> {
+        let mut events = Vec::with_capacity(self.count * 2);
+        for (segment, state) in self.partitions.values().flat_map(|it| it.by_id.values()) {
+            events.push(SegmentEvent::Add(Arc::clone(segment)));
+            events.extend((*state > SegmentState::CopyStarted).then(|| SegmentEvent::new(segment, *state)));
+        }
+        events
+    }
+}

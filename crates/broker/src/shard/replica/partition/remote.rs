@@ -1,0 +1,227 @@
+//! A tiered partition's view of its remote segments, and its reads of them.
+//!
+//! Source: KIP-405; Kafka `RemoteLogManager.read`, `ReplicaManager.handleOffsetOutOfRangeError`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_storage::leader_epochs::EpochEntry;
+use ottla_storage::log::ReadRequest;
+use ottla_storage::remote::{RemoteError, RemoteLog, RemoteRead, RemoteSegment};
+
+use super::{LogState, Partition};
+use crate::log_throttle::LogThrottle;
+use crate::shard::context::ShardContext;
+use crate::shard::job::remote::PermittedRead;
+
+/// Time after which a read that could not start is tried again.
+pub(crate) const READ_BACKOFF: Duration = Duration::from_millis(100);
+/// Time for which the error of a read is returned to further readers of its offset.
+const FAILURE_TTL: Duration = Duration::from_secs(1);
+
+/// The state that only a replica of a tiered topic has.
+#[derive(Default)]
+pub(crate) struct RemoteReplica {
+    /// The partition's finished segments, of any lineage.
+    finished: Vec<Arc<RemoteSegment>>,
+    /// The highest end offset in `finished`.
+    finished_end: Offset,
+    /// The part of `finished` that belongs to the log, with the state of the log for which it was built.
+    log: Option<(Lineage, Arc<RemoteLog>)>,
+    /// The leader epoch in which `finished` has caught up with all that earlier leaders copied.
+    pub loaded_in: Option<LeaderEpoch>,
+    /// The leader epoch in which this follower last tried to skip the remote records (KIP-1023).
+    pub skip_tried_in: Option<LeaderEpoch>,
+    /// The leader's progress at its last check.
+    pub copy_status: CopyStatus,
+    /// The offsets of the reads in flight, with the times at which they are overdue.
+    reads: Vec<(Offset, Monotonic)>,
+    /// The offset and the error of the last failed read, and the time until which it is repeated.
+    failure: Option<(Offset, ErrorCode, Monotonic)>,
+    failure_log: LogThrottle,
+}
+
+/// A leader's progress in copying its segments.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CopyStatus {
+    /// The offset below which all records are in remote storage.
+    pub copied_end: Offset,
+    /// Size in bytes and number of the remote segments at or above the log start offset.
+    pub remote_size: (u64, usize),
+    /// The time since which a segment is due for its copy.
+    pub pending_since: Option<Monotonic>,
+    /// The reason why copying makes no progress.
+    pub failure: Option<Arc<str>>,
+}
+
+/// The properties of a log that decide which remote segments belong to it.
+#[derive(PartialEq)]
+struct Lineage {
+    generation: u32,
+    first_and_last_epoch: (Option<EpochEntry>, Option<EpochEntry>),
+    end: Offset,
+}
+
+/// The way in which a read of remote records continues.
+pub(crate) enum RemoteAccess {
+    Read(PermittedRead),
+    /// No read can start before this time: a quota is exhausted, or the store is slow.
+    Held(Monotonic),
+}
+
+impl RemoteReplica {
+    pub fn finished(&self) -> &[Arc<RemoteSegment>] {
+        &self.finished
+    }
+
+    pub fn set_finished(&mut self, finished: Vec<Arc<RemoteSegment>>) {
+        self.finished_end = finished.iter().map(|it| it.end_offset).max().unwrap_or(Offset::ZERO);
+        (self.finished, self.log) = (finished, None);
+    }
+}
+
+impl Partition {
+    /// Returns `true` if the topic is tiered, but the broker has no remote storage. The replica is offline then,
+    /// and its log must stay unchanged.
+    pub fn lacks_remote_storage(&self) -> bool {
+        self.topic_config.lacks_remote_storage
+    }
+
+    /// Creates or drops [`Self::remote`], after the topic's config has changed.
+    pub fn update_tiering(&mut self) {
+        if self.topic_config.log.tiering.is_none() || self.lacks_remote_storage() {
+            self.remote = None;
+        } else {
+            self.remote.get_or_insert_default();
+        }
+    }
+
+    /// Returns `true` if this replica leads a tiered partition, and knows all that earlier leaders copied.
+    pub fn is_remote_loaded(&self) -> bool {
+        self.is_leader && self.remote.as_ref().is_some_and(|it| it.loaded_in == Some(self.leader_epoch))
+    }
+
+    /// Returns `true` if this leader has an empty log, and may have to continue after remote segments: it was
+    /// restored, or elected uncleanly. It serves nothing meanwhile.
+    pub fn awaits_remote_start(&self) -> bool {
+        self.remote.is_some()
+            && self.is_leader
+            && self.leader_epoch > LeaderEpoch(0)
+            && !self.is_remote_loaded()
+            && matches!(&self.log, LogState::Open(log) if log.log_end_offset() == Offset::ZERO)
+    }
+
+    /// Returns `true` for the only replica of a partition of `__remote_log_metadata`. Its readers delete local
+    /// segments, so they must see no record that a power loss could remove.
+    pub fn commits_only_flushed(&self) -> bool {
+        self.replicas.is_none() && &*self.topic == REMOTE_LOG_METADATA
+    }
+
+    /// Returns the remote part of the log, or `None` unless the log is tiered and open.
+    pub fn remote_log(&mut self) -> Option<Arc<RemoteLog>> {
+        let (Some(remote), LogState::Open(log)) = (&mut self.remote, &self.log) else { return None };
+        let epochs = log.leader_epochs();
+        let lineage = Lineage {
+            generation: log.generation(),
+            first_and_last_epoch: (epochs.first().copied(), epochs.last().copied()),
+            end: log.log_end_offset().min(remote.finished_end),
+        };
+        if remote.log.as_ref().is_none_or(|(built_for, _)| *built_for != lineage) {
+            let remote_log = RemoteLog::new(&remote.finished, epochs, lineage.end);
+            remote.log = Some((lineage, Arc::new(remote_log)));
+        }
+        remote.log.as_ref().map(|(_, log)| Arc::clone(log))
+    }
+
+    /// Returns the offset below which remote storage has all records of the local log.
+    pub fn copied_end(&mut self) -> Offset {
+        let start = self.log_if_open().map_or(Offset::ZERO, |log| log.local_log_start_offset());
+        self.remote_log().map_or(start, |remote| remote.copied_end(start))
+    }
+
+    /// Prepares the read of an offset that is only in remote storage. `is_committed` selects `read_committed`.
+    ///
+    /// Errors: no known segment has the offset, or a read of it has just failed.
+    pub fn prepare_remote_read(
+        &mut self,
+        cx: &ShardContext,
+        request: ReadRequest,
+        is_committed: bool,
+        now: Now,
+    ) -> Result<RemoteAccess, ErrorCode> {
+        let (held, is_loaded) = (Ok(RemoteAccess::Held(now.mono + READ_BACKOFF)), self.is_remote_loaded());
+        let (Some(remote_log), Some(storage)) = (self.remote_log(), cx.remote_storage.clone()) else {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        };
+        let name = self.name();
+        let (Some(remote), LogState::Open(log)) = (&mut self.remote, &mut self.log) else { return held };
+        let offset = request.offset;
+        let Some(index) = remote_log.index_of(offset) else {
+            if !self.is_leader {
+                return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            } else if !is_loaded {
+                return held;
+            }
+            if let Some(suppressed) = remote.failure_log.allow(now.mono) {
+                tracing::error!(partition = name, %offset, suppressed, "no remote segment has the offset");
+            }
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        };
+        if let Some((_, error, _)) =
+            remote.failure.filter(|(at, _, until)| *at == offset && *until > now.mono)
+        {
+            return Err(error);
+        }
+        if let Some(until) = cx.budgets.remote_read_io.exceeded_until(now.mono) {
+            return Ok(RemoteAccess::Held(until));
+        }
+        // The overdue read fills the cache. Another one would only occupy a thread, and delay the request.
+        let is_overdue = remote.reads.iter().any(|(at, due)| *at == offset && *due <= now.mono);
+        let permit = cx.budgets.remote_reads.try_reserve(1, cx.config.remote_storage.pending_reads_max);
+        let Some(permit) = permit.filter(|_| !is_overdue) else { return held };
+        let (local_start, end) = (log.local_log_start_offset(), remote_log.ranges()[index].offsets.end);
+        let aborted = is_committed.then(|| log.aborted_transactions(local_start, end)).transpose();
+        let locally_aborted = aborted.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+        let read = RemoteRead { storage, log: remote_log, request, local_start, locally_aborted };
+        Ok(RemoteAccess::Read(PermittedRead { read, _permit: permit }))
+    }
+
+    /// Records the start of a job that reads `offset`, for which its request waits until `deadline`.
+    pub fn on_remote_read_started(&mut self, offset: Offset, deadline: Monotonic) {
+        self.remote.iter_mut().for_each(|remote| remote.reads.push((offset, deadline)));
+    }
+
+    /// Records the end of that job.
+    pub fn on_remote_read_ended(&mut self, offset: Offset) {
+        if let Some(remote) = &mut self.remote
+            && let Some(index) = remote.reads.iter().position(|(at, _)| *at == offset)
+        {
+            remote.reads.remove(index);
+        }
+    }
+
+    /// Logs a failed read, and returns the error for its readers. Clients retry after a storage error, and
+    /// report a corrupt message.
+    pub fn on_remote_read_failed(&mut self, offset: Offset, error: &RemoteError, now: Now) -> ErrorCode {
+        let code = match (error.is_data_loss(), self.is_leader) {
+            (true, true) => ErrorCode::CORRUPT_MESSAGE,
+            // The leader may have expired the segment, which the follower has yet to learn.
+            (true, false) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            (false, _) => ErrorCode::KAFKA_STORAGE_ERROR,
+        };
+        let is_deleted = !self.log_if_open().is_some_and(|log| log.is_remote(offset));
+        let name = self.name();
+        if let Some(remote) = self.remote.as_mut().filter(|_| !is_deleted) {
+            remote.failure = Some((offset, code, now.mono + FAILURE_TTL));
+            if let Some(suppressed) = remote.failure_log.allow(now.mono) {
+                let is_corrupt = code == ErrorCode::CORRUPT_MESSAGE;
+                tracing::error!(partition = name, %offset, %error, is_corrupt, suppressed, "remote read failed");
+            }
+        }
+        code
+    }
+}
