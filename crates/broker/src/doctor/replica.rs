@@ -9,17 +9,21 @@ use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::Offset;
 use ottla_storage::StorageError;
-use ottla_storage::config::{CleanupPolicy, LogConfig};
+use ottla_storage::checkpoint::read_epochs;
+use ottla_storage::config::{CleanupPolicy, LogConfig, TieringConfig};
 use ottla_storage::io::Disk;
 use ottla_storage::journal::JournaledBatches;
-use ottla_storage::layout::{FileKind, FileName, TopicPartition};
+use ottla_storage::layout::{FileKind, FileName, LEADER_EPOCH_CHECKPOINT, TopicPartition};
 use ottla_storage::log::{CorruptRange, Log, LogInspection, OpenContext, ScanDepth, StaleFile};
 use ottla_storage::log_dir::Checkpoints;
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
 use super::ReplicaReport;
 use super::finding::{Finding, Repair};
-use super::startup::UNTIER;
+
+/// The remedy for wrong leader epochs in a file that also has those of remote records.
+const REPLACE_REPLICA: &str = "the file also has the leader epochs of records that may be in remote storage, so \
+     it is not repaired. If another replica is in sync, move this directory away, and the broker copies it again";
 
 /// The check of one replica.
 pub(super) struct ReplicaCheck<'a> {
@@ -37,41 +41,46 @@ pub(super) struct ReplicaCheck<'a> {
 
 impl ReplicaCheck<'_> {
     pub(super) fn run(&self, findings: &mut Vec<Finding>) -> Result<ReplicaReport, StorageError> {
+        let first_segment = self.first_segment()?;
+        let is_tiered = self.is_tiered(first_segment);
         let config = Arc::new(LogConfig {
             cleanup_policy: CleanupPolicy { delete: true, compact: self.may_be_compacted() },
+            tiering: is_tiered.then(TieringConfig::default),
             ..LogConfig::default()
         });
         let found = Log::inspect(self.disk, self.path, &config, &self.context(), self.thoroughness)?;
-        let is_tiered = self.is_tiered(&found);
-        if is_tiered {
-            // No repair is offered: files that look stale here, such as the leader epochs, describe remote
-            // data.
-            findings.push(
-                Finding::problem(
-                    self.path,
-                    "the topic uses tiered storage, which Ottla does not support yet",
-                )
-                .preventing_start()
-                .with_remedy(UNTIER),
-            );
-        } else {
-            self.add_findings(&found, findings);
-        }
+        self.add_findings(&found, findings);
+        findings.extend(found.stale.iter().map(|file| {
+            if (is_tiered || self.image.is_none()) && has_epochs_below(&**self.disk, file, first_segment) {
+                mismatch(file).with_remedy(REPLACE_REPLICA)
+            } else {
+                stale(file)
+            }
+        }));
         Ok(ReplicaReport {
             name: self.partition.to_string(),
             size: found.size,
             segment_count: found.segment_count,
-            offsets: found.offsets.filter(|_| !is_tiered).map(|(start, end)| (start.0, end.0)),
+            offsets: found.offsets.map(|(start, end)| (start.0, end.0)),
         })
     }
 
+    /// Returns the base offset of the first segment, or 0 if there is none.
+    fn first_segment(&self) -> Result<Offset, StorageError> {
+        let names = self.disk.list(self.path)?.into_iter().filter_map(|entry| FileName::parse(&entry.name));
+        let segments = names.filter(|name| *name == FileName::live(name.offset, FileKind::Log));
+        Ok(segments.map(|name| name.offset).min().unwrap_or(Offset::ZERO))
+    }
+
     /// Returns `true` if the topic uses tiered storage. Without the metadata log, the sign is a checkpointed
-    /// log start offset of 0 below the first segment: Kafka writes that entry only for tiered partitions, and
-    /// Ottla never does.
-    fn is_tiered(&self, found: &LogInspection) -> bool {
+    /// log start offset below the first segment. Other logs have one only until the next checkpoint.
+    fn is_tiered(&self, first_segment: Offset) -> bool {
         let Some(image) = self.image else {
-            return self.checkpoints.log_start_offsets.get(self.partition) == Some(&Offset::ZERO)
-                && found.offsets.is_some_and(|(start, _)| start > Offset::ZERO);
+            return self
+                .checkpoints
+                .log_start_offsets
+                .get(self.partition)
+                .is_some_and(|it| *it < first_segment);
         };
         let configs = image.configs.get_or_empty(&ConfigResource::topic(&self.partition.topic));
         configs.get("remote.storage.enable").is_some_and(|value| is_true(value))
@@ -141,7 +150,6 @@ impl ReplicaCheck<'_> {
             }
             findings.push(finding);
         }
-        findings.extend(found.stale.iter().map(stale));
     }
 }
 
@@ -213,7 +221,16 @@ fn stale(file: &StaleFile) -> Finding {
         FileName::live(name.offset, FileKind::TimeIndex).in_dir(dir)
     });
     let files: Vec<PathBuf> = time_index.into_iter().chain([file.path.clone()]).collect();
+    mismatch(file).with_repair(Repair::SetAside(files))
+}
+
+fn mismatch(file: &StaleFile) -> Finding {
     Finding::problem(&file.path, format!("the file does not match the segment's batches: {}", file.reason))
         .with_start("the file is used as it is")
-        .with_repair(Repair::SetAside(files))
+}
+
+/// Returns `true` if `file` has leader epochs that the local batches cannot restore.
+fn has_epochs_below(disk: &dyn Disk, file: &StaleFile, first_segment: Offset) -> bool {
+    file.path.ends_with(LEADER_EPOCH_CHECKPOINT)
+        && matches!(read_epochs(disk, &file.path), Ok(Some(it)) if it.iter().any(|it| it.start_offset < first_segment))
 }

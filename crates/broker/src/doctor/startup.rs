@@ -20,9 +20,6 @@ pub(super) const RESTORE_METADATA: &str = "restore __cluster_metadata-0 from a b
 /// The remedy for a failed file operation.
 pub(super) const CHECK_DISK: &str = "check that the path is right, that its disk is mounted, and that the \
      broker's user may read and write it";
-/// The remedy for a replica of a tiered topic.
-pub(super) const UNTIER: &str =
-    "run Apache Kafka on this node until the topic is reassigned, deleted or no longer tiered";
 const RESTORE_IDENTITY: &str = "restore meta.properties from a backup, or write it again with version=1 and \
      the cluster.id, node.id and directory.id that it had";
 const RESTORE_FILE: &str = "restore the file from a backup, or run the version of Ottla that wrote it";
@@ -94,7 +91,10 @@ fn path_and_remedy(error: &BootError, metadata_dir: &Path) -> (PathBuf, &'static
         }
         BootError::DataWithoutIdentity(path) => (path.join(META_PROPERTIES), RESTORE_IDENTITY),
         BootError::BeforeKraft(path) => (path.clone(), "pass that file with --config"),
-        BootError::TieredReplica(path) => (path.clone(), UNTIER),
+        BootError::TieredReplica(path) => (
+            path.clone(),
+            "set that config; if the node already has it, pass the options with which the node runs",
+        ),
         BootError::MetadataDirectoryMissing { metadata, .. } => {
             (metadata.clone(), "mount its disk, or restore its meta.properties, or correct metadata.log.dir")
         }

@@ -16,6 +16,7 @@ use ottla_storage::log_dir::{CheckpointKind, LogDir, MetaProperties};
 use super::*;
 
 const LOG: &str = "/data/orders-0/00000000000000000000.log";
+const EPOCHS: &str = "/data/orders-0/leader-epoch-checkpoint";
 
 /// Returns a cleanly stopped, formatted directory with one partition of five records and no metadata log.
 fn directory() -> SimulatedDisk {
@@ -187,4 +188,58 @@ fn unreadable_log_directory_files_are_reported() {
     disk.corrupt(Path::new("/data/meta.properties"), |bytes| bytes.truncate(3));
     assert!(diagnose(&disk).has_problems());
     assert!(diagnose(&SimulatedDisk::new(0)).has_problems(), "there is no such directory");
+}
+
+/// Returns a directory without a metadata log, whose log starts at offset 2 and has local records from 5 to 9
+/// in the leader epoch 1. `epochs` is its leader epoch checkpoint.
+fn tiered_directory(epochs: &str) -> SimulatedDisk {
+    let (disk, dir, mut log) = running_directory(|_| {});
+    let (now, leader_epoch) = (Now::default(), ottla_protocol::types::LeaderEpoch(1));
+    log.roll(now.wall).unwrap();
+    for at in 5..10 {
+        let mut batch = BatchBuilder::new(BatchOptions {
+            base_offset: Offset(at),
+            leader_epoch,
+            ..BatchOptions::default()
+        });
+        batch.append(Timestamp(at), None, Some(b"a record of some length"), &[]).unwrap();
+        log.append_as_follower(&batch.build(), &ottla_storage::append::FollowerContext { leader_epoch, now })
+            .unwrap();
+    }
+    log.close().unwrap().run().unwrap();
+    for suffix in ["log", "index", "timeindex"] {
+        disk.remove_file(&Path::new(LOG).with_extension(suffix)).unwrap();
+    }
+    disk.corrupt(Path::new(EPOCHS), |bytes| *bytes = epochs.into());
+    dir.write_checkpoint(CheckpointKind::LogStartOffset, [(&TopicPartition::new("orders", 0), Offset(2))])
+        .unwrap();
+    disk.create_dir_all(Path::new("/data/remote-log-index-cache")).unwrap();
+    for name in ["/data/remote-log-metadata-0.snapshot", "/data/remote-log-metadata-0.snapshot.tmp"] {
+        disk.open(Path::new(name), OpenMode::Create).unwrap();
+    }
+    dir.write_clean_shutdown(7).unwrap();
+    disk
+}
+
+#[test]
+fn tiered_log_is_repaired_and_keeps_its_log_start_and_epochs() {
+    let epochs = "0\n2\n0 2\n1 5\n";
+    let disk = tiered_directory(epochs);
+    assert_eq!(diagnose(&disk).findings, []);
+    disk.flip_bit(Path::new("/data/orders-0/00000000000000000005.log"), 8 * 70);
+    assert!(diagnose(&disk).has_problems());
+    repair(&disk, &diagnose(&disk));
+    let found = diagnose(&disk);
+    assert!(!found.has_problems(), "{:?}", found.findings);
+    assert_eq!(found.directories[0].replicas[0].offsets, Some((2, 10)));
+    assert_eq!(disk.contents(Path::new(EPOCHS)), Some(epochs.into()));
+}
+
+#[test]
+fn wrong_epoch_checkpoint_is_set_aside_only_without_remote_epochs() {
+    for (epochs, has_repair) in [("0\n2\n0 2\n1 7\n", false), ("0\n2\n0 5\n1 7\n", true)] {
+        let found = diagnose(&tiered_directory(epochs));
+        let [finding] = &found.findings[..] else { panic!("{:?}", found.findings) };
+        assert_eq!((&*finding.path, finding.repair.is_some()), (Path::new(EPOCHS), has_repair));
+    }
 }

@@ -73,7 +73,9 @@ pub(in crate::node) fn open_directories(
     check_node_id(&opened, config.node.id)?;
     if let Some((_, dir)) = opened.iter().find(|(_, dir)| dir.path() == metadata) {
         let tiered_topics = check_compatibility(dir)?;
-        opened.iter().try_for_each(|(_, dir)| reject_tiered_replicas(dir, &tiered_topics))?;
+        if !config.remote_storage.is_enabled {
+            opened.iter().try_for_each(|(_, dir)| reject_tiered_replicas(dir, &tiered_topics))?;
+        }
     }
     format_if_needed(&mut opened, setup, config, &metadata, now, random)?;
     for (_, dir) in &opened {

@@ -37,11 +37,11 @@ pub enum BootError {
         path = .0.display()
     )]
     BeforeKraft(PathBuf),
-    /// A replica of a topic with tiered storage. Its log start offset is below its first local segment.
+    /// A replica of a topic with tiered storage, on a broker without remote storage.
     #[error(
-        "{path} belongs to a topic with tiered storage (remote.storage.enable=true), which Ottla does not support \
-         yet; serving it would make Kafka delete the remote segments. Nothing was changed. Run Apache Kafka on \
-         this node until the topic is reassigned or no longer tiered",
+        "{path} belongs to a topic with tiered storage (remote.storage.enable=true), but this broker has no \
+         remote storage. Nothing was changed. Set ottla.remote.storage.url to the cluster's bucket and prefix \
+         (docs/guide/tiered-storage.md)",
         path = .0.display()
     )]
     TieredReplica(PathBuf),

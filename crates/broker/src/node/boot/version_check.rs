@@ -61,7 +61,8 @@ pub(super) fn check_compatibility(dir: &LogDir) -> Result<BTreeSet<String>, Boot
     Ok(scan.tiered_topics)
 }
 
-/// Rejects a log directory with a replica of one of `tiered_topics` (docs/decisions/0033).
+/// Rejects a log directory with a replica of one of `tiered_topics`, for a broker without remote storage
+/// (docs/decisions/0033).
 pub(super) fn reject_tiered_replicas(
     dir: &LogDir,
     tiered_topics: &BTreeSet<String>,

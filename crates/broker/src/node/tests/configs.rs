@@ -69,7 +69,7 @@ fn files(disk: &SimulatedDisk) -> Vec<(PathBuf, Option<Vec<u8>>)> {
 }
 
 #[test]
-fn directory_with_tiered_replica_is_rejected_unchanged() {
+fn tiered_replica_without_remote_storage_is_rejected_unchanged() {
     let disk = tiered_node(&["true"]);
     let before = files(&disk);
     let error = boot_error(&disk, &setup(""));
@@ -85,12 +85,20 @@ fn replica_of_formerly_tiered_topic_is_accepted() {
 }
 
 #[test]
-fn doctor_reports_tiered_replica_without_repair() {
+fn tiered_replica_is_accepted_with_remote_storage() {
+    Harness::start(&tiered_node(&["true"]), &setup("ottla.remote.storage.url=file:///bucket"), 2);
+}
+
+#[test]
+fn doctor_reports_tiered_replica_only_without_remote_storage() {
     let (disk, paths) = (tiered_node(&["true"]).shared(), ["/a".into(), "/b".into()]);
-    let findings = doctor::examine(&disk, &paths, ScanDepth::Thorough, start_time(), &mut |_| {}).findings;
-    let [finding] = &findings[..] else { panic!("{findings:?}") };
-    assert!(finding.description.contains("tiered storage"), "{finding:?}");
-    assert_eq!((finding.severity, &finding.repair), (doctor::Severity::Problem, &None));
+    for (properties, prevents_start) in [("", true), ("ottla.remote.storage.url=file:///bucket", false)] {
+        let mut found = doctor::examine(&disk, &paths, ScanDepth::Thorough, start_time(), &mut |_| {});
+        let overlay = ottla_storage::io::overlay::OverlayDisk::new(Arc::clone(&disk)).shared();
+        found.check_startup(&overlay, &setup(properties), Path::new("/a"), start_time());
+        let names_key = found.findings.iter().any(|it| it.description.contains("ottla.remote.storage.url"));
+        assert_eq!((found.prevents_start(), names_key), (prevents_start, prevents_start), "{found:?}");
+    }
 }
 
 #[test]
