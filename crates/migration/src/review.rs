@@ -8,6 +8,16 @@ use ottla_metadata::features::{METADATA_VERSION, MetadataVersion, supported_feat
 use crate::import::topic_configs;
 use crate::problem::Problem;
 
+/// The reason why a tiered topic blocks the migration of a broker without remote storage.
+pub const NO_REMOTE_STORAGE: &str = "the topic uses tiered storage, but a broker's file configures no remote \
+     storage: set ottla.remote.storage.url to the cluster's bucket and prefix (docs/guide/tiered-storage.md)";
+
+/// Returns `true` if this topic config enables the tiered storage of Apache Kafka.
+#[must_use]
+pub fn is_tiering(key: &str, value: &str) -> bool {
+    key == "remote.storage.enable" && is_true(value)
+}
+
 /// Returns the problem of a value that is set on a topic, with the key as its subject. Only the import
 /// of a cluster that `has_zookeeper` translates old keys.
 #[must_use]
@@ -80,10 +90,10 @@ mod tests {
     }
 
     #[test]
-    fn tiered_storage_blocks_and_old_format_warns() {
+    fn confluent_tiering_blocks_and_old_format_warns() {
         for (key, value, is_blocker) in [
             ("confluent.tier.enable", "true", Some(true)),
-            ("remote.storage.enable", "true", Some(true)),
+            ("remote.storage.enable", "true", None),
             ("message.format.version", "0.10.2", Some(false)),
             ("message.format.version", "2.8", None),
             ("segment.bytes", "1000", None),

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::config::placeholders;
+use ottla_metadata::config::validate::is_true;
 use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage, ZOOKEEPER_ROLLBACK_ENABLE};
 use ottla_protocol::types::BrokerId;
 
 use super::{Draft, KafkaVersion, Target};
 use crate::import::{abbreviated, is_imported_broker_config, remove_derived_configs};
 use crate::passwords::{PasswordEncoder, is_password_key};
+use crate::review::is_tiering;
 use crate::znodes::{ConfigZnode, paths};
 
 type Configs = BTreeMap<String, String>;
@@ -43,6 +45,7 @@ const NO_SUCH_KEY: &str = "Kafka with ZooKeeper has no such config";
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_BOUNDS: [&str; 2] = ["message.timestamp.before.max.ms", "message.timestamp.after.max.ms"];
 const TIMESTAMP_BOUNDS_SINCE: KafkaVersion = KafkaVersion(3, 6);
+const TIERING_SINCE: KafkaVersion = KafkaVersion(3, 6);
 const PEM_SINCE: KafkaVersion = KafkaVersion(2, 7);
 
 pub(super) fn export(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
@@ -103,6 +106,15 @@ fn export_topics(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
     let mut left_out: BTreeMap<(String, String), Vec<&str>> = BTreeMap::new();
     for topic in image.topics.iter() {
         let mut config = configs_of(image, &ConfigResource::topic(&topic.name));
+        if config.iter().any(|(key, value)| is_tiering(key, value))
+            && let Some(reason) = why_no_tiering(target)
+        {
+            let reason = format!(
+                "the topic uses tiered storage, and Kafka would lose its remote records: {reason}. Otherwise start \
+                 Ottla, and delete the topic or disable remote.storage.enable"
+            );
+            draft.block(paths::topic_config(&topic.name), reason);
+        }
         translate_timestamp_bounds(&mut config, "", target.version);
         config.retain(|key, value| {
             let since = TOPIC_KEYS.iter().find(|(_, keys)| keys.contains(&key.as_str()));
@@ -125,6 +137,22 @@ fn export_topics(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
     if target.config.get(key).is_some_and(|value| is_old_format(key, value)) {
         draft.warn(key, format!("remove the key from every broker's file before Kafka starts: {OLD_FORMAT}"));
     }
+}
+
+/// Returns the reason why the target cannot serve a tiered topic.
+fn why_no_tiering(target: Target<'_>) -> Option<String> {
+    let has_plug_in = target.config.get("remote.log.storage.system.enable").is_some_and(is_true)
+        && target.config.get("remote.log.storage.manager.class.name").is_some();
+    let reason = if !target.has_topic_ids {
+        Some("the keys of the objects contain topic ids, which this Kafka does not have")
+    } else if !has_plug_in {
+        Some(
+            "set remote.log.storage.system.enable and Aiven's plug-in for the same bucket in every broker's file",
+        )
+    } else {
+        None
+    };
+    target.version.lacks(TIERING_SINCE).or(reason.map(str::to_owned))
 }
 
 /// Exports the configs of one broker or, for `None`, the cluster-wide ones.

@@ -543,3 +543,21 @@ fn release_is_inferred_from_znodes_and_protocol_version() {
     }
     assert!(["2.3", "4.0", "3", "x.y"].iter().all(|text| text.parse::<KafkaVersion>().is_err()));
 }
+
+#[test]
+fn tiered_topic_is_exported_with_its_id_only_to_kafka_with_tiered_storage() {
+    let plug_in = "remote.log.storage.system.enable=true\nremote.log.storage.manager.class.name=a.Manager";
+    let enable = config(&ConfigResource::topic("new"), "remote.storage.enable", Some("true"));
+    let image = changed(&imported(&kafka_tree()), create("new", id(1), &[1]).into_iter().chain([enable]));
+    for (version, properties, is_blocked) in [
+        ("3.6", plug_in, false),
+        ("3.5", plug_in, true),
+        ("3.9", "ottla.remote.storage.url=s3://bucket", true),
+    ] {
+        let mut tree = kafka_tree();
+        let problems = export_into(&mut tree, &image, version, properties);
+        assert_eq!(problems.contains(&"Blocker /config/topics/new".into()), is_blocked, "{problems:?}");
+        assert_eq!(configs(&tree, "/config/topics/new"), "remote.storage.enable=true");
+        assert!(content(&tree, "/brokers/topics/new").contains(&id(1).to_string()));
+    }
+}

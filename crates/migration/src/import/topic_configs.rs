@@ -3,30 +3,40 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_metadata::config::validate::is_true;
-use ottla_metadata::config::{ConfigLayers, TopicConfig, support, topic_def};
+use ottla_metadata::config::{ConfigLayers, RemoteStorageConfig, TopicConfig, support, topic_def};
 use ottla_metadata::image::{ConfigResource, ConfigResourceType};
 
 use super::{Importer, abbreviated, old_configs};
-use crate::review::confluent_tiering;
+use crate::review::{NO_REMOTE_STORAGE, confluent_tiering, is_tiering};
 use crate::znodes::{ConfigZnode, paths};
+
+/// The keys of remote segments contain the topic id, so a derived one would find none.
+const NO_TOPIC_ID: &str = "the topic uses tiered storage, but ZooKeeper has no id for it: restart Kafka with \
+     inter.broker.protocol.version 2.8 or later, which assigns one";
 
 impl Importer<'_> {
     pub(super) fn import_topic_configs(&mut self) {
         let tree = self.tree;
         let mut ignored: BTreeMap<(String, &str), Vec<&str>> = BTreeMap::new();
+        let has_remote_storage =
+            RemoteStorageConfig::is_enabled_in(&ConfigLayers::of_static(Arc::new(self.node.config.clone())));
         for (name, _) in tree.children(paths::TOPIC_CONFIGS) {
             // Kafka leaves the configs behind if a creation or a deletion is interrupted. A later topic with
             // this name must not inherit them.
-            if self.result.topics.get(name).is_none_or(|topic| topic.is_deleted) {
+            let Some(topic) = self.result.topics.get(name).filter(|topic| !topic.is_deleted) else {
                 continue;
-            }
+            };
+            let is_id_stored = topic.is_id_stored;
             let (path, resource) = (paths::topic_config(name), ConfigResource::topic(name));
             let Some(ConfigZnode { mut config }) = self.read(&path) else { continue };
             old_configs::translate(&mut config);
             for (key, value) in config {
                 if let Err(reason) = check(&key, &value) {
                     self.block(&path, reason);
+                } else if is_tiering(&key, &value) && !has_remote_storage {
+                    self.block(&path, NO_REMOTE_STORAGE);
+                } else if is_tiering(&key, &value) && !is_id_stored {
+                    self.block(&path, NO_TOPIC_ID);
                 } else if let Some(reason) = why_ignored(&key, &value) {
                     ignored.entry((key.clone(), reason)).or_default().push(name);
                 }
@@ -70,11 +80,6 @@ pub(crate) fn check(key: &str, value: &str) -> Result<(), String> {
         return Err(problem.reason);
     }
     match key {
-        "remote.storage.enable" if is_true(value) => Err(
-            "the topic uses tiered storage, which Ottla does not support: delete it, or keep this cluster on \
-             Apache Kafka"
-                .into(),
-        ),
         "segment.bytes" if TopicConfig::old_segment_bytes(value).is_some() => Ok(()),
         // Ottla would use the default instead, which may delete records that the topic is meant to keep.
         _ => match topic_def(key).map(|def| def.parse(value)) {

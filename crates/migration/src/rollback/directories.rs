@@ -16,7 +16,7 @@ use ottla_storage::io::EntryKind;
 use ottla_storage::journal::{self, JournalContents};
 use ottla_storage::layout::{
     BOOTSTRAP_CHECKPOINT, CLEAN_SHUTDOWN, CLUSTER_METADATA_DIR, INCARNATION, META_PROPERTIES,
-    RECOVERY_POINT_CHECKPOINT, REMOTE_LOG_INDEX_CACHE, ReplicaDirName,
+    RECOVERY_POINT_CHECKPOINT, REMOTE_LOG_INDEX_CACHE, REMOTE_METADATA_SNAPSHOT_PREFIX, ReplicaDirName,
 };
 use ottla_storage::log::{Log, OpenContext, ScanDepth};
 use ottla_storage::log_dir::MetaProperties;
@@ -131,7 +131,13 @@ pub(super) fn restore(
         let of_kraft =
             |name: &&str| *name == CLUSTER_METADATA_DIR || (*name == META_PROPERTIES && !is_log_dir);
         node.set_aside.add(disk, &dir, &names.filter(of_kraft).collect::<Vec<_>>())?;
-        for name in [META_PROPERTIES_COPY, BOOTSTRAP_CHECKPOINT, INCARNATION, NODE_STATE_FILE] {
+        // A partition's directory may have the same prefix.
+        let files =
+            entries.iter().filter(|entry| entry.kind == EntryKind::File).map(|entry| entry.name.as_str());
+        let snapshots = files.filter(|name| name.starts_with(REMOTE_METADATA_SNAPSHOT_PREFIX));
+        for name in
+            snapshots.chain([META_PROPERTIES_COPY, BOOTSTRAP_CHECKPOINT, INCARNATION, NODE_STATE_FILE])
+        {
             disk.remove_file(&dir.join(name))?;
         }
         disk.sync_all(&dir)?;

@@ -75,6 +75,19 @@ fn topic_configs_that_cannot_be_honored_block() {
 }
 
 #[test]
+fn tiered_topic_needs_remote_storage_and_keeps_its_id() {
+    let [old, new] = FIXTURES.map(|fixture| {
+        Cluster::of(fixture).with_configs("/config/topics/orders", &[("remote.storage.enable", "true")])
+    });
+    new.blocked("ottla.remote.storage.url");
+    let [old, new] = [old, new].map(|it| it.with_setting("ottla.remote.storage.url", "s3://bucket"));
+    old.blocked("ZooKeeper has no id");
+    assert!(effective(&new).remote_storage_enable);
+    let stored = TopicZnode::decode(&new.tree.get("/brokers/topics/orders").unwrap().data).unwrap().topic_id;
+    assert_eq!(new.accepted().image.topics.by_name("orders").map(|topic| topic.id), stored);
+}
+
+#[test]
 fn configs_of_missing_topic_are_omitted() {
     let cluster = Cluster::new().with_configs("/config/topics/gone", &[("remote.storage.enable", "true")]);
     assert_eq!(cluster.accepted().image, Cluster::new().accepted().image);

@@ -49,9 +49,15 @@ pub fn problems(survey: &Survey, inventory: &Inventory, known: Known<'_>) -> Vec
         }
     }
     let mut of_topics: BTreeMap<Problem, Vec<&str>> = BTreeMap::new();
+    let has_remote_storage =
+        inventory.nodes.iter().all(|(&id, configs)| can_serve_tiered_topics(&file_of(id, configs, known)));
     for (name, configs) in inventory.topics.iter().filter(|_| !known.has_znodes) {
-        let review =
-            |(key, value): (&String, &String)| review::topic_config(key, value, survey.is_zookeeper_mode);
+        let review = |(key, value): (&String, &String)| {
+            if review::is_tiering(key, value) && !has_remote_storage {
+                return Some(Problem::blocker(key, review::NO_REMOTE_STORAGE));
+            }
+            review::topic_config(key, value, survey.is_zookeeper_mode)
+        };
         for problem in configs.overrides.iter().filter_map(review) {
             of_topics.entry(problem).or_default().push(name);
         }
@@ -97,13 +103,27 @@ fn release_problems(
     problems
 }
 
+/// Returns the configuration file with which node `id` would start.
+fn file_of(id: BrokerId, configs: &NodeConfigs, known: Known<'_>) -> ReportedValues {
+    match known.file.filter(|(local, _)| *local == id) {
+        Some((_, file)) => file.iter().map(|(key, value)| (key.into(), Some(value.into()))).collect(),
+        None => configs.file.clone(),
+    }
+}
+
+/// Returns `true` if a node has remote storage or needs none. The review of its file reports a plug-in that
+/// Ottla cannot replace.
+fn can_serve_tiered_topics(file: &ReportedValues) -> bool {
+    let value = |key: &str| file.get(key).and_then(Option::as_deref).map(str::trim);
+    file.contains_key("ottla.remote.storage.url")
+        || value("remote.log.storage.system.enable").is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        || value("process.roles") == Some("controller")
+}
+
 fn node_problems(id: BrokerId, configs: &NodeConfigs, survey: &Survey, known: Known<'_>) -> Vec<Problem> {
     let is_zookeeper_mode = survey.is_zookeeper_mode;
-    let local = known.file.filter(|(local, _)| *local == id).map(|(_, file)| file);
-    let values =
-        |file: &StaticConfig| file.iter().map(|(key, value)| (key.into(), Some(value.into()))).collect();
-    let file: ReportedValues = local.map_or_else(|| configs.file.clone(), values);
-    let mut problems = if local.is_some() { Vec::new() } else { preflight::review_file(&file) };
+    let (file, is_local) = (file_of(id, configs, known), known.file.is_some_and(|(local, _)| local == id));
+    let mut problems = if is_local { Vec::new() } else { preflight::review_file(&file) };
     if !known.has_znodes {
         for (values, is_per_broker) in [(&configs.cluster_default, false), (&configs.per_broker, true)] {
             problems.extend(preflight::review_dynamic(&file, values, is_per_broker, is_zookeeper_mode));
@@ -230,8 +250,8 @@ mod tests {
     }
 
     #[test]
-    fn tiered_topic_and_unknown_feature_are_blockers() {
-        let (mut survey, mut inventory) = (cluster("k"), Inventory::default());
+    fn tiered_topic_without_remote_storage_and_unknown_feature_are_blockers() {
+        let (mut survey, mut inventory) = (cluster("k"), inventory(&[NodeConfigs::default()]));
         survey.features.insert("confluent.metadata.version".into(), 120);
         for (name, value) in [("cold", "true"), ("local", "false")] {
             let overrides = [("remote.storage.enable".to_owned(), value.to_owned())].into();
@@ -241,5 +261,8 @@ mod tests {
             subjects(&survey, &inventory, Known::default()),
             ["! confluent.metadata.version", "! remote.storage.enable (topic cold)"]
         );
+        let file = StaticConfig::from_iter([("ottla.remote.storage.url", "s3://bucket")]);
+        let known = Known { file: Some((BrokerId(1), &file)), has_znodes: false };
+        assert_eq!(subjects(&survey, &inventory, known), ["! confluent.metadata.version"]);
     }
 }
