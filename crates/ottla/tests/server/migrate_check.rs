@@ -46,7 +46,7 @@ fn every_setting_that_prevents_a_start_is_reported_at_once() {
         ("principal.builder.class=a.Builder".into(), "principal.builder.class is not supported"),
         ("create.topic.policy.class.name=a.Policy".into(), "create.topic.policy.class.name is not"),
         ("client.quota.callback.class=a.Quota".into(), "client.quota.callback.class is not"),
-        ("remote.log.storage.system.enable=true".into(), "remote.log.storage.system.enable is not"),
+        ("remote.log.storage.system.enable=true".into(), "remote.log.storage.system.enable needs a store"),
         ("replica.selector.class=a.Selector".into(), "replica.selector.class must be"),
         ("confluent.tier.feature=true".into(), "Confluent's tiered storage"),
         ("num.partitions=many".into(), "Invalid value many"),
