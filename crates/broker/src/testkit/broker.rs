@@ -21,6 +21,9 @@ use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
 use super::metadata::{self, Topic};
 use super::wire::{self, newest};
 use super::{START, advanced};
+use ottla_storage::remote::RemoteStorage;
+use ottla_storage::remote::simulated::SimulatedStore;
+
 use crate::budget::BrokerBudgets;
 use crate::config::StaticConfig;
 use crate::config::source::ConfigResolver;
@@ -37,7 +40,9 @@ use crate::request::{ConnectionId, RequestId, ShardId};
 use crate::security::Principal;
 use crate::security::sasl::SaslListener;
 use crate::shard::job::{Job, JobDone};
-use crate::shard::{Identity, LogDirs, Shard, ShardEffect, ShardInput, ShardSetup};
+use crate::shard::{
+    Identity, LogDirs, LogSnapshot, ReplicaSnapshot, Shard, ShardEffect, ShardInput, ShardSetup,
+};
 
 /// Paths of the log directories. A broker uses the first [`Options::log_dirs`] of them.
 const DIRS: [&str; 2] = ["/data", "/more"];
@@ -104,6 +109,8 @@ pub struct Options {
     pub journal_file_bytes: u64,
     /// Budgets shared with the shards, so a test can inspect and exhaust them.
     pub budgets: BrokerBudgets,
+    /// The object store, if `broker_configs` enable tiered storage. Each start has an empty cache.
+    pub store: Option<SimulatedStore>,
 }
 
 impl Default for Options {
@@ -118,6 +125,7 @@ impl Default for Options {
             log_dirs: 1,
             first_directory_id: 1000,
             offline_dir: None,
+            store: None,
             files_max: 1000,
             journal_file_bytes: 1 << 20,
             budgets: BrokerBudgets::default(),
@@ -283,6 +291,8 @@ impl BrokerHost {
         ];
         configs.extend(&options.broker_configs);
         let config = Arc::new(StaticConfig::from_iter(configs));
+        let storage =
+            options.store.clone().map(|store| Arc::new(RemoteStorage::new(Arc::new(store), "", 1 << 20)));
         let setup = |id| ShardSetup {
             // As in production, no two shards or starts have the same secrets.
             secret_seed: std::array::from_fn(|index| [id as u8, self.boot_count][index % 2]),
@@ -298,8 +308,13 @@ impl BrokerHost {
             config_source: ConfigResolver::new(Arc::clone(&config), node_id),
             image: Arc::clone(&self.image),
             budgets: options.budgets.clone(),
-            remote_storage: None,
-            seed: 7 + u64::from(id),
+            remote_storage: storage.clone(),
+            // Each broker and each start needs ids of its own for its remote segments.
+            seed: 7
+                + u64::from(id)
+                + storage
+                    .as_ref()
+                    .map_or(0, |_| (u64::from(self.boot_count) << 16) + ((node_id.0 as u64) << 32)),
         };
         self.shards = (0..options.shard_count).map(|id| Shard::new(setup(id), self.now).unwrap()).collect();
         self.drain();
@@ -404,6 +419,13 @@ impl BrokerHost {
     /// Returns `true` if the broker was killed or has never booted.
     pub fn is_down(&self) -> bool {
         self.shards.is_empty()
+    }
+
+    /// Returns the state of a replica, or `None` unless its log is open.
+    #[must_use]
+    pub fn replica(&self, id: ottla_protocol::types::PartitionId) -> Option<LogSnapshot> {
+        let open = |it| if let ReplicaSnapshot::Open(log) = it { Some(log) } else { None };
+        self.shards.iter().find_map(|shard| open(shard.replica_snapshot(id)))
     }
 
     /// Returns the metrics of all shards together, and the counters of each topic.

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker::budget::BrokerBudgets;
-use ottla_broker::message::{NodeMessage, NodeRequest, NodeResponse};
+use ottla_broker::message::{JobQueue, NodeMessage, NodeRequest, NodeResponse};
 use ottla_broker::peer::{PeerChannel, PeerError, PeerRequest, PeerResponse};
 use ottla_broker::request::response::Dispatch;
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
-use ottla_broker::shard::ShardInput;
 use ottla_broker::shard::job::Job;
+use ottla_broker::shard::{LogSnapshot, ShardInput};
 use ottla_broker::testkit::requests::TOPIC;
 use ottla_broker::testkit::wire::{self, PeerCall};
 use ottla_broker::testkit::{BrokerHost, Options, START, advanced};
@@ -30,6 +30,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, Uuid};
 use ottla_protocol::wire::Reader;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::io::{Disk, read_file};
+use ottla_storage::remote::simulated::SimulatedStore;
 
 use crate::scenario::Scenario;
 
@@ -68,6 +69,12 @@ pub struct Cluster {
     pub ignores_interrupts: bool,
     /// The jobs that [`Self::hold_log_jobs`] has kept from running.
     pub held_log_jobs: Vec<(ShardId, Job)>,
+    /// The object store of brokers with `ottla.remote.storage.url`.
+    pub store: SimulatedStore,
+    /// While set, jobs that read records from the store hang, until [`Self::release_remote_reads`].
+    pub holds_remote_reads: bool,
+    /// Those jobs, with their brokers.
+    pub held_remote_reads: Vec<(i32, (ShardId, Job))>,
     /// Number of requests between brokers, by API.
     pub delivered: BTreeMap<ApiKey, usize>,
     /// Timeout of the latest request between brokers, by API.
@@ -98,6 +105,9 @@ impl Cluster {
             loses_assignments: false,
             ignores_interrupts: false,
             held_log_jobs: Vec::new(),
+            store: SimulatedStore::new(0),
+            holds_remote_reads: false,
+            held_remote_reads: Vec::new(),
             delivered: BTreeMap::new(),
             timeouts: BTreeMap::new(),
             start_count: 0,
@@ -109,6 +119,10 @@ impl Cluster {
                 is_cluster_mode: true,
                 broker_configs: configs.to_vec(),
                 first_directory_id: 2000 + u128::from(node_id.unsigned_abs()),
+                store: configs
+                    .iter()
+                    .any(|it| it.0 == "ottla.remote.storage.url")
+                    .then(|| cluster.store.clone()),
                 ..Options::default()
             };
             let mut host = BrokerHost::new(options, cluster.now);
@@ -249,6 +263,18 @@ impl Cluster {
         self.run_until_idle();
     }
 
+    /// Runs the held reads of the store, and all later ones.
+    pub fn release_remote_reads(&mut self) {
+        self.holds_remote_reads = false;
+        take(&mut self.held_remote_reads).into_iter().for_each(|(id, job)| self.broker(id).jobs.push(job));
+        self.run_until_idle();
+    }
+
+    /// Returns the state of a broker's replica of partition 0.
+    pub fn replica(&self, id: i32) -> LogSnapshot {
+        self.brokers[&id].replica(self.id(0)).unwrap()
+    }
+
     /// Expires a broker's session with the controller.
     pub fn expire_session(&mut self, id: i32) {
         let now = self.now.mono;
@@ -339,6 +365,10 @@ impl Cluster {
         broker.drain();
         while !broker.jobs.is_empty() {
             self.held_log_jobs.extend(broker.jobs.extract_if(.., |(_, job)| matches!(job, Job::Log { .. })));
+            let held = broker.jobs.extract_if(.., |(_, job)| {
+                self.holds_remote_reads && matches!(job.queue(), JobQueue::RemoteRead)
+            });
+            self.held_remote_reads.extend(held.map(|job| (id, job)));
             broker.run_jobs_once();
         }
         assert_eq!(broker.closed, [], "broker {id} closes connections");
@@ -405,8 +435,14 @@ impl Cluster {
 
     /// The controller handles a broker's AlterPartition, unless the network is partitioned.
     fn alter_partition(&mut self, id: i32, request: &NodeRequest) {
-        assert_eq!(request.context.api_key, ApiKey::AlterPartition, "unexpected request to the controller");
-        if self.is_partitioned(0, id) {
+        // Tests create `__remote_log_metadata` themselves, on the brokers that they choose.
+        let is_creation =
+            request.context.api_key == ApiKey::CreateTopics && self.broker(id).options.store.is_some();
+        assert!(
+            is_creation || request.context.api_key == ApiKey::AlterPartition,
+            "unexpected request to the controller"
+        );
+        if is_creation || self.is_partitioned(0, id) {
             let response = NodeResponse { shard: request.shard, request: request.request, frame: None };
             return self.broker(id).handle_at(request.shard, ShardInput::NodeResponse(response));
         }

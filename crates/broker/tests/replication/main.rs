@@ -14,6 +14,7 @@ mod long_polls;
 mod scenario;
 mod share_groups;
 mod tiered;
+mod tiered_faults;
 mod transactions;
 
 use std::time::Duration;

@@ -28,6 +28,12 @@ fn on_three_brokers(scenario: impl Fn(&mut Cluster)) {
     // connection's shard.
     let mut cluster = Cluster::new(3, 1, &[("group.share.assignment.interval.ms", "0")]);
     create(&mut cluster, &[1, 2, 3], &[]);
+    join(&mut cluster);
+    scenario(&mut cluster);
+}
+
+/// Creates the coordinators' topics, and joins the group.
+pub fn join(cluster: &mut Cluster) {
     let compacted = [("cleanup.policy", Some("compact"))];
     cluster.controller().create_ok(with_configs(assigned("__consumer_offsets", &[&[2, 3]]), &compacted));
     cluster.controller().create_ok(assigned("__share_group_state", &[&[3, 2]]));
@@ -45,11 +51,10 @@ fn on_three_brokers(scenario: impl Fn(&mut Cluster)) {
     ]);
     cluster.publish();
     cluster.advance(seconds(1));
-    let (error, epoch, _) = heartbeat(&mut cluster, 0);
+    let (error, epoch, _) = heartbeat(cluster, 0);
     assert_eq!(error, 0);
-    let (error, _, partitions) = heartbeat(&mut cluster, epoch);
+    let (error, _, partitions) = heartbeat(cluster, epoch);
     assert_eq!((error, partitions), (0, Some(1)), "the state is made by now");
-    scenario(&mut cluster);
 }
 
 fn call<R: Request>(cluster: &mut Cluster, to: i32, request: &R) -> Option<R::Response> {
@@ -99,7 +104,7 @@ fn share_fetch(cluster: &Cluster, member: &str, epoch: i32, accepted: &[(i64, i6
 type Acquired = (i64, i64, i16);
 
 /// Sends a ShareFetch to the leader. Returns the acquired ranges and the acknowledgement error code.
-fn fetch(
+pub fn fetch(
     cluster: &mut Cluster,
     member: &str,
     epoch: i32,

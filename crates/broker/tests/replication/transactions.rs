@@ -12,13 +12,13 @@ use super::*;
 const ID: &str = "x";
 
 /// A transactional producer. Broker 2 is its coordinator, and broker 1 leads the partition.
-struct Producer {
+pub struct Producer {
     id: i64,
     epoch: i16,
     sequence: i32,
 }
 
-fn begin(cluster: &mut Cluster) -> Producer {
+pub fn begin(cluster: &mut Cluster) -> Producer {
     let log =
         with_configs(assigned("__transaction_state", &[&[2, 3]]), &[("cleanup.policy", Some("compact"))]);
     if cluster.controller().image().topics.by_name("__transaction_state").is_none() {
@@ -42,7 +42,7 @@ fn begin(cluster: &mut Cluster) -> Producer {
 
 impl Producer {
     /// Adds the partition to the transaction, as clients before transaction version 2 do.
-    fn add(&self, cluster: &mut Cluster, coordinator: i32) {
+    pub fn add(&self, cluster: &mut Cluster, coordinator: i32) {
         let topic = AddPartitionsToTxnTopic { name: TOPIC.to_owned(), partitions: vec![0] };
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: ID.to_owned(),
@@ -59,7 +59,7 @@ impl Producer {
     }
 
     /// Produces a batch in the transaction, and returns the error code.
-    fn write(&mut self, cluster: &mut Cluster, value: &str) -> i16 {
+    pub fn write(&mut self, cluster: &mut Cluster, value: &str) -> i16 {
         let records = transactional(cluster.now, (self.id, self.epoch), self.sequence, &[value]);
         self.sequence += 1;
         let data = PartitionProduceData { index: 0, records: Some(records) };
@@ -76,7 +76,7 @@ impl Producer {
         produced(cluster, ticket).expect("a write that is verified").0
     }
 
-    fn end(&self, cluster: &mut Cluster, coordinator: i32, committed: bool) {
+    pub fn end(&self, cluster: &mut Cluster, coordinator: i32, committed: bool) {
         let request = EndTxnRequest {
             transactional_id: ID.to_owned(),
             producer_id: self.id,

@@ -238,7 +238,7 @@ fn update_status(partition: &mut Partition) {
 fn has_reached_lag(partition: &Partition, segment: &RemoteSegment, later_size: u64, now: Now) -> bool {
     let (topic, tiering) =
         (&partition.topic_config.topic, partition.topic_config.log.tiering.unwrap_or_default());
-    // -1 stands for the local retention, and 0 for no condition.
+    // -1 stands for the local retention, which may have no limit. 0 is reached at once.
     let ms = if topic.remote_copy_lag_ms == -1 {
         tiering.local_retention_ms
     } else {
@@ -246,8 +246,7 @@ fn has_reached_lag(partition: &Partition, segment: &RemoteSegment, later_size: u
     };
     let bytes = u64::try_from(topic.remote_copy_lag_bytes).ok().or(tiering.local_retention_bytes);
     let age = now.wall.0.saturating_sub(segment.max_timestamp.0);
-    let reached =
-        [ms.filter(|ms| *ms > 0).map(|ms| age >= ms), bytes.filter(|it| *it > 0).map(|it| later_size >= it)];
+    let reached = [ms.map(|ms| ms == 0 || age >= ms), bytes.map(|bytes| later_size >= bytes)];
     reached == [None, None] || reached.contains(&Some(true))
 }
 
@@ -260,7 +259,7 @@ fn maybe_roll(
     now: Now,
 ) -> Result<Monotonic, StorageError> {
     let (delay, topic) = (cx.config.remote_storage.upload_delay_max, &partition.topic_config.topic);
-    let has_lag = topic.remote_copy_lag_ms != 0 || topic.remote_copy_lag_bytes > 0;
+    let has_lag = topic.remote_copy_lag_ms != 0 && topic.remote_copy_lag_bytes != 0;
     let Some(log) = partition.log_if_open().filter(|_| !has_lag) else { return Ok(Monotonic::NEVER) };
     let (base, checked_at) = (log.active_segment_base_offset(), copy.checked_at.replace(now.mono));
     if log.log_end_offset() == base {

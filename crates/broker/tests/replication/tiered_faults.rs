@@ -1,0 +1,224 @@
+//! Faults of tiered storage, most of which have happened to Kafka, Aiven's plug-in or Redpanda.
+
+use std::path::Path;
+
+use ottla_broker::testkit::requests::fetch_from;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use ottla_protocol::messages::remove_topic_record::RemoveTopicRecord;
+use ottla_storage::io::Disk;
+use ottla_storage::io::simulated::CrashMode;
+use ottla_storage::remote::simulated::StoreFault;
+
+use super::tiered::{
+    METADATA, change, crash, objects, read_from, set_config, starts, tiered_cluster, with_tiers,
+    write_segments,
+};
+use super::*;
+
+fn key_of(cluster: &Cluster, offset: i64, suffix: &str) -> String {
+    let name = format!("/{offset:020}-");
+    cluster.store.objects().into_keys().find(|key| key.contains(&name) && key.ends_with(suffix)).unwrap()
+}
+
+/// Aiven's issues 820, 596 and 562; KAFKA-17020; AutoMQ's issue 3177.
+#[test]
+fn outage_keeps_local_segments_and_copying_resumes_after_it() {
+    for fault in StoreFault::ALL {
+        let cluster = &mut tiered_cluster(3, &[1, 2], &[]);
+        cluster.store.set_faults(&[fault], 100);
+        write_segments(cluster, 1, &["a", "b", "c"]);
+        assert_eq!([starts(cluster, 1), starts(cluster, 2)], [(0, 0); 2], "{fault:?}");
+        assert_eq!(read_from(cluster, 1, 0), "abc");
+        let status = cluster.replica(1).tiering.unwrap();
+        assert_eq!(status.copy_lag_segment_count, 3);
+        assert!(
+            status.copy_failure.is_some()
+                && status.copy_pending_since.unwrap() + seconds(5) < cluster.now.mono
+        );
+        cluster.store.set_faults(&[fault], 10);
+        cluster.advance(seconds(60));
+        cluster.store.set_faults(&[], 0);
+        cluster.store.apply_late_writes();
+        cluster.advance(seconds(5));
+        assert_eq!([starts(cluster, 1), starts(cluster, 2)], [(0, 3); 2], "{fault:?}");
+        assert_eq!((objects(cluster, ".log"), read_from(cluster, 1, 0)), (vec![0, 1, 2], "abc".to_owned()));
+        let status = cluster.replica(1).tiering.unwrap();
+        assert_eq!(
+            (status.copy_failure, status.copy_pending_since, status.remote_segment_count),
+            (None, None, 3)
+        );
+    }
+}
+
+/// KAFKA-20732.
+#[test]
+fn new_leader_deletes_nothing_before_it_has_loaded_the_remote_metadata() {
+    with_tiers(|cluster| {
+        set_config(cluster, "local.retention.ms", "-2");
+        cluster.partition(2, 3);
+        write_segments(cluster, 1, &["a", "b", "c"]);
+        set_config(cluster, "retention.bytes", &cluster.replica(1).size.to_string());
+        change(cluster, 2, &[1, 2], &[1, 2]);
+        cluster.advance(seconds(60));
+        cluster.heal();
+        cluster.advance(seconds(60));
+        assert_eq!((starts(cluster, 2), objects(cluster, ".log")), ((0, 0), vec![0, 1, 2]));
+    });
+}
+
+/// KAFKA-17062.
+#[test]
+fn failed_copies_do_not_count_towards_the_retention_and_are_removed() {
+    with_tiers(|cluster| {
+        write_segments(cluster, 1, &["a"]);
+        set_config(
+            cluster,
+            "retention.bytes",
+            &(cluster.replica(1).tiering.unwrap().remote_size * 2).to_string(),
+        );
+        cluster.store.set_faults(&[StoreFault::LoseResponse], 100);
+        write_segments(cluster, 1, &["b"]);
+        for leader in [2, 1, 2, 1] {
+            change(cluster, leader, &[1, 2], &[1, 2]);
+            cluster.advance(seconds(3));
+        }
+        cluster.store.set_faults(&[], 0);
+        cluster.advance(seconds(5));
+        assert_eq!((objects(cluster, ".log"), read_from(cluster, 1, 0)), (vec![0, 1], "ab".to_owned()));
+    });
+}
+
+/// Aiven's issue 649.
+#[test]
+fn segment_without_a_producer_snapshot_is_copied() {
+    let cluster = &mut tiered_cluster(1, &[1], &[]);
+    cluster.store.set_faults(&[StoreFault::Fail], 100);
+    write_segments(cluster, 1, &["a", "b", "c"]);
+    cluster.disk(1).remove_file(Path::new("/data/orders-0/00000000000000000001.snapshot")).unwrap();
+    cluster.disk(1).corrupt(Path::new("/data/orders-0/00000000000000000002.snapshot"), |bytes| bytes[3] ^= 1);
+    cluster.store.set_faults(&[], 0);
+    cluster.advance(seconds(10));
+    assert_eq!(starts(cluster, 1), (0, 3));
+}
+
+#[test]
+fn lost_leader_epoch_checkpoint_is_rebuilt_from_the_remote_segments() {
+    let cluster = &mut tiered_cluster(1, &[1], &[]);
+    write_segments(cluster, 1, &["a"]);
+    change(cluster, 1, &[1], &[1]);
+    write_segments(cluster, 1, &["b"]);
+    acknowledged(cluster, 1, &["c"]);
+    crash(cluster, 1, None);
+    cluster.disk(1).remove_file(Path::new("/data/orders-0/leader-epoch-checkpoint")).unwrap();
+    cluster.start_trusted(1);
+    cluster.advance(seconds(5));
+    assert_eq!(read_from(cluster, 1, 0), "abc");
+}
+
+/// KIP-1266.
+#[test]
+fn restarted_broker_reads_the_metadata_topic_from_its_snapshot() {
+    let cluster = &mut tiered_cluster(3, &[1], &[]);
+    write_segments(cluster, 1, &["a"; 60]);
+    let partitions = (0..2).map(|partition_index| DeleteRecordsPartition { partition_index, offset: 50 });
+    let topics = vec![DeleteRecordsTopic { name: METADATA.into(), partitions: partitions.collect() }];
+    let ticket = cluster.send(3, 2, &DeleteRecordsRequest { topics, timeout_ms: 5000 });
+    cluster.advance(seconds(1));
+    let response = cluster.take::<DeleteRecordsRequest>(ticket).unwrap();
+    assert!(response.topics[0].partitions.iter().any(|it| it.low_watermark == 50));
+    crash(cluster, 1, Some(CrashMode::LoseUnsynced));
+    cluster.start_trusted(1);
+    cluster.advance(seconds(5));
+    assert_eq!(read_from(cluster, 1, 0).len(), 60);
+}
+
+#[test]
+fn slow_read_is_not_repeated_and_delays_no_other_request() {
+    with_tiers(|cluster| {
+        write_segments(cluster, 1, &["a"]);
+        cluster.holds_remote_reads = true;
+        let mut request = fetch_from(ottla_broker::testkit::metadata::ORDERS, &[(0, 0)], 2000, 1);
+        request.topics[0].topic_id = cluster.id(0).topic_id.0;
+        let ticket = cluster.send(1, FETCH_VERSION, &request);
+        acknowledged(cluster, 1, &["b"]);
+        assert_eq!(values(&fetch(cluster, 1, 1)), ["b"]);
+        cluster.advance(seconds(2));
+        let empty = cluster.take::<FetchRequest>(ticket).unwrap().responses.remove(0).partitions.remove(0);
+        assert_eq!((empty.error_code, values(&empty).len(), cluster.held_remote_reads.len()), (0, 0, 1));
+        let ticket = cluster.send(1, FETCH_VERSION, &request);
+        cluster.release_remote_reads();
+        cluster.store.set_faults(&[StoreFault::Fail], 100);
+        cluster.advance(millis(200));
+        let cached = cluster.take::<FetchRequest>(ticket).unwrap().responses.remove(0).partitions.remove(0);
+        assert_eq!(values(&cached), ["a"]);
+    });
+}
+
+#[test]
+fn missing_or_corrupt_object_is_an_error_for_its_range_only() {
+    with_tiers(|cluster| {
+        write_segments(cluster, 1, &["a", "b", "c", "d"]);
+        cluster.store.set(&key_of(cluster, 1, ".log"), None);
+        let key = key_of(cluster, 2, ".log");
+        let mut bytes = cluster.store.objects()[&key].to_vec();
+        *bytes.last_mut().unwrap() ^= 1;
+        cluster.store.set(&key, Some(bytes.into()));
+        cluster.store.set_faults(&[StoreFault::Throttle], 100);
+        assert_eq!(fetch(cluster, 1, 0).error_code, ErrorCode::KAFKA_STORAGE_ERROR.0);
+        cluster.store.set_faults(&[], 0);
+        cluster.advance(seconds(2));
+        let corrupt = ErrorCode::CORRUPT_MESSAGE.0;
+        assert_eq!([0, 1, 2, 3].map(|offset| fetch(cluster, 1, offset).error_code), [0, corrupt, corrupt, 0]);
+    });
+}
+
+#[test]
+fn orphaned_objects_are_deleted_and_other_files_are_kept() {
+    with_tiers(|cluster| {
+        write_segments(cluster, 1, &["a"]);
+        let key = key_of(cluster, 0, ".log");
+        let dir = &key[..=key.rfind('/').unwrap()];
+        let (orphan, other) = (format!("{dir}{:020}-AAAAAAAAAAAAAAAAAAAABw.log", 0), format!("{dir}README"));
+        [&orphan, &other].into_iter().for_each(|key| cluster.store.set(key, Some(Bytes::new())));
+        change(cluster, 2, &[1, 2], &[1, 2]);
+        cluster.advance(seconds(30));
+        assert_eq!(
+            [&key, &orphan, &other].map(|key| cluster.store.objects().contains_key(key)),
+            [true, false, true]
+        );
+    });
+}
+
+#[test]
+fn objects_of_a_deleted_topic_are_deleted_even_if_its_replicas_are_down() {
+    with_tiers(|cluster| {
+        write_segments(cluster, 1, &["a", "b"]);
+        [1, 2].into_iter().for_each(|id| cluster.kill(id, None));
+        let topic_id = cluster.id(0).topic_id.0;
+        cluster.controller().append(&[RemoveTopicRecord { topic_id }.into()]);
+        cluster.publish();
+        cluster.advance(seconds(5));
+        assert_eq!(objects(cluster, ""), [0; 0]);
+    });
+}
+
+#[test]
+fn cluster_changes_nothing_below_a_prefix_that_another_has_taken_over() {
+    with_tiers(|cluster| {
+        write_segments(cluster, 1, &["a"]);
+        let owner = br#"{"cluster_id": "other", "metadata_topic_id": "other"}"#;
+        cluster.store.set("_ottla/owner.json", Some(Bytes::from_static(owner)));
+        let before = cluster.store.objects();
+        write_segments(cluster, 1, &["b"]);
+        set_config(cluster, "retention.ms", "2000");
+        cluster.advance(seconds(120));
+        assert_eq!(cluster.store.objects(), before);
+        assert!(
+            cluster.replica(1).tiering.unwrap().copy_failure.unwrap().contains("belongs to cluster other")
+        );
+        assert_eq!(read_from(cluster, 1, 1), "b");
+    });
+}
