@@ -36,4 +36,5 @@ mod secure_mode;
 mod service_manager;
 mod shards;
 mod share_groups;
+mod tiered;
 mod tls;

@@ -1,0 +1,8 @@
+//! Tiered storage on a directory and on a real S3 server.
+
+mod contract;
+mod faults;
+mod fixture;
+mod proxy;
+mod records;
+mod start;

@@ -1,0 +1,73 @@
+//! Records that exist only in the store.
+
+use ottla_client::ConfigResource;
+use ottla_protocol::types::BrokerId;
+use ottla_seaweedfs::{ACCESS_KEY_ID, BUCKET, SECRET_ACCESS_KEY, SeaweedFs};
+use rustix::process::Signal;
+
+use super::fixture::{RECORDS_PER_MIB, Store, Topic, broker, broker_at};
+
+async fn check_records_outlive_local_segments(store: &Store) {
+    let mut server = broker_at(&store.url());
+    server.start().await;
+    let mut topic = Topic::create(&server, 4, 1).await;
+    for (round, signal) in [Signal::TERM, Signal::KILL].into_iter().enumerate() {
+        topic.produce(&server, 2 * RECORDS_PER_MIB).await;
+        topic.wait_until_only_remote(&server, (2 * round + 1) * RECORDS_PER_MIB).await;
+        topic.verify_from(&server, 0).await;
+        assert_eq!(server.stop(signal).await.success(), signal == Signal::TERM);
+        assert!(!server.output().contains("ERROR") && !server.output().contains("no effect"));
+        server.start().await;
+        topic.verify_from(&server, 0).await;
+    }
+
+    let mut second = broker_at(&store.url());
+    second.spawn();
+    assert!(!second.wait_for_exit().await.success());
+    assert!(second.output().contains("give each cluster its own prefix"));
+    second.set("ottla.remote.storage.restore.enable", "true").start().await;
+}
+
+#[tokio::test]
+async fn records_in_directory_survive_restarts_and_second_cluster_is_rejected() {
+    check_records_outlive_local_segments(&Store::directory()).await;
+}
+
+#[tokio::test]
+async fn records_in_s3_survive_restarts_and_second_cluster_is_rejected() {
+    check_records_outlive_local_segments(&Store::s3()).await;
+}
+
+#[tokio::test]
+async fn configuration_for_aivens_plugin_works_and_its_secrets_are_hidden() {
+    let s3 = SeaweedFs::start().unwrap();
+    let mut server = broker()
+        .set("remote.log.storage.system.enable", "true")
+        .set("remote.log.storage.manager.class.name", "io.aiven.kafka.tieredstorage.RemoteStorageManager")
+        .set("rsm.config.storage.backend.class", "io.aiven.kafka.tieredstorage.storage.s3.S3Storage")
+        .set("rsm.config.storage.s3.bucket.name", BUCKET)
+        .set("rsm.config.storage.s3.region", "eu-west-1")
+        .set("rsm.config.storage.s3.endpoint.url", &s3.endpoint())
+        .set("rsm.config.storage.s3.path.style.access.enabled", "true")
+        .set("rsm.config.storage.s3.multipart.upload.part.size", "5242880")
+        .set("rsm.config.storage.aws.access.key.id", ACCESS_KEY_ID)
+        .set("rsm.config.storage.aws.secret.access.key", SECRET_ACCESS_KEY)
+        .set("rsm.config.key.prefix", "tiered/a-")
+        .set("rsm.config.chunk.size", "4194304");
+    server.environment.push(("AWS_SECRET_ACCESS_KEY".into(), "overridden".into()));
+    server.start().await;
+    let mut topic = Topic::create(&server, 1, 6).await;
+    topic.produce(&server, 6 * RECORDS_PER_MIB).await;
+    topic.wait_until_only_remote(&server, 0).await;
+    topic.verify_from(&server, 0).await;
+    let keys = s3.keys().unwrap();
+    assert!(keys.iter().any(|key| key.starts_with("tiered/a-orders-") && key.ends_with(".rsm-manifest")));
+
+    let admin = server.client().await.admin();
+    let described = admin.describe_configs(&ConfigResource::Broker(BrokerId(1))).await.unwrap();
+    let shown = format!("{described:?}{}", server.output());
+    assert!(shown.contains("aws.secret.access.key") && !shown.contains(SECRET_ACCESS_KEY));
+    let output = server.output();
+    let warnings: Vec<_> = output.lines().filter(|line| line.contains("no effect")).collect();
+    assert!(matches!(warnings[..], [line] if line.contains("rsm.config.chunk.size")), "{warnings:?}");
+}
