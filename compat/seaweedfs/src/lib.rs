@@ -4,8 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,6 +15,8 @@ use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
+use ureq::Agent;
+use ureq::http::Request;
 
 /// The bucket that exists after the start.
 pub const BUCKET: &str = "kafka";
@@ -102,7 +103,7 @@ impl SeaweedFs {
         while let Some(dir) = dirs.pop() {
             let escape = |byte| if byte == b'/' { "/".to_owned() } else { format!("%{byte:02X}") };
             let escaped: String = dir.bytes().map(escape).collect();
-            let (status, body) = request(self.port + 2, &format!("GET {escaped}?limit=1000000"))?;
+            let (status, body) = request("GET", self.port + 2, &format!("{escaped}?limit=1000000"))?;
             // The directory may have been removed since it was listed.
             if status == 404 {
                 continue;
@@ -122,11 +123,11 @@ impl SeaweedFs {
 
     /// Creates the bucket. Errors: a service is not ready yet.
     fn prepare(&self) -> anyhow::Result<()> {
-        request(self.port, "GET /")?;
-        let (status, body) = request(self.port + 2, &format!("POST /buckets/{BUCKET}/"))?;
+        request("GET", self.port, "/")?;
+        let (status, body) = request("POST", self.port + 2, &format!("/buckets/{BUCKET}/"))?;
         ensure!(matches!(status, 201 | 409), "cannot create the bucket: {status} {body}");
         // This creates the bucket's first volumes, which would delay the first write.
-        let (status, body) = request(self.port + 4, &format!("GET /dir/assign?collection={BUCKET}"))?;
+        let (status, body) = request("GET", self.port + 4, &format!("/dir/assign?collection={BUCKET}"))?;
         ensure!(status == 200, "no volume is writable: {status} {body}");
         Ok(())
     }
@@ -182,16 +183,12 @@ fn free_ports() -> u16 {
     }
 }
 
-/// Sends a request without a body, such as `GET /`, and returns the status and the body of the response.
-fn request(port: u16, line: &str) -> anyhow::Result<(u16, String)> {
-    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    // With HTTP/1.0, the response is not chunked.
-    stream.write_all(
-        format!("{line} HTTP/1.0\r\nAccept: application/json\r\nContent-Length: 0\r\n\r\n").as_bytes(),
-    )?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    let (head, body) = response.split_once("\r\n\r\n").context("the response is incomplete")?;
-    Ok((head.split(' ').nth(1).unwrap_or_default().parse()?, body.to_owned()))
+/// Sends a request without a body, and returns the status and the body of the response.
+fn request(method: &str, port: u16, path: &str) -> anyhow::Result<(u16, String)> {
+    let config =
+        Agent::config_builder().http_status_as_error(false).proxy(None).timeout_global(Some(TIMEOUT));
+    let request = Request::builder().method(method).uri(format!("http://127.0.0.1:{port}{path}"));
+    let mut response =
+        config.build().new_agent().run(request.header("Accept", "application/json").body("")?)?;
+    Ok((response.status().as_u16(), response.body_mut().with_config().read_to_string()?))
 }
