@@ -36,6 +36,7 @@ pub const SUITES: &[Suite] = &[
         &[
             "cargo xtask sim --plant all --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --seeds 0..200",
+            "cargo xtask sim --plant all --nodes 3 --tiering --seeds 0..200",
             "cargo xtask sim --plant AbandonElr --nodes 5 --think-time-factor 50 --seeds 0..200",
         ],
     ),

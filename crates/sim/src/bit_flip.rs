@@ -188,6 +188,11 @@ impl World {
 }
 
 impl BitFlip {
+    /// Returns the node and the partition of the corrupt replica.
+    pub(crate) const fn replica(&self) -> (usize, PartitionId) {
+        (self.machine, self.partition)
+    }
+
     /// Returns `true` if the disk has these bytes at the batch's position.
     fn is_on(&self, disk: &SimulatedDisk, batch: &[u8]) -> bool {
         let bytes = disk.contents(&self.segment).unwrap_or_default();

@@ -1,11 +1,13 @@
 //! The events of the simulation.
 
+use ottla_broker::message::JobQueue;
 use ottla_broker::node::NodeJob;
 use ottla_broker::shard::job::Job;
 
 use crate::kernel::TaskId;
 use crate::network::{Frame, LinkId};
 use crate::process::Message;
+use crate::tiering::TieringEvent;
 
 /// A scheduled event.
 pub enum Event {
@@ -54,6 +56,15 @@ pub enum Event {
         /// The job.
         work: Work,
     },
+    /// A job starts to call the object store, and runs after the store's latency.
+    RemoteJob {
+        /// Index of the node.
+        machine: usize,
+        /// Incarnation of its process.
+        incarnation: u64,
+        /// The job.
+        work: Work,
+    },
     /// A message reaches a thread of a node.
     Message {
         /// Index of the node.
@@ -77,6 +88,8 @@ pub enum Event {
     Repair,
     /// The next step of a feature change is due.
     ChangeFeature,
+    /// A fault of the object store or a check of tiered storage is due.
+    Tiering(TieringEvent),
     /// The run enters its next phase.
     NextPhase,
 }
@@ -87,6 +100,15 @@ pub enum Work {
     Node(Box<NodeJob>),
     /// A job of the shard on this thread.
     Shard(usize, Box<Job>),
+}
+
+impl Work {
+    /// Returns `true` if the job calls the object store.
+    #[must_use]
+    pub fn is_remote(&self) -> bool {
+        use JobQueue::{RemoteCopy, RemoteExpiration, RemoteRead};
+        matches!(self, Self::Shard(_, job) if matches!(job.queue(), RemoteRead | RemoteCopy | RemoteExpiration))
+    }
 }
 
 /// The end of a temporary fault.

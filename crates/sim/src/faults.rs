@@ -214,7 +214,11 @@ impl World {
             ClusterFault::ClockJump => {
                 let most = [2_000, 60_000, 3_600_000, WALL_ERROR_MAX as u64][sim.index(4)];
                 let error = sim.range(0, 2 * most) as i64 - most as i64;
-                self.machines[index].wall_error = error;
+                let machine = &mut self.machines[index];
+                if let (Some(tiering), Some(process)) = (&mut self.tiering, &machine.process) {
+                    tiering.checker.observe(process, machine.wall_error);
+                }
+                machine.wall_error = error;
             }
             ClusterFault::SlowNetwork => self.degrade_network(NetworkConditions::Slow),
             ClusterFault::UnreliableNetwork => self.degrade_network(NetworkConditions::Unreliable),
@@ -272,8 +276,8 @@ impl World {
     fn plan_replica_removal(&mut self, index: usize) {
         let sim = Rc::clone(&self.sim);
         let (topic, partitions) = TOPICS[sim.index(TOPICS.len())];
-        let directory = format!("/data/{topic}-{}", sim.index(partitions as usize));
-        self.machines[index].replica_to_remove = Some(directory.into());
+        let directory = self.machines[index].replica_dir(topic, sim.index(partitions as usize) as i32);
+        self.machines[index].replica_to_remove = Some(directory);
         if sim.chance(400) {
             self.machines[index].stop(&sim);
         } else {
@@ -292,7 +296,8 @@ impl World {
         machine.has_lost_data = true;
         let (disk, is_whole) = (&machine.disk, sim.chance(700));
         let removed = if is_whole {
-            disk.remove_dir_all(&directory).and_then(|_| disk.sync_dir("/data".as_ref()))
+            let log_dir = directory.parent().expect("a replica is in a log directory");
+            disk.remove_dir_all(&directory).and_then(|_| disk.sync_dir(log_dir))
         } else {
             disk.list(&directory).and_then(|entries| {
                 let mut segments = entries.iter().filter(|entry| entry.name.ends_with(".log"));

@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use crate::kernel::Sim;
 
+mod expiry;
 mod final_check;
 mod ownership;
 mod share_group;
@@ -98,6 +99,8 @@ struct Sent {
     topic_partition: TopicPartition,
     transaction: Option<TransactionNumber>,
     is_acknowledged: bool,
+    /// Its offset, if the acknowledgement had one.
+    offset: Option<i64>,
 }
 
 /// The combined observations of all clients.
@@ -126,6 +129,7 @@ pub struct History {
     coverage: BTreeMap<&'static str, ownership::Coverage>,
     sharing: share_group::Sharing,
     witnessed: witness::Witnessed,
+    expiry: expiry::Expiry,
     /// The logs as the auditor read them.
     logs: Logs,
 }
@@ -164,7 +168,12 @@ impl History {
     ) {
         self.sent.insert(
             value,
-            Sent { topic_partition: topic_partition.clone(), transaction, is_acknowledged: false },
+            Sent {
+                topic_partition: topic_partition.clone(),
+                transaction,
+                is_acknowledged: false,
+                offset: None,
+            },
         );
     }
 
@@ -184,6 +193,7 @@ impl History {
             }
             if let Some(sent) = self.sent.get_mut(value) {
                 sent.is_acknowledged = true;
+                sent.offset = base_offset.map(|base| base + delta);
             }
             let Some(offset) = base_offset.map(|base| base + delta) else { continue };
             let known = self.acknowledged.entry(topic_partition.clone()).or_default().insert(offset, *value);

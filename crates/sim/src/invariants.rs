@@ -1,7 +1,7 @@
 //! Cluster-wide invariants that need the internal state of all nodes, and that no client could check.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use ottla_broker::image::MetadataImage;
@@ -219,7 +219,7 @@ fn difference(one: &MetadataImage, other: &MetadataImage) -> String {
 
 impl World {
     /// Returns the newest image among the running nodes.
-    fn newest_image(&self) -> Option<&Arc<MetadataImage>> {
+    pub(crate) fn newest_image(&self) -> Option<&Arc<MetadataImage>> {
         let images = self.machines.iter().filter_map(|machine| Some(machine.process.as_ref()?.image()));
         images.max_by_key(|image| image.provenance.last_contained_offset)
     }
@@ -299,9 +299,12 @@ impl World {
                 let start = replicas.iter().map(|status| status.log_start_offset).max();
                 let end = replicas.iter().map(|status| status.high_watermark).min();
                 let (Some(start), Some(end)) = (start, end) else { continue };
-                let dir = PathBuf::from(format!("/data/{}-{index}", topic.name));
                 let holders = partition.replicas.iter().filter_map(|id| self.machines.get(id.0 as usize - 1));
-                let logs: Vec<_> = holders.map(|machine| batches_of(machine, &dir, start, end)).collect();
+                let holders: Vec<_> = holders.map(|it| (it, it.replica_dir(&topic.name, *index))).collect();
+                // The tiering checker compares the local batches with the remote ones.
+                let local_starts = holders.iter().filter_map(|(machine, dir)| local_start(machine, dir));
+                let start = local_starts.filter(|_| self.tiering.is_some()).fold(start, Offset::max);
+                let logs: Vec<_> = holders.iter().map(|(it, dir)| batches_of(it, dir, start, end)).collect();
                 history.count("batches compared", logs.iter().map(|log| log.len() as u64).sum());
                 for log in &logs[1..] {
                     if let Some((offset, epoch, _)) = logs[0].symmetric_difference(log).next() {
@@ -328,6 +331,17 @@ fn synced_metadata_end(machine: &Machine) -> Offset {
         }
     }
     end
+}
+
+/// Returns the base offset of a log's first local segment.
+fn local_start(machine: &Machine, dir: &Path) -> Option<Offset> {
+    machine
+        .disk
+        .names(dir)
+        .iter()
+        .filter_map(|name| name.strip_suffix(".log")?.parse().ok())
+        .min()
+        .map(Offset)
 }
 
 /// Base offset, leader epoch and checksum of every batch of a log between two offsets.

@@ -15,6 +15,7 @@ use crate::event_queue::EventQueue;
 use crate::network::Network;
 use crate::parts::{Part, Parts};
 use crate::random::Random;
+use crate::tiering::Tiering;
 use crate::world::RunOptions;
 
 /// A microsecond of virtual time.
@@ -30,6 +31,8 @@ const THINK_TIME_MAX: u64 = 20 * SECOND;
 /// Selects the generator that decides whether a seed has an authorizer. It is not the kernel's, so that the
 /// decision does not shift the draws of the other seeds.
 const AUTHORIZER_STREAM: u64 = 0xac1 << 32;
+/// Selects the generator that decides whether a seed has tiered storage, and with which settings.
+const TIERING_STREAM: u64 = 0x71e2 << 32;
 
 /// Index of a task.
 pub type TaskId = usize;
@@ -70,6 +73,8 @@ pub struct Kernel {
     only: Parts,
     /// Whether the nodes enforce ACLs.
     pub has_authorizer: bool,
+    /// The object store and its settings, in a run with tiered storage.
+    pub tiering: Option<Tiering>,
     /// The faults and client kinds that have started, each with its log line.
     pub parts: RefCell<Vec<(Part, String)>>,
     /// The simulated network.
@@ -80,7 +85,10 @@ impl Kernel {
     /// Creates the kernel of a run. If `is_verbose`, it prints the trace.
     #[must_use]
     pub fn new(seed: u64, options: RunOptions, is_verbose: bool) -> Sim {
+        let mut random = Random::new(seed ^ TIERING_STREAM);
+        let tiering = (random.range(0, 100) < options.tiering_percent).then(|| Tiering::choose(&mut random));
         Rc::new(Self {
+            tiering,
             now: Cell::new(SECOND),
             queue: RefCell::default(),
             random: RefCell::new(Random::new(seed)),

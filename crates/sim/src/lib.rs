@@ -27,6 +27,7 @@ pub mod peers;
 pub mod process;
 pub mod random;
 mod replacement;
+pub mod tiering;
 mod workload;
 pub mod world;
 

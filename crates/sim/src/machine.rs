@@ -18,17 +18,22 @@ use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{BrokerId, Uuid};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
+use ottla_storage::remote::RemoteStorage;
 
 use crate::event::Event;
 use crate::feature_change::ELR_FEATURE;
 use crate::kernel::{MS, Sim};
 use crate::network::{ADMIN_USER, ListenerId, NODE_USER};
 use crate::process::{Message, Process};
+use crate::tiering::Tiering;
 
 /// Wall-clock time at the start of every run, in milliseconds.
 pub const EPOCH: i64 = 1_700_000_000_000;
 /// Maximum number of open log files of a broker. It is low, so that files are evicted and reopened.
 const FILES_MAX: usize = 24;
+
+/// The log directories. Only some runs with tiered storage have the second.
+pub const LOG_DIRS: [&str; 2] = ["/data", "/data2"];
 
 const CLUSTER_ID: &str = "simulated-cluster-0001";
 
@@ -142,7 +147,9 @@ impl Machine {
     pub fn new(index: usize, sim: &Sim, cluster_config: ClusterConfig) -> Self {
         let disk = SimulatedDisk::new(sim.random(crate::random::Random::next_u64));
         // A new disk has no faults, so these calls cannot fail.
-        let _ = disk.create_dir_all(Path::new("/data"));
+        for log_dir in log_dirs(sim) {
+            let _ = disk.create_dir_all(Path::new(log_dir));
+        }
         let _ = disk.sync_dir(Path::new("/"));
         let directory_id = if cluster_config.formats_itself() {
             Uuid::ZERO
@@ -178,6 +185,13 @@ impl Machine {
                 .planned_crash
                 .is_some_and(|planned_crash| planned_crash.survival != CrashMode::ProcessKill)
             || self.process.as_ref().is_some_and(|process| process.power_loss_after.is_some())
+    }
+
+    /// Returns the directory of a replica, which need not exist.
+    #[must_use]
+    pub fn replica_dir(&self, topic: &str, partition: i32) -> PathBuf {
+        let [first, second] = LOG_DIRS.map(|log_dir| PathBuf::from(format!("{log_dir}/{topic}-{partition}")));
+        if self.disk.names(&second).is_empty() { first } else { second }
     }
 
     /// Returns the wall-clock time of this machine.
@@ -224,6 +238,7 @@ impl Machine {
             config,
             log_levels: Arc::clone(&booted.log_levels),
             budgets: BrokerBudgets::default(),
+            remote_storage: sim.tiering.as_ref().map(Tiering::storage),
         };
         let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
         let mut shards = Vec::new();
@@ -288,7 +303,7 @@ impl Machine {
             ("process.roles", text(roles)),
             ("controller.listener.names", text(ListenerId::Controller.name())),
             ("listeners", listeners),
-            ("log.dirs", text("/data")),
+            ("log.dirs", log_dirs(sim).join(",")),
             ("replica.fetch.wait.max.ms", text(fetch_wait_ms)),
             ("default.replication.factor", replicas.to_string()),
             ("min.insync.replicas", min_isr.clone()),
@@ -332,6 +347,10 @@ impl Machine {
             ("metadata.log.max.record.bytes.between.snapshots", text("20000")),
         ];
         configs.extend(self.quorum_configs(sim));
+        if let Some(tiered) = sim.tiering.as_ref().map(|tiering| tiering.config.broker_configs()) {
+            configs.retain(|(key, _)| tiered.iter().all(|(replaced, _)| replaced != key));
+            configs.extend(tiered);
+        }
         if sim.has_authorizer {
             configs.push(("authorizer.class.name", text(STANDARD_AUTHORIZER)));
             configs.push(("super.users", format!("User:{NODE_USER};User:{ADMIN_USER}")));
@@ -378,6 +397,12 @@ impl ClusterConfig {
     }
 }
 
+/// Returns the log directories of every broker.
+fn log_dirs(sim: &Sim) -> &'static [&'static str] {
+    let has_second = sim.tiering.as_ref().is_some_and(|tiering| tiering.config.has_second_log_dir);
+    &LOG_DIRS[..=usize::from(has_second)]
+}
+
 /// Runs `ottla storage format` for a node. Returns the id of its directory.
 fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, cluster_config: ClusterConfig) -> Uuid {
     let voter = |index| {
@@ -391,7 +416,7 @@ fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, cluster_config: Cl
     let options = FormatOptions {
         cluster_id: Some(CLUSTER_ID.to_owned()),
         node_id: broker_id(index),
-        log_dirs: vec!["/data".into()],
+        log_dirs: log_dirs(sim).iter().map(Into::into).collect(),
         metadata_log_dir: "/data".into(),
         metadata_version: format::MetadataVersion::DEFAULT,
         features: BTreeMap::from([
@@ -418,6 +443,7 @@ pub struct ShardFactory {
     config: Arc<StaticConfig>,
     log_levels: Arc<LogLevels>,
     budgets: BrokerBudgets,
+    remote_storage: Option<Arc<RemoteStorage>>,
 }
 
 impl ShardFactory {
@@ -435,7 +461,7 @@ impl ShardFactory {
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
             budgets: self.budgets.clone(),
-            remote_storage: None,
+            remote_storage: self.remote_storage.clone().filter(|_| id < self.shard_count),
             seed: sim.random(crate::random::Random::next_u64),
         };
         Shard::new(setup, now).map_err(|error| error.to_string())

@@ -30,6 +30,12 @@ struct Arguments {
     /// Percentage of the seeds that run with an authorizer and changing ACLs.
     #[arg(long, default_value_t = RunOptions::NODE.authorizer_percent)]
     authorizer_percent: u64,
+    /// Percentage of the seeds that run with tiered storage.
+    #[arg(long, default_value_t = RunOptions::NODE.tiering_percent)]
+    tiering_percent: u64,
+    /// Run every seed with tiered storage.
+    #[arg(long, conflicts_with = "tiering_percent")]
+    tiering: bool,
     /// Run one seed and print its trace.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -51,7 +57,7 @@ struct Arguments {
     #[arg(long, num_args = 0..=1, default_missing_value = "info")]
     logs: Option<String>,
     /// Plant a bug, or `all` bugs one at a time, and print the first seed that finds it. Fails if no seed
-    /// does.
+    /// does. `--tiering` selects the bugs of tiered storage; the others run without it.
     #[cfg(feature = "planted-bugs")]
     #[arg(long)]
     plant: Option<String>,
@@ -70,6 +76,7 @@ impl Arguments {
             has_faults: !self.no_faults,
             think_time_factor: self.think_time_factor,
             authorizer_percent: self.authorizer_percent,
+            tiering_percent: if self.tiering { 100 } else { self.tiering_percent },
             only: self.only,
         }
     }
@@ -97,7 +104,11 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
     use ottla_protocol::planted::{Bug, plant};
     std::panic::set_hook(Box::new(|_| {}));
     let (mut planted, mut found_count) = (0, 0);
-    let bugs = if options.nodes > 1 { &Bug::MULTI_NODE[..] } else { &Bug::ALL };
+    let (bugs, options) = match options {
+        RunOptions { tiering_percent: 100, .. } => (&Bug::TIERED[..], options),
+        RunOptions { nodes: 1, .. } => (&Bug::ALL[..], RunOptions { tiering_percent: 0, ..options }),
+        _ => (&Bug::MULTI_NODE[..], RunOptions { tiering_percent: 0, ..options }),
+    };
     // This bug needs a partition that stays offline for long, so the quorum must work without the partition's
     // replicas.
     let is_reachable = |bug: &Bug| *bug != Bug::AbandonElr || options.nodes > 3;
@@ -113,7 +124,7 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
         }
     }
     println!("{found_count} of {planted} planted bugs found");
-    found_count == planted
+    planted > 0 && found_count == planted
 }
 
 fn run_one(seed: u64, options: RunOptions, logs: Option<&str>) -> bool {
@@ -190,17 +201,20 @@ impl Totals {
     }
 }
 
-/// Returns the seeds that once failed, each with its think time factor and its authorizer percentage. They
-/// are the first word of each line of a file in `seeds/`.
-fn regressions(nodes: usize) -> impl Iterator<Item = (u64, u64, u64)> {
-    let file = match nodes {
+/// Returns the seeds that once failed, each with its think time factor and its percentages of the authorizer
+/// and of tiered storage. They are the first word of each line of a file in `seeds/`.
+fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
+    let file = match options.nodes {
         1 => include_str!("../seeds/regressions.txt"),
         _ => include_str!("../seeds/cluster-regressions.txt"),
     };
     let lines = file.lines().filter(|line| !line.starts_with('#'));
-    lines.filter_map(|line| {
+    lines.filter_map(move |line| {
         let mut numbers = line.split_whitespace().next()?.split('/').map_while(|number| number.parse().ok());
-        Some((numbers.next()?, numbers.next()?, numbers.next().unwrap_or(0)))
+        let (seed, think_time_factor) = (numbers.next()?, numbers.next()?);
+        let (authorizer_percent, tiering_percent) =
+            (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+        Some((seed, RunOptions { think_time_factor, authorizer_percent, tiering_percent, ..options }))
     })
 }
 
@@ -245,15 +259,11 @@ fn run_all(arguments: &Arguments) -> bool {
 fn run_in_parallel(arguments: &Arguments, mut report: impl FnMut(SeedResult)) {
     /// The stack size of a main thread.
     const STACK: usize = 8 << 20;
-    let range = (arguments.seeds.0..arguments.seeds.1)
-        .map(|seed| (seed, arguments.think_time_factor, arguments.authorizer_percent));
-    let seeds: Vec<_> = regressions(arguments.nodes).chain(range).collect();
+    let range = (arguments.seeds.0..arguments.seeds.1).map(|seed| (seed, arguments.options()));
+    let seeds: Vec<_> = regressions(arguments.options()).chain(range).collect();
     let next = AtomicUsize::new(0);
     let run_seeds = |sender: &mpsc::Sender<SeedResult>| {
-        while let Some(&(seed, think_time_factor, authorizer_percent)) =
-            seeds.get(next.fetch_add(1, Ordering::Relaxed))
-        {
-            let options = RunOptions { think_time_factor, authorizer_percent, ..arguments.options() };
+        while let Some(&(seed, options)) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
             let outcome = run(options, seed, false);
             let is_twice = arguments.determinism_check_every > 0
                 && seed.is_multiple_of(arguments.determinism_check_every);

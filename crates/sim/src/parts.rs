@@ -28,11 +28,15 @@ pub enum Clients {
     Admin,
     /// Clients whose rights an administrator grants and revokes, in a run with an authorizer.
     Guests,
+    /// Producers and admin clients of a topic whose records expire, in a run with tiered storage.
+    Archive,
+    /// Consumers that read from the log start offset, in a run with tiered storage.
+    Replay,
 }
 
 impl Clients {
     /// All kinds.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 13] = [
         Self::Producers,
         Self::Pipeline,
         Self::Transactions,
@@ -44,6 +48,8 @@ impl Clients {
         Self::Churn,
         Self::Admin,
         Self::Guests,
+        Self::Archive,
+        Self::Replay,
     ];
 }
 

@@ -507,7 +507,11 @@ impl Process {
 
     fn run_job(&self, sim: &Sim, work: Work) {
         let delay = sim.range(5 * MICRO, 500 * MICRO);
-        sim.after(delay, Event::Job { machine: self.machine, incarnation: self.incarnation, work });
+        let (machine, incarnation) = (self.machine, self.incarnation);
+        match work.is_remote() {
+            true => sim.after(delay, Event::RemoteJob { machine, incarnation, work }),
+            false => sim.after(delay, Event::Job { machine, incarnation, work }),
+        }
     }
 }
 

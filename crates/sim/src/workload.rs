@@ -14,9 +14,11 @@ use crate::client::Client;
 use crate::history::{ClientContext, Guarantee, TopicPartition};
 use crate::kernel::{Kernel, SECOND};
 use crate::parts::{Clients, Part};
+use crate::tiering::Retention;
 
 mod access;
 mod admin;
+mod archive;
 mod auditor;
 mod churn;
 mod classic_member;
@@ -27,9 +29,11 @@ mod fetch;
 mod operator;
 mod pipeline;
 mod producer;
+mod replay;
 mod share_member;
 mod share_session;
 mod streams_member;
+mod tail;
 mod transactions;
 mod watcher;
 mod witness;
@@ -43,12 +47,32 @@ pub const TRANSFERS: &str = "transfers";
 pub const ORDERS: &str = "orders";
 /// The output of the pipeline.
 pub const INVOICES: &str = "invoices";
+/// Loses old records, in a run with tiered storage. It has as many partitions as [`TRANSFERS`].
+pub const ARCHIVE: &str = "archive";
+const ARCHIVE_PARTITIONS: i32 = 3;
+/// Written after the audit, while the object store is down.
+const TAIL: &str = "tail";
 /// The group in which the pipeline commits its offsets.
 pub const PIPELINE_GROUP: &str = "pipeline";
 
-/// Name and partition count of every audited topic.
+/// Name and partition count of the audited topics of every run.
 pub const TOPICS: [(&str, i32); 4] =
     [(EVENTS, EVENTS_PARTITIONS), (TRANSFERS, 3), (ORDERS, 2), (INVOICES, 2)];
+
+/// Returns the name and partition count of every audited topic of this run.
+pub fn audited_topics(sim: &Kernel) -> Vec<(&'static str, i32)> {
+    TOPICS.into_iter().chain(sim.tiering.as_ref().map(|_| (ARCHIVE, ARCHIVE_PARTITIONS))).collect()
+}
+
+/// Returns `true` if a topic is tiered at the end of a run with tiered storage.
+pub fn is_tiered(topic: &str) -> bool {
+    [ARCHIVE, TAIL, churn::NAME].contains(&topic) || TOPICS.iter().any(|(name, _)| *name == topic)
+}
+
+/// Starts the client that checks that an outage of the object store leaves the end of a log usable.
+pub fn write_during_outage(context: &ClientContext) {
+    context.sim.spawn("tail", tail::run(context.clone()));
+}
 
 /// Creates the topics and starts all clients.
 pub fn begin(context: &ClientContext) {
@@ -57,6 +81,7 @@ pub fn begin(context: &ClientContext) {
     let mut kinds = choose_clients(&sim);
     kinds.retain(|kind| sim.is_enabled(Part::Clients(*kind)));
     kinds.retain(|kind| *kind != Clients::Guests || sim.has_authorizer);
+    kinds.retain(|kind| !matches!(kind, Clients::Archive | Clients::Replay) || sim.tiering.is_some());
     let group_config = share_member::choose_config(&sim);
     sim.spawn("setup", async move {
         if own.sim.has_authorizer {
@@ -81,7 +106,7 @@ pub fn begin(context: &ClientContext) {
 pub fn audit(context: &ClientContext) {
     let own = context.clone();
     context.sim.spawn("auditor", async move {
-        auditor::run(own.clone(), &TOPICS).await;
+        auditor::run(own.clone(), &audited_topics(&own.sim)).await;
         share_member::drain(&own).await;
     });
 }
@@ -99,6 +124,15 @@ pub fn probe(context: &ClientContext, topic_partition: TopicPartition, node: usi
 
 async fn create_topics(context: &ClientContext) {
     let mut client = Client::new(context, "admin");
+    if let Some(tiering) = &context.sim.tiering {
+        for (name, partitions) in audited_topics(&context.sim).into_iter().chain([(TAIL, 1)]) {
+            let retention = if name == ARCHIVE { tiering.config.retention } else { Retention::Unlimited };
+            let configs = tiering.config.topic_configs(retention);
+            let configs: Vec<_> = configs.iter().map(|(key, value)| (*key, value.as_str())).collect();
+            create_topic(&mut client, name, partitions, &configs).await;
+        }
+        return;
+    }
     let roll = context.sim.range(4_000, 40_000).to_string();
     for (name, partitions) in TOPICS {
         create_topic(&mut client, name, partitions, &[("segment.ms", &roll)]).await;
@@ -151,7 +185,10 @@ fn start_clients(context: &ClientContext, kind: Clients) {
             for index in 0..4 {
                 // Two of them share a transactional id and fence each other.
                 let id = format!("transfer-{}", index / 2 * 2 + index % 2 * usize::from(index < 2));
-                sim.spawn(format!("transfers {index} as {id}"), transactions::run(context.clone(), id));
+                sim.spawn(
+                    format!("transfers {index} as {id}"),
+                    transactions::run(context.clone(), id, TRANSFERS),
+                );
             }
         }
         Clients::Classic => start_members(context, "classic", classic_member::run),
@@ -164,6 +201,12 @@ fn start_clients(context: &ClientContext, kind: Clients) {
         }
         Clients::Readers => start_readers(context),
         Clients::Guests => sim.spawn("acl-admin", access::run(context.clone())),
+        Clients::Archive => sim.tiering.iter().for_each(|tiering| archive::start(context, tiering.config)),
+        Clients::Replay => {
+            for isolation in [fetch::Isolation::Uncommitted, fetch::Isolation::Committed] {
+                sim.spawn(format!("replay {isolation:?}"), replay::run(context.clone(), isolation));
+            }
+        }
         Clients::Churn => sim.spawn("churn", churn::run(context.clone())),
         Clients::Admin if sim.nodes() > 1 => sim.spawn("administrator", admin::run(context.clone())),
         Clients::Admin => sim.spawn("operator", operator::run(context.clone())),

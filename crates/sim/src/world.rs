@@ -20,6 +20,7 @@ use crate::parts::{Part, Parts};
 use crate::process::{Exit, Message, Process};
 use crate::random::Random;
 use crate::replacement::Replacement;
+use crate::tiering::TieringState;
 use crate::workload;
 
 /// Maximum duration of the finishing and audit phases. Exceeding it is a liveness violation.
@@ -63,6 +64,7 @@ pub struct World {
     pub(crate) bit_flip: Option<BitFlip>,
     pub(crate) feature_change: Option<FeatureChange>,
     pub(crate) checker: InvariantChecker,
+    pub(crate) tiering: Option<TieringState>,
 }
 
 /// The options of a run, apart from its seed.
@@ -76,28 +78,41 @@ pub struct RunOptions {
     pub think_time_factor: u64,
     /// Percentage of the seeds that run with an authorizer.
     pub authorizer_percent: u64,
+    /// Percentage of the seeds that run with tiered storage.
+    pub tiering_percent: u64,
     /// The enabled faults and client kinds.
     pub only: Parts,
 }
 
 impl RunOptions {
     /// One node, with faults.
-    pub const NODE: Self =
-        Self { nodes: 1, has_faults: true, think_time_factor: 1, authorizer_percent: 25, only: Parts::ALL };
+    pub const NODE: Self = Self {
+        nodes: 1,
+        has_faults: true,
+        think_time_factor: 1,
+        authorizer_percent: 25,
+        tiering_percent: 33,
+        only: Parts::ALL,
+    };
     /// Three nodes, with faults.
     pub const CLUSTER: Self = Self { nodes: 3, ..Self::NODE };
 
     /// Returns the command line that runs `seed` with these options.
     #[must_use]
     pub fn command(self, seed: u64) -> String {
-        let Self { nodes, has_faults, think_time_factor, authorizer_percent, only } = self;
+        let Self { nodes, has_faults, think_time_factor, authorizer_percent, tiering_percent, only } = self;
         let faults = if has_faults { "" } else { " --no-faults" };
         let only = if only == Parts::ALL { String::new() } else { format!(" --only {only}") };
         let factor = format!("--think-time-factor {think_time_factor}");
         let is_usual = authorizer_percent == Self::NODE.authorizer_percent;
         let acls =
             if is_usual { String::new() } else { format!(" --authorizer-percent {authorizer_percent}") };
-        format!("cargo xtask sim --nodes {nodes} {factor}{faults}{acls} --seed {seed}{only}")
+        let tiering = match tiering_percent {
+            100 => " --tiering".to_owned(),
+            percent if percent == Self::NODE.tiering_percent => String::new(),
+            percent => format!(" --tiering-percent {percent}"),
+        };
+        format!("cargo xtask sim --nodes {nodes} {factor}{faults}{acls}{tiering} --seed {seed}{only}")
     }
 }
 
@@ -178,7 +193,13 @@ impl World {
         if changes_feature {
             fault_kinds.extend([ClusterFault::FeatureChange, ClusterFault::Outage].repeat(4));
         }
+        if let Some(tiering) = &sim.tiering {
+            // A replica that has lost its log starts from the remote tier.
+            fault_kinds.extend([ClusterFault::RemovedReplica; 2].into_iter().filter(|_| has_second_copy));
+            tiering.config.restrict(&mut fault_kinds);
+        }
         Self {
+            tiering: sim.tiering.as_ref().map(|_| TieringState::new(sim.random(Random::split))),
             sim: Rc::clone(sim),
             context: context.clone(),
             fault_random: sim.random(Random::split),
@@ -199,6 +220,7 @@ impl World {
             sim.after(MS, Event::Start(machine));
         }
         workload::begin(&self.context);
+        self.begin_tiering();
         let fault_duration = sim.range(40 * SECOND, 100 * SECOND);
         sim.after(sim.range(4 * SECOND, 10 * SECOND), Event::Fault(0));
         sim.after(fault_duration, Event::NextPhase);
@@ -222,11 +244,18 @@ impl World {
                     workload::audit(&self.context);
                     continue;
                 }
-                Phase::Audit if !sim.has_unfinished() && self.has_converged() => {
-                    return self.context.history().final_check();
+                Phase::Audit if !sim.has_unfinished() && self.is_healthy() && self.advance_tiering() => {
+                    entered = sim.now();
+                    continue;
+                }
+                Phase::Audit
+                    if !sim.has_unfinished() && self.is_healthy() && self.unfinished_tiering().is_none() =>
+                {
+                    return self.final_check();
                 }
                 Phase::Finishing | Phase::Audit if entered > 0 && sim.now() > entered + PHASE_TIMEOUT => {
                     let waiting = self.unhealthy_reason().or_else(|| self.unfinished_operation());
+                    let waiting = waiting.or_else(|| self.unfinished_tiering().map(str::to_owned));
                     let waiting = waiting.unwrap_or_else(|| sim.unfinished().join(", "));
                     self.context.history().fail("all operations complete after healing", waiting);
                     return;
@@ -256,16 +285,17 @@ impl World {
         self.machines.iter().enumerate().filter(|(_, machine)| machine.desired_state != DesiredState::Removed)
     }
 
-    /// Returns `true` if there is one node or the cluster is healthy. In a healthy cluster it also compares
-    /// the replicas' logs.
-    fn has_converged(&self) -> bool {
+    /// Returns `true` if there is one node or the cluster is healthy.
+    fn is_healthy(&self) -> bool {
+        self.machines.len() == 1 || self.unhealthy_reason().is_none()
+    }
+
+    /// Compares the replicas' logs with each other, and the audited logs with the history.
+    fn final_check(&self) {
         if self.machines.len() > 1 {
-            if self.unhealthy_reason().is_some() {
-                return false;
-            }
-            self.compare_logs(&workload::TOPICS, &mut self.context.history());
+            self.compare_logs(&workload::audited_topics(&self.sim), &mut self.context.history());
         }
-        true
+        self.context.history().final_check();
     }
 
     fn handle_event(&mut self, event: Event) {
@@ -294,6 +324,10 @@ impl World {
             }
             Event::Thread { machine, incarnation, thread } => self.thread(machine, incarnation, thread),
             Event::Job { machine, incarnation, work } => self.job(machine, incarnation, work),
+            Event::RemoteJob { machine, incarnation, work } => {
+                sim.after(self.store_latency(), Event::Job { machine, incarnation, work });
+            }
+            Event::Tiering(event) => self.handle_tiering_event(event),
             Event::Message { machine, incarnation, thread, message } => {
                 if let Some(process) = self.process(machine, incarnation) {
                     process.send_message(&sim, thread, message);
@@ -440,13 +474,17 @@ impl World {
                 .after(machine.paused_until - sim.now(), Event::Job { machine: index, incarnation, work });
         }
         machine.disk.set_time(machine.wall(&sim));
+        let store = sim.tiering.as_ref().map(|tiering| &tiering.store).filter(|_| work.is_remote());
         let (thread, message) = match work {
             Work::Node(job) => (0, Message::Node(ottla_broker::node::NodeInput::JobDone(job.run()))),
             Work::Shard(thread, job) => {
                 (thread, Message::Shard(ottla_broker::shard::ShardInput::JobDone(job.run())))
             }
         };
-        let delay = sim.range(20 * MICRO, machine.disk_delay);
+        let mut delay = sim.range(20 * MICRO, machine.disk_delay);
+        if let Some(store) = store {
+            delay += store.take_elapsed().as_nanos() as u64 + self.store_latency();
+        }
         sim.after(delay, Event::Message { machine: index, incarnation, thread, message });
         self.after_disk_work(index);
     }
@@ -493,6 +531,9 @@ impl World {
         machine.disk.crash(survival);
         machine.has_lost_data |= survival != CrashMode::ProcessKill;
         let Some(process) = machine.process.take() else { return };
+        if let Some(tiering) = &mut self.tiering {
+            tiering.checker.observe(&process, machine.wall_error);
+        }
         let incarnation = process.incarnation();
         self.sim.log(|| format!("node {} is down; surviving unsynced data: {survival:?}", index + 1));
         drop(process);
@@ -568,6 +609,7 @@ impl World {
     /// Ends all current faults and stops injecting new ones.
     fn heal(&mut self) {
         self.fault_kinds.clear();
+        self.heal_store();
         self.end_fault(FaultEnd::Network);
         self.sim.network.borrow_mut().heal();
         for index in 0..self.machines.len() {

@@ -8,7 +8,11 @@ use crate::workload::{INVOICES, ORDERS, PIPELINE_GROUP};
 impl History {
     /// Compares the logs that the auditor read with the clients' observations.
     pub fn final_check(&mut self) {
-        let logs = std::mem::take(&mut self.logs);
+        let mut logs = std::mem::take(&mut self.logs);
+        for (topic_partition, reads) in &mut logs {
+            let start = self.audited_start(topic_partition);
+            reads.iter_mut().for_each(|records| records.retain(|(offset, ..)| *offset >= start));
+        }
         for (topic_partition, [everything, committed]) in &logs {
             self.check_log(topic_partition, everything);
             self.check_committed(topic_partition, everything, committed);
@@ -81,7 +85,7 @@ impl History {
             let Some([records, _]) = logs.get(topic_partition) else { continue };
             let found: BTreeMap<i64, Value> =
                 records.iter().map(|(offset, value, _)| (*offset, *value)).collect();
-            for (offset, value) in offsets {
+            for (offset, value) in offsets.range(self.audited_start(topic_partition)..) {
                 if found.get(offset) != Some(value) {
                     let there = found.get(offset).map_or_else(|| "nothing".to_owned(), Value::to_string);
                     lost = lost.or(Some(format!("{value} at {topic_partition:?} {offset}, found {there}")));
@@ -91,7 +95,8 @@ impl History {
         let present: BTreeSet<Value> =
             logs.values().flat_map(|[records, _]| records.iter().map(|(_, value, _)| *value)).collect();
         let mut missing = self.sent.iter().filter(|(value, sent)| {
-            sent.is_acknowledged && logs.contains_key(&sent.topic_partition) && !present.contains(value)
+            let is_audited = logs.contains_key(&sent.topic_partition) && !self.is_expired(sent);
+            sent.is_acknowledged && is_audited && !present.contains(value)
         });
         let missing = missing.next().map(|(value, sent)| format!("{value} of {:?}", sent.topic_partition));
         if let Some(detail) = lost.or(missing) {
@@ -105,7 +110,8 @@ impl History {
             logs.values().flat_map(|[_, records]| records.iter().map(|(_, value, _)| *value)).collect();
         let mut parts: BTreeMap<usize, (Vec<Value>, Vec<Value>)> = BTreeMap::new();
         for (value, sent) in &self.sent {
-            if let Some(number) = sent.transaction.filter(|_| sent.is_acknowledged) {
+            if let Some(number) = sent.transaction.filter(|_| sent.is_acknowledged && !self.is_expired(sent))
+            {
                 let (there, gone) = parts.entry(number).or_default();
                 if visible.contains(value) { there.push(*value) } else { gone.push(*value) }
             }

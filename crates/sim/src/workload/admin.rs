@@ -13,7 +13,7 @@ use crate::kernel::{Kernel, SECOND};
 use crate::machine::broker_id;
 
 /// The replication factor.
-const REPLICAS: usize = 3;
+pub const REPLICAS: usize = 3;
 
 /// Reassigns partitions until the workload ends.
 pub async fn run(context: ClientContext) {
@@ -36,29 +36,36 @@ pub async fn run(context: ClientContext) {
             }
             continue;
         }
-        let to = ReassignablePartition { partition_index: partition, replicas: Some(replicas(&sim)) };
-        let topic = ReassignableTopic { name: topic.to_owned(), partitions: vec![to] };
-        let request = AlterPartitionReassignmentsRequest {
-            timeout_ms: 5_000,
-            topics: vec![topic],
-            ..Default::default()
-        };
-        let response = client.call(node, &request).await;
-        let error = response
-            .ok()
-            .and_then(|response| Some(response.responses.first()?.partitions.first()?.error_code));
-        if error == Some(0) {
-            context.history().count("partitions reassigned", 1);
-        }
+        reassign(&context, &mut client, node, (topic, partition), REPLICAS).await;
     }
     client.disconnect_all();
 }
 
+/// Sends one request to `node` that moves a partition to `count` random nodes.
+pub async fn reassign(
+    context: &ClientContext,
+    client: &mut Client,
+    node: usize,
+    (topic, partition_index): (&str, i32),
+    count: usize,
+) {
+    let to = ReassignablePartition { partition_index, replicas: Some(replicas(&client.sim, count)) };
+    let topic = ReassignableTopic { name: topic.to_owned(), partitions: vec![to] };
+    let request =
+        AlterPartitionReassignmentsRequest { timeout_ms: 5_000, topics: vec![topic], ..Default::default() };
+    let response = client.call(node, &request).await;
+    let error =
+        response.ok().and_then(|response| Some(response.responses.first()?.partitions.first()?.error_code));
+    if error == Some(0) {
+        context.history().count("partitions reassigned", 1);
+    }
+}
+
 /// Returns a random replica assignment.
-fn replicas(sim: &Kernel) -> Vec<i32> {
+fn replicas(sim: &Kernel, count: usize) -> Vec<i32> {
     let mut nodes: Vec<i32> = sim.members().into_iter().map(|index| broker_id(index).0).collect();
     let mut chosen = Vec::new();
-    while chosen.len() < REPLICAS && !nodes.is_empty() {
+    while chosen.len() < count && !nodes.is_empty() {
         chosen.push(nodes.remove(sim.index(nodes.len())));
     }
     chosen

@@ -1,11 +1,13 @@
 //! The auditor, which reads every log from start to end at both isolation levels.
 
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 
 use super::fetch::{Isolation, fetch};
-use super::{ORDERS, PIPELINE_GROUP};
+use super::replay::{EARLIEST, list_offset};
+use super::{ARCHIVE, ORDERS, PIPELINE_GROUP};
 use crate::client::{Client, CoordinatorType};
 use crate::history::{Audited, ClientContext, TopicPartition};
 use crate::kernel::SECOND;
@@ -14,7 +16,7 @@ use crate::kernel::SECOND;
 const HANGING_TRANSACTION_TIMEOUT: u64 = 40 * SECOND;
 
 /// Audits the partitions of these topics.
-pub async fn run(context: ClientContext, topics: &'static [(&'static str, i32)]) {
+pub async fn run(context: ClientContext, topics: &[(&str, i32)]) {
     let mut client = Client::new(&context, "auditor");
     for partition in 0..2 {
         let topic_partition = (ORDERS.to_owned(), partition);
@@ -46,6 +48,13 @@ async fn read_all(
     let since = client.sim.now();
     loop {
         match fetch(client, topic_partition, next, isolation).await {
+            Err(ErrorCode::OFFSET_OUT_OF_RANGE) if topic_partition.0 == ARCHIVE => {
+                match list_offset(client, topic_partition, EARLIEST).await {
+                    Some(start) if start > next => next = start,
+                    _ => client.backoff().await,
+                }
+                context.history().audit_log_start(topic_partition, next);
+            }
             Err(error) => {
                 let detail = format!("{topic_partition:?} at {next}: {}", error.name());
                 context.history().fail("every log can be read from its beginning", detail);

@@ -11,7 +11,11 @@ use crate::client::Client;
 use crate::history::{ClientContext, Guarantee, Value};
 use crate::kernel::{MS, Phase, SECOND};
 
-const NAME: &str = "fleeting";
+/// The topic's name.
+pub const NAME: &str = "fleeting";
+/// Its configs in a run with tiered storage. Nearly every record closes a segment.
+const TIERED: [(&str, &str); 3] =
+    [("remote.storage.enable", "true"), ("segment.ms", "1"), ("local.retention.bytes", "1")];
 /// Maximum time for which records may be invisible without faults. A new leader learns the high watermark
 /// only after enough followers have fetched.
 const VISIBILITY_TIMEOUT: u64 = 40 * SECOND;
@@ -22,7 +26,7 @@ pub async fn run(context: ClientContext) {
     let mut client = Client::new(&context, "churn");
     while sim.is_working() {
         let partitions = 1 + sim.index(3) as i32;
-        let request = create(NAME, partitions, &[]);
+        let request = create(NAME, partitions, if sim.tiering.is_some() { &TIERED } else { &[] });
         retry_until_done(
             &mut client,
             |code| matches!(code, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS),

@@ -30,6 +30,8 @@ pub struct Read {
     pub offset: i64,
     /// The leader epoch in which it was written.
     pub leader_epoch: i32,
+    /// Its timestamp in milliseconds. All records of a batch have the same.
+    pub timestamp: i64,
     /// Its value.
     pub value: Value,
     /// Its key, if that is also a [`Value`].
@@ -177,7 +179,8 @@ fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> Fetched {
             }
             let value = value.unwrap_or_else(|| panic!("the record at {offset} was never sent"));
             let key = record.key.and_then(Value::parse);
-            found.records.push(Read { offset, leader_epoch: header.leader_epoch.0, value, key });
+            let (leader_epoch, timestamp) = (header.leader_epoch.0, header.max_timestamp.0);
+            found.records.push(Read { offset, leader_epoch, timestamp, value, key });
         }
         found.next_offset = found.next_offset.max(header.next_offset().0);
     }

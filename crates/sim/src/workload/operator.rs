@@ -11,7 +11,7 @@ use crate::history::ClientContext;
 use crate::kernel::{MS, SECOND};
 
 /// `ConfigResource.Type.TOPIC`
-const TOPIC: i8 = 2;
+pub const TOPIC: i8 = 2;
 /// A config whose value does not matter to a topic that is not compacted.
 const CONFIG: &str = "delete.retention.ms";
 /// Maximum time for which a node may return the previous value.

@@ -11,7 +11,6 @@ use ottla_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 
-use super::TRANSFERS;
 use super::fetch::Read;
 use super::producer::{Sender, batch, produce, produced};
 use crate::client::{Client, CoordinatorType};
@@ -183,8 +182,8 @@ enum Attempt {
     Abandoned,
 }
 
-/// Runs transactions under one transactional id until the workload ends.
-pub async fn run(context: ClientContext, id: String) {
+/// Runs transactions under one transactional id on the three partitions of `topic`, until the workload ends.
+pub async fn run(context: ClientContext, id: String, topic: &'static str) {
     let sim = context.sim.clone();
     let producer = context.history().new_producer(Guarantee::ExactlyOnce);
     let mut client = Client::new(&context, format!("transfers-{producer}"));
@@ -193,8 +192,15 @@ pub async fn run(context: ClientContext, id: String) {
         let mut transactional = Transactional::init(&context, &mut client, &id).await;
         while sim.is_working() {
             let transaction = context.history().begin_transaction();
-            let attempt =
-                transfer(&context, &mut client, &mut transactional, transaction, producer, &mut number).await;
+            let attempt = transfer(
+                &context,
+                &mut client,
+                &mut transactional,
+                (topic, transaction),
+                producer,
+                &mut number,
+            )
+            .await;
             let outcome = match &attempt {
                 Ok(Attempt::Ended(outcome)) => *outcome,
                 Ok(Attempt::Abandoned) => TransactionOutcome::Aborted,
@@ -225,13 +231,13 @@ async fn transfer(
     context: &ClientContext,
     client: &mut Client,
     transactional: &mut Transactional,
-    transaction: usize,
+    (topic, transaction): (&str, usize),
     producer: u32,
     number: &mut u32,
 ) -> Result<Attempt, ErrorCode> {
     let sim = context.sim.clone();
     for _ in 0..=sim.index(4) {
-        let topic_partition = (TRANSFERS.to_owned(), sim.index(3) as i32);
+        let topic_partition = (topic.to_owned(), sim.index(3) as i32);
         let count = 1 + sim.index(3) as u32;
         let values: Vec<Value> =
             (*number..*number + count).map(|number| Value { producer, number }).collect();

@@ -176,6 +176,12 @@ impl SimulatedDisk {
         self.state().contents(path)
     }
 
+    /// Returns the names in a directory, or none if it does not exist. Does not count as an operation.
+    #[must_use]
+    pub fn names(&self, dir: &Path) -> Vec<String> {
+        self.state().list(dir).unwrap_or_default().into_iter().map(|entry| entry.name).collect()
+    }
+
     /// Returns the durable files of a directory with their durable bytes. Does not count as an operation.
     #[must_use]
     pub fn synced_files(&self, dir: &Path) -> BTreeMap<String, Vec<u8>> {

@@ -1,0 +1,113 @@
+//! The state that tiered storage must reach once the faults have healed and the clients have finished.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_protocol::record::{batches, records};
+use ottla_protocol::types::{Offset, Uuid};
+use ottla_storage::checkpoint::read_epochs;
+use ottla_storage::remote::RemoteSegment;
+use ottla_storage::remote::record::{SegmentEvent, SegmentState};
+
+use super::invariants::{TieringChecker, is_complete};
+use super::view::{Replica, View};
+use crate::workload::is_tiered;
+
+/// The remote segments and their states, by id.
+type Segments = BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>;
+
+impl TieringChecker {
+    /// Describes an upload or a deletion that is still missing, if there is one.
+    pub(super) fn unfinished_cleanup(&mut self, view: &View<'_>) -> Option<String> {
+        self.has_only_orphans = false;
+        let segments = recorded_segments(view);
+        let objects = view.tiering.store.objects();
+        let replicas = view.replicas(is_tiered);
+        let mut stems = Vec::new();
+        for (segment, state) in segments.values().filter(|(_, state)| *state != SegmentState::DeleteFinished)
+        {
+            let stem = format!("{}{:020}-{}", segment.partition.dir(""), segment.start_offset.0, segment.id);
+            let leader = replicas.iter().find(|it| it.status.is_leader && it.partition == segment.partition);
+            if leader.is_none_or(|leader| segment.end_offset <= leader.status.log_start_offset) {
+                return Some(format!("{stem} is {state:?}, and its records are deleted"));
+            }
+            // An earlier leader may still finish its copy, so that is deleted only once it is redundant.
+            let is_awaited = *state == SegmentState::CopyStarted
+                && leader.is_some_and(|leader| segment.end_offset > copied_end(leader, &segments));
+            if !is_awaited && (*state != SegmentState::CopyFinished || !is_complete(&objects, &stem)) {
+                return Some(format!("{stem} is {state:?}, and not readable"));
+            }
+            stems.push(stem);
+        }
+        if let Some(reason) = replicas.iter().find_map(|it| self.unfinished_replica(view, it, &segments)) {
+            return Some(reason);
+        }
+        stems.sort_unstable();
+        let is_used = |key: &str| match key.rsplit_once('.') {
+            _ if key.starts_with("_ottla/") => true,
+            Some((_, "log-start")) => replicas.iter().any(|it| key.starts_with(&it.partition.dir(""))),
+            Some((stem, _)) => stems.binary_search_by(|it| it.as_str().cmp(stem)).is_ok(),
+            None => false,
+        };
+        let orphan = objects.keys().find(|key| !is_used(key)).map(|key| format!("{key} is orphaned"));
+        let upload = view.tiering.store.unfinished_uploads().into_iter().find(|key| !is_used(key));
+        self.has_only_orphans = true;
+        orphan.or(upload.map(|key| format!("the upload of {key} is unfinished")))
+    }
+
+    /// Describes a closed segment that is not copied, a copied one that is not deleted (KAFKA-17020), or a
+    /// remote batch whose leader epoch the replica does not have.
+    fn unfinished_replica(&self, view: &View<'_>, replica: &Replica, segments: &Segments) -> Option<String> {
+        let copied_end = copied_end(replica, segments);
+        let (local_start, active) = (replica.local_start()?, *replica.segments.keys().next_back()?);
+        if replica.status.is_leader && copied_end < active {
+            return Some(format!("{replica} has closed segments up to {active}, copied up to {copied_end}"));
+        }
+        let later_size: usize = replica.segments.values().skip(1).map(Vec::len).sum();
+        let is_copied = replica.segments.keys().nth(1).is_some_and(|end| *end <= copied_end);
+        if is_copied && later_size as u64 > view.tiering.config.local_retention_bytes {
+            return Some(format!("{replica} keeps its copied segment at {local_start}"));
+        }
+        let path = replica.dir.join("leader-epoch-checkpoint");
+        let epochs =
+            read_epochs(&view.machines[replica.machine].disk, &path).ok().flatten().unwrap_or_default();
+        let kept_start = self.kept_start(replica.partition.id).min(local_start);
+        let mut remote = self.copied.get(&replica.partition.dir(""))?.range(kept_start..local_start);
+        let (offset, _) = remote.find(|(offset, batch)| {
+            let entry = epochs.iter().rfind(|entry| entry.start_offset <= **offset);
+            entry.is_none_or(|entry| entry.epoch != batch.header.leader_epoch)
+        })?;
+        Some(format!("{replica} has the wrong leader epoch for the remote batch at {offset}: {epochs:?}"))
+    }
+}
+
+/// Returns the offset below which a replica's records are copied or deleted.
+fn copied_end(replica: &Replica, segments: &Segments) -> Offset {
+    let finished = segments.values().filter(|(segment, state)| {
+        segment.partition == replica.partition && *state == SegmentState::CopyFinished
+    });
+    finished.map(|(segment, _)| segment.end_offset).fold(replica.status.log_start_offset, Offset::max)
+}
+
+/// Replays `__remote_log_metadata` from the logs of its leaders.
+fn recorded_segments(view: &View<'_>) -> Segments {
+    let mut segments = Segments::new();
+    let replicas = view.replicas(|topic| topic == "__remote_log_metadata");
+    let logs = replicas.iter().filter(|it| it.status.is_leader).flat_map(|it| it.segments.values());
+    for batch in logs.flat_map(|bytes| batches(bytes).map_while(Result::ok)) {
+        let plain = batch.uncompressed_records(1 << 20).unwrap_or_else(|error| panic!("{error}"));
+        for record in records(&plain, batch.header().record_count) {
+            let value = record.unwrap_or_else(|error| panic!("{error:?}")).value.unwrap_or_default();
+            match SegmentEvent::decode(value).unwrap_or_else(|error| panic!("{error}")) {
+                Some(SegmentEvent::Add(segment)) => {
+                    segments.entry(segment.id).or_insert((segment, SegmentState::CopyStarted));
+                }
+                Some(SegmentEvent::Update { id, state, .. }) => {
+                    segments.entry(id).and_modify(|(_, known)| *known = state.max(*known));
+                }
+                None => {}
+            }
+        }
+    }
+    segments
+}

@@ -1,0 +1,248 @@
+//! The invariants of tiered storage, which hold at every moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use ottla_protocol::types::{Offset, PartitionId, ProducerId};
+use ottla_storage::producer_state::snapshot;
+
+use super::Retention;
+use super::view::{Batch, Replica, View, parse};
+use crate::history::History;
+use crate::kernel::MS;
+use crate::machine::EPOCH;
+use crate::process::Process;
+use crate::workload::ARCHIVE;
+
+/// Checker of the invariants of tiered storage, with the states that it has observed.
+#[derive(Default)]
+pub(crate) struct TieringChecker {
+    /// The offsets of every `.log` object that the store has had, by its key without the suffix.
+    pub(super) offsets: BTreeMap<String, Range<Offset>>,
+    /// Every batch that a complete remote segment has had, by the partition's directory and the base offset.
+    pub(super) copied: BTreeMap<String, BTreeMap<Offset, Batch>>,
+    /// The highest log start offset of any replica.
+    log_starts: BTreeMap<PartitionId, Offset>,
+    /// The log start offsets that have been found to be allowed.
+    allowed_starts: BTreeMap<PartitionId, Offset>,
+    /// The end of the records that were remote while tiered storage was disabled, and so may be gone.
+    discarded_ends: BTreeMap<PartitionId, Offset>,
+    /// Every batch that a replica of the topic `archive` has had, committed or not, by offset and checksum.
+    written: BTreeMap<PartitionId, BTreeMap<(Offset, u32), Batch>>,
+    /// The node, partition and offset of each producer snapshot that has been checked.
+    checked_snapshots: BTreeSet<(usize, PartitionId, Offset)>,
+    /// The most by which any wall clock has been ahead, in milliseconds.
+    wall_error_max: i64,
+    /// Whether the last check of the cleanup found nothing but orphaned objects.
+    pub(super) has_only_orphans: bool,
+}
+
+impl TieringChecker {
+    /// Records the log start offsets of a process, which may crash before the next check.
+    pub fn observe(&mut self, process: &Process, wall_error: i64) {
+        self.wall_error_max = self.wall_error_max.max(wall_error);
+        for status in process.replica_statuses().filter(|status| status.log_start_offset > Offset::ZERO) {
+            let highest = self.log_starts.entry(status.partition).or_insert(Offset::ZERO);
+            *highest = status.log_start_offset.max(*highest);
+        }
+    }
+
+    /// Checks all replicas but the `corrupt` one, which is given by its node.
+    pub(super) fn check(
+        &mut self,
+        view: &View<'_>,
+        corrupt: Option<(usize, PartitionId)>,
+        history: &mut History,
+    ) {
+        for machine in view.machines {
+            machine.process.iter().for_each(|process| self.observe(process, machine.wall_error));
+        }
+        let objects = view.tiering.store.objects();
+        self.read_new_segments(&objects, history);
+        let mut replicas = view.replicas(|topic| !topic.starts_with("__"));
+        replicas.retain(|replica| corrupt != Some((replica.machine, replica.partition.id)));
+        self.record_archive(view, &replicas, history);
+        self.check_log_starts(view, history);
+        for replica in &replicas {
+            self.check_coverage(replica, &objects, history);
+            self.check_copies(replica, history);
+            self.check_producers(replica, history);
+        }
+    }
+
+    /// Records the segments that have become complete, and checks that all copies of a batch are equal.
+    fn read_new_segments(&mut self, objects: &BTreeMap<String, Bytes>, history: &mut History) {
+        for (key, bytes) in objects {
+            let Some(stem) = key.strip_suffix(".log") else { continue };
+            if self.offsets.contains_key(stem) || !is_complete(objects, stem) {
+                continue;
+            }
+            history.count("segments copied", 1);
+            let dir = &stem[..stem.rfind('/').map_or(0, |slash| slash + 1)];
+            let copied = self.copied.entry(dir.to_owned()).or_default();
+            let mut offsets: Option<Range<Offset>> = None;
+            for batch in parse(bytes) {
+                let base_offset = batch.header.base_offset;
+                let follows = offsets.as_ref().is_none_or(|offsets| offsets.end == base_offset);
+                if !follows || copied.entry(base_offset).or_insert(batch).checksum != batch.checksum {
+                    history.fail("remote segments hold the committed log", format!("{key} at {base_offset}"));
+                }
+                offsets.get_or_insert(base_offset..base_offset).end = batch.header.next_offset();
+            }
+            self.offsets.insert(stem.to_owned(), offsets.unwrap_or(Offset::ZERO..Offset::ZERO));
+        }
+    }
+
+    /// Records the batches of the topic `archive`, and the records that disabling its tiered storage discards.
+    fn record_archive(&mut self, view: &View<'_>, replicas: &[Replica], history: &mut History) {
+        for replica in replicas.iter().filter(|replica| &*replica.partition.topic == ARCHIVE) {
+            let written = self.written.entry(replica.partition.id).or_default();
+            written
+                .extend(replica.batches().map(|batch| ((batch.header.base_offset, batch.checksum), batch)));
+        }
+        let is_disabled = history.take_tiering_disabled();
+        for (id, written) in &mut self.written {
+            let Some(copied) = view.partition(*id).and_then(|it| self.copied.get(&it.dir(""))) else {
+                continue;
+            };
+            written.extend(copied.iter().map(|(offset, batch)| ((*offset, batch.checksum), *batch)));
+            if let Some(last) = copied.values().next_back().filter(|_| is_disabled) {
+                self.discarded_ends.insert(*id, last.header.next_offset());
+            }
+        }
+    }
+
+    /// Checks that no log start offset has passed a record that must be kept (KAFKA-20732, KAFKA-17062).
+    fn check_log_starts(&mut self, view: &View<'_>, history: &mut History) {
+        for (id, start) in &self.log_starts {
+            let Some(partition) = view.partition(*id).filter(|it| !it.topic.starts_with("__")) else {
+                continue;
+            };
+            let allowed = self.allowed_starts.insert(*id, *start).unwrap_or(Offset::ZERO);
+            let deleted = history.deletion_end(&(partition.topic.to_string(), id.partition));
+            let allowed = allowed.max(Offset(deleted)).max(self.discarded_end(*id));
+            if *start <= allowed {
+                continue;
+            }
+            history.count("expirations checked", 1);
+            let batches = self.written.get(id).into_iter().flat_map(BTreeMap::values);
+            let is_archive = &*partition.topic == ARCHIVE;
+            let kept = match view.tiering.config.retention {
+                Retention::Bytes(limit) if is_archive => {
+                    let kept = batches.filter(|batch| batch.header.next_offset() > *start);
+                    let size: u64 = kept.map(|batch| batch.size).sum();
+                    // The broker estimates the size of a segment that overlaps another from its offsets.
+                    (size < limit * 3 / 4).then(|| format!("{size} of {limit} bytes remain"))
+                }
+                Retention::Ms(limit) if is_archive => {
+                    let now = EPOCH + (view.sim.now() / MS) as i64 + self.wall_error_max;
+                    let gone = batches.map(|batch| batch.header).filter(|header| {
+                        (allowed..*start).contains(&header.base_offset) && !header.attributes.is_control()
+                    });
+                    // Of the batches that have been at one offset, the oldest may be the committed one.
+                    let mut ages = BTreeMap::new();
+                    for header in gone {
+                        let age = ages.entry(header.base_offset).or_insert(i64::MIN);
+                        *age = (now - header.max_timestamp.0).max(*age);
+                    }
+                    let young = ages.into_iter().find(|(_, age)| *age < limit as i64);
+                    young.map(|(offset, age)| format!("the batch at {offset} is {age} of {limit} ms old"))
+                }
+                _ => Some(format!("only the records below {allowed} may be deleted")),
+            };
+            if let Some(kept) = kept {
+                let detail = format!("{}-{} starts at {start}: {kept}", partition.topic, id.partition);
+                history.fail("the log start offset respects retention", detail);
+            }
+        }
+    }
+
+    /// Checks that complete remote segments have every record that a replica no longer has locally.
+    fn check_coverage(&self, replica: &Replica, objects: &BTreeMap<String, Bytes>, history: &mut History) {
+        let Some(local_start) = replica.local_start() else { return };
+        let mut next = self.kept_start(replica.partition.id);
+        let dir = replica.partition.dir("");
+        // The keys are in the order of the start offsets.
+        for (stem, offsets) in self.offsets.range(dir.clone()..).take_while(|(key, _)| key.starts_with(&dir))
+        {
+            if next < local_start && offsets.contains(&next) && is_complete(objects, stem) {
+                next = offsets.end;
+            }
+        }
+        if next < local_start {
+            let detail = format!("{replica} is local from {local_start}, and no remote segment has {next}");
+            history.fail("every record is local or remote", detail);
+        }
+    }
+
+    /// Checks that a replica's committed batches equal their remote copies.
+    fn check_copies(&self, replica: &Replica, history: &mut History) {
+        let Some(copied) = self.copied.get(&replica.partition.dir("")) else { return };
+        for batch in replica.batches().filter(|it| it.header.base_offset < replica.status.high_watermark) {
+            let offset = batch.header.base_offset;
+            if copied.get(&offset).is_some_and(|copy| copy.checksum != batch.checksum) {
+                history
+                    .fail("remote segments hold the committed log", format!("{replica} differs at {offset}"));
+            }
+        }
+    }
+
+    /// Checks the producer snapshot at a replica's first local offset against the remote batches below it. A
+    /// replica that starts from the remote tier has downloaded that snapshot.
+    fn check_producers(&mut self, replica: &Replica, history: &mut History) {
+        let id = replica.partition.id;
+        let Some(offset) = replica.local_start() else { return };
+        let Some(copied) = self.copied.get(&replica.partition.dir("")) else { return };
+        // A log forgets the producers whose records have expired.
+        if offset == Offset::ZERO || self.kept_start(id) > Offset::ZERO {
+            return;
+        }
+        let Some(Ok(entries)) = replica.snapshots.get(&offset).map(|bytes| snapshot::decode(bytes)) else {
+            return;
+        };
+        if !self.checked_snapshots.insert((replica.machine, id, offset)) {
+            return;
+        }
+        history.count("producer snapshots checked", 1);
+        // The epoch, the last offset unless a marker follows it, and the start of the open transaction.
+        let mut expected = BTreeMap::<ProducerId, (_, Option<Offset>, Option<Offset>)>::new();
+        for header in copied.range(..offset).map(|(_, it)| it.header).filter(|it| it.producer_id.0 >= 0) {
+            let is_data = !header.attributes.is_control();
+            let open = expected.get(&header.producer_id).and_then(|(.., open)| *open);
+            let open =
+                open.or(Some(header.base_offset)).filter(|_| is_data && header.attributes.is_transactional());
+            expected.insert(
+                header.producer_id,
+                (header.producer_epoch, is_data.then(|| header.last_offset()), open),
+            );
+        }
+        for (producer_id, (epoch, last_offset, open)) in expected {
+            let entry = entries.iter().find(|entry| entry.producer_id == producer_id);
+            let is_same = entry.map_or(last_offset.is_none(), |entry| {
+                (entry.epoch, entry.transaction_first_offset) == (epoch, open)
+                    && last_offset.is_none_or(|last_offset| entry.last_offset == last_offset)
+            });
+            if !is_same {
+                let detail = format!("{replica} at {offset}: producer {} is {entry:?}", producer_id.0);
+                return history.fail("producer state covers the remote records", detail);
+            }
+        }
+    }
+
+    /// Returns the first offset of a partition whose record must still exist.
+    pub(super) fn kept_start(&self, id: PartitionId) -> Offset {
+        self.log_starts.get(&id).copied().unwrap_or(Offset::ZERO).max(self.discarded_end(id))
+    }
+
+    fn discarded_end(&self, id: PartitionId) -> Offset {
+        self.discarded_ends.get(&id).copied().unwrap_or(Offset::ZERO)
+    }
+}
+
+/// Returns `true` if the store has all three objects of a segment.
+pub(super) fn is_complete(objects: &BTreeMap<String, Bytes>, stem: &str) -> bool {
+    [".log", ".indexes", ".rsm-manifest"]
+        .iter()
+        .all(|suffix| objects.contains_key(&format!("{stem}{suffix}")))
+}

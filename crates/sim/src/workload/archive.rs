@@ -1,0 +1,136 @@
+//! The admin clients of the topic `archive`, whose records expire, and the mover of replicas between log
+//! directories.
+
+use ottla_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
+use ottla_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+
+use super::{ARCHIVE, ARCHIVE_PARTITIONS, admin, audited_topics, operator, producer, transactions};
+use crate::client::Client;
+use crate::history::{ClientContext, Guarantee};
+use crate::kernel::SECOND;
+use crate::machine::LOG_DIRS;
+use crate::tiering::TieringConfig;
+
+/// Starts the producers and the admin clients.
+pub fn start(context: &ClientContext, config: TieringConfig) {
+    let sim = &context.sim;
+    for partition in 0..ARCHIVE_PARTITIONS {
+        let run = producer::run(context.clone(), Guarantee::ExactlyOnce, ARCHIVE, partition);
+        sim.spawn(format!("archive producer {partition}"), run);
+    }
+    sim.spawn("archive transactions", transactions::run(context.clone(), ARCHIVE.to_owned(), ARCHIVE));
+    if config.deletes_records {
+        sim.spawn("record deleter", delete_records(context.clone()));
+    }
+    if config.disables {
+        sim.spawn("tiering switch", switch_tiering(context.clone()));
+    }
+    if config.has_second_log_dir {
+        sim.spawn("replica mover", move_replicas(context.clone()));
+    }
+    if sim.nodes() > 1 {
+        sim.spawn("replica replacer", replace_replicas(context.clone()));
+    }
+}
+
+async fn delete_records(context: ClientContext) {
+    let sim = context.sim.clone();
+    let mut client = Client::new(&context, "record-deleter");
+    while sim.is_working() {
+        sim.sleep(sim.range(SECOND, 15 * SECOND)).await;
+        let partition_index = sim.index(ARCHIVE_PARTITIONS as usize) as i32;
+        let topic_partition = (ARCHIVE.to_owned(), partition_index);
+        let offset = sim.range(0, context.history().durable_end(&topic_partition) as u64 + 1) as i64;
+        context.history().delete_records(&topic_partition, offset);
+        let partitions = vec![DeleteRecordsPartition { partition_index, offset }];
+        let topics = vec![DeleteRecordsTopic { name: ARCHIVE.to_owned(), partitions }];
+        let (_, node) = client.leader(ARCHIVE, partition_index).await;
+        let response = client.call(node, &DeleteRecordsRequest { topics, timeout_ms: 3_000 }).await;
+        match response.ok().and_then(|it| Some(it.topics.first()?.partitions.first()?.error_code)) {
+            Some(0) => context.history().count("record deletions", 1),
+            _ => client.refresh(),
+        }
+    }
+    client.disconnect_all();
+}
+
+/// Disables tiered storage, which deletes the remote segments, and enables it again (KIP-950).
+async fn switch_tiering(context: ClientContext) {
+    let sim = context.sim.clone();
+    let mut client = Client::new(&context, "tiering-switch");
+    while sim.is_working() {
+        sim.sleep(sim.range(5 * SECOND, 30 * SECOND)).await;
+        context.history().set_tiering_disabled(true);
+        set_tiering(&mut client, false).await;
+        context.history().count("tiering disabled", 1);
+        sim.sleep([0, SECOND, 10 * SECOND][sim.index(3)]).await;
+        set_tiering(&mut client, true).await;
+        context.history().set_tiering_disabled(false);
+    }
+    client.disconnect_all();
+}
+
+async fn set_tiering(client: &mut Client, is_enabled: bool) {
+    let config = |(name, value): (&str, bool)| AlterableConfig {
+        name: name.to_owned(),
+        value: Some(value.to_string()),
+        ..Default::default()
+    };
+    let configs = [("remote.storage.enable", is_enabled), ("remote.log.delete.on.disable", !is_enabled)];
+    let resource = AlterConfigsResource {
+        resource_type: operator::TOPIC,
+        resource_name: ARCHIVE.to_owned(),
+        configs: configs.map(config).into(),
+    };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    loop {
+        let node = client.any_node();
+        let response = client.call(node, &request).await;
+        if response.is_ok_and(|it| it.responses.first().is_some_and(|resource| resource.error_code == 0)) {
+            return;
+        }
+        client.backoff().await;
+    }
+}
+
+async fn move_replicas(context: ClientContext) {
+    let sim = context.sim.clone();
+    let mut client = Client::new(&context, "replica-mover");
+    let topics = audited_topics(&sim);
+    while sim.is_working() {
+        sim.sleep(sim.range(SECOND, 6 * SECOND)).await;
+        let (name, count) = topics[sim.index(topics.len())];
+        let partitions = vec![sim.index(count as usize) as i32];
+        let topics = vec![AlterReplicaLogDirTopic { name: name.to_owned(), partitions }];
+        let dirs = vec![AlterReplicaLogDir { path: LOG_DIRS[sim.index(LOG_DIRS.len())].to_owned(), topics }];
+        let node = client.any_node();
+        let response = client.call(node, &AlterReplicaLogDirsRequest { dirs }).await;
+        if response.ok().and_then(|it| Some(it.results.first()?.partitions.first()?.error_code)) == Some(0) {
+            context.history().count("log directory moves", 1);
+        }
+    }
+    client.disconnect_all();
+}
+
+/// Removes a replica and adds one again, which starts with an empty log even in a cluster of three nodes.
+async fn replace_replicas(context: ClientContext) {
+    let sim = context.sim.clone();
+    let mut client = Client::new(&context, "replica-replacer");
+    while sim.is_working() {
+        sim.sleep(sim.range(3 * SECOND, 15 * SECOND)).await;
+        let partition = sim.index(ARCHIVE_PARTITIONS as usize) as i32;
+        for count in [admin::REPLICAS - 1, admin::REPLICAS] {
+            let node = client.any_node();
+            admin::reassign(&context, &mut client, node, (ARCHIVE, partition), count).await;
+            sim.sleep(sim.range(0, 3 * SECOND)).await;
+        }
+    }
+    client.disconnect_all();
+}
