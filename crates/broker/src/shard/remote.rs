@@ -266,7 +266,8 @@ impl RemoteLogManager {
         if let Some(topic) = cx.image.topics.by_name(REMOTE_LOG_METADATA) {
             let owner = owner(&cx.identity.cluster_id, topic.id);
             self.claim = Claim::InFlight(reason.clone());
-            return start_write(cx, owner, Write::Claim);
+            let is_restoring = cx.config.remote_storage.is_restore_enabled;
+            return start_write(cx, owner, Write::Claim { is_restoring });
         }
         self.next_setup = now.mono + SETUP_INTERVAL;
         let is_active = cx.image.cluster.broker(cx.identity.node_id).is_some_and(|broker| broker.is_active());

@@ -527,3 +527,25 @@ fn records_deleted_at_any_step_of_move_stay_deleted_after_crash() {
         }
     }
 }
+
+#[test]
+fn tiered_replica_moves_with_its_history_in_remote_storage() {
+    for mode in CRASH_MODES {
+        let mut host =
+            setup::start(setup::with_remote_storage(Options { log_dirs: 2, ..Options::default() }));
+        host.call(&produce(1, batch(host.now, &["remote"])));
+        setup::move_to_remote_storage(&mut host);
+        host.call_deferred(&produce(-1, batch(host.now, &["local"])));
+        assert_eq!(alter(&mut host, "orders", "/more"), ErrorCode::NONE);
+        finish(&mut host);
+        assert_eq!(current_dirs(&host), [false, true]);
+        host.crash(mode);
+        host.connect();
+        for _ in 0..5 {
+            host.advance(Duration::from_millis(100));
+            host.run_until_idle();
+        }
+        assert_has(&mut host, 0, "remote", "moved");
+        assert_has(&mut host, 1, "local", "moved");
+    }
+}

@@ -1,7 +1,9 @@
 //! Brokers for the scenarios, with the shard count of this test binary.
 
-use ottla_broker::testkit::metadata::{OFFSETS, ORDERS};
+use ottla_broker::testkit::metadata::{OFFSETS, ORDERS, Topic, topic_config};
 use ottla_broker::testkit::{BrokerHost, Options};
+use ottla_protocol::types::{TopicId, Uuid};
+use ottla_storage::remote::simulated::SimulatedStore;
 
 /// Returns the number of shards. The scenarios are compiled twice, because no client may see a difference.
 pub fn shard_count() -> u16 {
@@ -29,4 +31,30 @@ pub fn with_configs(configs: &[(&'static str, &'static str)]) -> BrokerHost {
 /// Starts a broker that also leads `__consumer_offsets`.
 pub fn with_groups() -> BrokerHost {
     start(Options { topics: vec![ORDERS, OFFSETS], ..Options::default() })
+}
+
+/// Returns `options` for a broker with remote storage.
+pub fn with_remote_storage(mut options: Options) -> Options {
+    let (name, id) = ("__remote_log_metadata", TopicId(Uuid::from_u128(0x7e57)));
+    options.topics.push(Topic { name, id, partitions: 2, log_dir: 0 });
+    options.broker_configs.extend([
+        ("ottla.remote.storage.url", "file:///bucket"),
+        ("ottla.remote.upload.delay.max.ms", "1000"),
+        ("remote.log.manager.task.interval.ms", "500"),
+        ("log.retention.check.interval.ms", "500"),
+        ("log.initial.task.delay.ms", "0"),
+    ]);
+    Options { store: Some(SimulatedStore::new(0)), ..options }
+}
+
+/// Tiers `orders`, and waits until the records of its partition 0 are only in remote storage.
+pub fn move_to_remote_storage(host: &mut BrokerHost) {
+    let configs = [("remote.storage.enable", "true"), ("local.retention.ms", "1000")];
+    host.publish(&configs.map(|(name, value)| topic_config(ORDERS.name, name, Some(value))));
+    for _ in 0..20 {
+        host.advance(std::time::Duration::from_millis(250));
+        host.run_until_idle();
+    }
+    let log = host.replica(ottla_protocol::types::PartitionId { topic_id: ORDERS.id, partition: 0 }).unwrap();
+    assert_eq!(log.size, 0, "{log:?}");
 }

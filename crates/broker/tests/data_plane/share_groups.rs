@@ -73,11 +73,15 @@ fn share_fetch(member: &str, epoch: i32, acknowledgements: &Acknowledgements) ->
 
 /// Starts a broker with an initialized share group that reads from the earliest offset.
 fn start() -> BrokerHost {
-    let mut host = setup::start(Options {
+    start_adjusted(|options| options)
+}
+
+fn start_adjusted(adjust: fn(Options) -> Options) -> BrokerHost {
+    let mut host = setup::start(adjust(Options {
         topics: vec![ORDERS, OFFSETS, SHARE_STATES],
         broker_configs: vec![("group.share.assignment.interval.ms", "0")],
         ..Options::default()
-    });
+    }));
     host.publish(&[
         metadata::feature("share.version", 1),
         metadata::group_config(GROUP, "share.auto.offset.reset", "earliest"),

@@ -1,4 +1,4 @@
-//! Topics for which a Kafka controller enables tiered storage while the broker runs.
+//! Topics for which the controller enables tiered storage while a broker without remote storage runs.
 
 use std::path::Path;
 use std::time::Duration;

@@ -222,3 +222,11 @@ fn cluster_changes_nothing_below_a_prefix_that_another_has_taken_over() {
         assert_eq!(read_from(cluster, 1, 1), "b");
     });
 }
+
+/// A restore writes the segments' records before it creates their topics, which would otherwise look deleted.
+#[test]
+fn cluster_that_awaits_a_restore_does_not_claim_a_prefix_without_owner() {
+    let cluster = &mut tiered_cluster(1, &[1], &[("ottla.remote.storage.restore.enable", "true")]);
+    write_segments(cluster, 1, &["a"]);
+    assert!(cluster.store.objects().is_empty());
+}

@@ -10,8 +10,8 @@ use ottla_storage::io::Disk;
 use ottla_storage::log::{LocalStart, TimestampLookup, TimestampedOffset};
 use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner, Series};
 use ottla_storage::remote::{
-    ListedPartition, ReadAhead, RemoteError, RemotePartition, RemoteRead, RemoteRecords, RemoteSearch,
-    RemoteSegment, RemoteStorage, SegmentUpload, UploadError,
+    ListedPartition, ReadAhead, RemoteError, RemoteErrorKind, RemotePartition, RemoteRead, RemoteRecords,
+    RemoteSearch, RemoteSegment, RemoteStorage, SegmentUpload, UploadError,
 };
 
 use super::{JobDone, ResponseIndex};
@@ -41,8 +41,10 @@ pub(crate) enum RemoteWork {
 /// A change of the object store.
 #[derive(Debug)]
 pub(crate) enum Write {
-    /// No change besides the claim of the prefix.
-    Claim,
+    /// No change besides the claim of the prefix. During a restore, only the command may set the owner.
+    Claim {
+        is_restoring: bool,
+    },
     Upload {
         id: (PartitionId, Uuid),
         upload: SegmentUpload,
@@ -125,8 +127,14 @@ impl Write {
         // A restore may take the prefix over while this cluster still runs.
         let claim = || storage.claim(&owner);
         match self {
-            Self::Claim => {
-                let result = claim();
+            Self::Claim { is_restoring } => {
+                let result = match storage.owner() {
+                    Ok(None) if is_restoring => {
+                        let reason = "it has no owner; run `ottla restore`, or unset ottla.remote.storage.restore.enable";
+                        Err(RemoteError::new(RemoteErrorKind::Foreign, storage.prefix(), reason))
+                    }
+                    owner => owner.and_then(|_| claim()),
+                };
                 RemoteOutcome::Claimed(owner, result)
             }
             Self::Upload { id, upload, broker, now } => {

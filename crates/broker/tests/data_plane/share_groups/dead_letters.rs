@@ -21,7 +21,10 @@ const ENABLE: &str = "errors.deadletterqueue.group.enable";
 
 /// Starts a broker whose group copies its dead letters to a topic that does not exist yet.
 fn start_without_topic() -> BrokerHost {
-    let mut host = start();
+    copy_dead_letters(start())
+}
+
+fn copy_dead_letters(mut host: BrokerHost) -> BrokerHost {
     host.publish(&[
         metadata::feature("share.version", 2),
         group_config(GROUP, TOPIC_NAME, QUEUE.name),
@@ -250,4 +253,14 @@ fn offset_reset_applies_to_share_partition_kept_for_dead_letters() {
         0
     );
     assert_eq!(deliver(&mut host, &[(2, 3, ACCEPT)]), [(2, 3, 1)]);
+}
+
+#[test]
+fn record_in_remote_storage_is_copied_to_its_dead_letter() {
+    let mut host = copy_dead_letters(start_adjusted(setup::with_remote_storage));
+    create_queue(&mut host);
+    write(&mut host, 2);
+    setup::move_to_remote_storage(&mut host);
+    deliver(&mut host, &[(0, 1, REJECT)]);
+    assert_eq!(summary(&mut host), ["0=value", "1=value"]);
 }

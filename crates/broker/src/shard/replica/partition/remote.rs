@@ -160,7 +160,7 @@ impl Partition {
         let name = self.name();
         let (Some(remote), LogState::Open(log)) = (&mut self.remote, &mut self.log) else { return held };
         let offset = request.offset;
-        let Some(index) = remote_log.index_of(offset) else {
+        if remote_log.index_of(offset).is_none() {
             if !self.is_leader {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             } else if !is_loaded {
@@ -170,7 +170,7 @@ impl Partition {
                 tracing::error!(partition = name, %offset, suppressed, "no remote segment has the offset");
             }
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
-        };
+        }
         if let Some((_, error, _)) =
             remote.failure.filter(|(at, _, until)| *at == offset && *until > now.mono)
         {
@@ -183,8 +183,8 @@ impl Partition {
         let is_overdue = remote.reads.iter().any(|(at, due)| *at == offset && *due <= now.mono);
         let permit = cx.budgets.remote_reads.try_reserve(1, cx.config.remote_storage.pending_reads_max);
         let Some(permit) = permit.filter(|_| !is_overdue) else { return held };
-        let (local_start, end) = (log.local_log_start_offset(), remote_log.ranges()[index].offsets.end);
-        let aborted = is_committed.then(|| log.aborted_transactions(local_start, end)).transpose();
+        let local_start = log.local_log_start_offset();
+        let aborted = is_committed.then(|| log.aborted_transactions(local_start, local_start)).transpose();
         let locally_aborted = aborted.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
         let read = RemoteRead { storage, log: remote_log, request, local_start, locally_aborted };
         Ok(RemoteAccess::Read(PermittedRead { read, _permit: permit }))
