@@ -125,6 +125,22 @@ groups:
           summary: "{{ $value }} logs on {{ $labels.instance }} cannot be compacted, and keep growing"
           description: The log line "compaction failed" has the error. Stop the node and run `ottla doctor`.
 
+      - alert: OttlaRemoteUploadsStuck
+        expr: ottla_remote_copy_wait_seconds{topic!=""} > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "An upload of {{ $labels.topic }} has waited for {{ $value | humanizeDuration }}"
+          description: Segments stay on the disks until they are uploaded. `ottla diagnose` has the cause.
+
+      - alert: OttlaRemoteReadsFailing
+        expr: rate(kafka_server_brokertopicmetrics_remotefetcherrors_total{topic!=""}[5m]) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read remote records of {{ $labels.topic }}"
+          description: The log line "remote read failed" has the error. Check the object store.
+
       - alert: OttlaShardsOverloaded
         expr: avg_over_time(kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent[5m]) < 0.4
         for: 5m

@@ -27,6 +27,10 @@ FAULTS = {
     },
     "OttlaMetadataLagging": {"kafka_server_brokermetadatametrics_last_applied_record_lag_ms": "9x60 1e6x60"},
     "OttlaUncleanablePartitions": {"kafka_log_logcleanermanager_uncleanable_partitions_count": "0x60 1x60"},
+    "OttlaRemoteUploadsStuck": {'ottla_remote_copy_wait_seconds{topic="t"}': "30x60 30+60x60"},
+    "OttlaRemoteReadsFailing": {
+        'kafka_server_brokertopicmetrics_remotefetcherrors_total{topic="t"}': "0x57 1x2 1+9x60"
+    },
     "OttlaShardsOverloaded": {
         "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent": "0.9x60 0.1x60"
     },

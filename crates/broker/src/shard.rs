@@ -74,6 +74,7 @@ mod share;
 pub use context::{Identity, owner_of};
 pub use coordinator::group_pages::{GroupPage, GroupPageCursor};
 pub use log_manager::dirs::LogDirs;
+pub use remote::RemoteStorageSnapshot;
 pub use replica::lag::ReadableRange;
 pub use replica::snapshot::{
     LogDirSnapshot, LogManagerSnapshot, LogSnapshot, OpenTransaction, ReplicaSnapshot, TieringSnapshot,
@@ -445,6 +446,12 @@ impl Shard {
     #[must_use]
     pub fn log_manager_snapshot(&self) -> LogManagerSnapshot {
         self.replicas.log_manager_snapshot()
+    }
+
+    /// Returns the state of the remote storage, which is empty if the broker has none. It calls no store.
+    #[must_use]
+    pub fn remote_storage_snapshot(&self) -> RemoteStorageSnapshot {
+        self.remote.snapshot(&self.cx)
     }
 
     fn apis(&mut self) -> Apis<'_> {

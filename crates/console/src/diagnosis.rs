@@ -14,7 +14,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
-use crate::report::{Finding, FindingsQuery, NodeQuery, Severity, Subject};
+use crate::report::{Finding, FindingsQuery, NodeQuery, Severity, Subject, TieredTopicsQuery, TieringReport};
 use crate::view::format::{duration, plural};
 use crate::view::{ListParams, Paged};
 use crate::{Cluster, HttpError, QueryError, Session, Unavailable};
@@ -73,6 +73,17 @@ pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
     findings.extend(quorum.and_then(|quorum| missing_voters(&quorum, &findings)));
     findings.sort_by_cached_key(|it| (Reverse(it.severity), it.subject.clone(), it.kind.clone()));
     Ok(Diagnosis { health: health(&findings, all.unavailable.len(), is_restricted), findings })
+}
+
+/// Returns the tiers of each tiered topic, by name. The partitions of brokers that do not respond are
+/// missing; [`diagnose`] reports those brokers.
+pub async fn tiered_topics(cluster: &Cluster) -> BTreeMap<String, TieringReport> {
+    let shares = cluster.query_all(&TieredTopicsQuery {}).await.map(|all| all.results).unwrap_or_default();
+    let mut topics = BTreeMap::<String, TieringReport>::new();
+    for (name, share) in shares.into_iter().flat_map(|(_, topics)| topics) {
+        topics.entry(name).or_default().add(&share);
+    }
+    topics
 }
 
 pub(crate) fn routes() -> Router {

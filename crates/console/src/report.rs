@@ -10,6 +10,7 @@ mod findings;
 mod groups;
 mod health;
 mod node;
+mod tiering;
 mod topics;
 
 use serde::de::DeserializeOwned;
@@ -21,6 +22,7 @@ pub use findings::*;
 pub use groups::*;
 pub use health::*;
 pub use node::*;
+pub use tiering::*;
 pub use topics::*;
 
 /// Maximum size in bytes of the filter of a list or a query.
@@ -64,6 +66,7 @@ queries! {
     Disks(DisksQuery) -> Vec<DiskReport>;
     Topics(TopicsQuery) -> Listing<TopicSummary>;
     TopicUsage(TopicUsageQuery) -> Vec<TopicUsage>;
+    TieredTopics(TieredTopicsQuery) -> std::collections::BTreeMap<String, TieringReport>;
     InternalTopics(InternalTopicsQuery) -> InternalTopics;
     TopicLoad(TopicLoadQuery) -> Vec<TopicLoad>;
     SafeToStop(SafeToStopQuery) -> Health;

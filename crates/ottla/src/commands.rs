@@ -27,6 +27,7 @@ pub mod produce;
 pub mod profile;
 pub mod quota;
 pub mod storage;
+mod tiering;
 pub mod time;
 pub mod topic;
 pub mod txn;

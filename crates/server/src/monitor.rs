@@ -127,6 +127,7 @@ impl Monitor {
             AnyQuery::Disks(query) => json(query, &partitions.disks(self, viewer)?),
             AnyQuery::Topics(query) => json(query, &partitions.topics(self, viewer, query)?),
             AnyQuery::TopicUsage(query) => json(query, &partitions.usage(self, viewer, query)?),
+            AnyQuery::TieredTopics(query) => json(query, &partitions.tiered_topics(viewer)),
             AnyQuery::InternalTopics(query) => {
                 let exists = |name| viewer.image.topics.by_name(name).is_some();
                 let (has_consumer_offsets, has_transaction_state) =

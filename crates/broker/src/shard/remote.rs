@@ -77,9 +77,22 @@ pub(crate) struct RemoteLogManager {
     deleted_topics: DeletedTopics,
     backups: Backups,
     claim: Claim,
+    /// The reason for which the store has last refused the claim, until an attempt succeeds.
+    claim_conflict: Option<Arc<str>>,
     next_setup: Monotonic,
     next_eviction: Monotonic,
     failure_log: LogThrottle,
+}
+
+/// The state of a broker's remote storage, as one shard sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RemoteStorageSnapshot {
+    /// Number of bytes in the cache, which all shards share.
+    pub cached_size: usize,
+    /// Number of reads of all shards that are queued or running.
+    pub pending_read_count: usize,
+    /// The description of the prefix's owner, if that is another cluster.
+    pub claim_conflict: Option<Arc<str>>,
 }
 
 /// The state of this cluster's ownership of the prefix. Nothing is written or deleted without it.
@@ -140,9 +153,18 @@ impl RemoteLogManager {
             deleted_topics: DeletedTopics::new(start),
             backups: Backups::new(start),
             claim: Claim::Missing(None),
+            claim_conflict: None,
             next_setup: start,
             next_eviction: if cx.id.0 == 0 { start } else { Monotonic::NEVER },
             failure_log: LogThrottle::default(),
+        }
+    }
+
+    pub fn snapshot(&self, cx: &ShardContext) -> RemoteStorageSnapshot {
+        RemoteStorageSnapshot {
+            cached_size: cx.remote_storage.as_ref().map_or(0, |storage| storage.cached_size()),
+            pending_read_count: cx.budgets.remote_reads.used(),
+            claim_conflict: self.claim_conflict.clone(),
         }
     }
 
@@ -326,7 +348,10 @@ impl RemoteLogManager {
             Claim::Held(_) => None,
         };
         let Some(partition) = replicas.partition_mut(id) else { return Monotonic::NEVER };
-        if let Some(remote) = partition.remote.as_mut().filter(|_| reason.is_some()) {
+        // The first run after the barrier clears the reason of the earlier ones.
+        if let Some(remote) =
+            partition.remote.as_mut().filter(|it| reason.is_some() || it.loaded_in.is_none())
+        {
             remote.copy_status.failure = reason;
         }
         if !self.has_passed(task.barrier, id) {
@@ -424,12 +449,15 @@ impl RemoteLogManager {
         }
         match result {
             Ok(()) => {
-                self.claim = Claim::Held(claimed);
+                (self.claim, self.claim_conflict) = (Claim::Held(claimed), None);
                 self.timers.extend(self.tasks.keys().map(|id| (Monotonic(0), *id)));
             }
             Err(error) => {
                 (self.claim, self.next_setup) =
                     (Claim::Missing(Some(error.to_string().into())), now.mono + SETUP_INTERVAL);
+                if error.kind == RemoteErrorKind::Foreign {
+                    self.claim_conflict = Some(error.reason.as_str().into());
+                }
                 let is_expected =
                     error.kind == RemoteErrorKind::Foreign && cx.config.remote_storage.is_restore_enabled;
                 if cx.id.0 == 0 && !is_expected {

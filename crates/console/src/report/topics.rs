@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::TieringReport;
+
 /// A query for the totals of the cluster's metadata. Any node can respond.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClusterQuery {}
@@ -72,7 +74,7 @@ pub struct DiskReport {
 pub struct TopicsQuery {
     /// Text that the name must contain, in any case.
     pub filter: String,
-    /// `true` to list Kafka's internal topics too.
+    /// `true` to list the internal topics too.
     pub includes_internal: bool,
     /// Number of matching topics to skip.
     pub offset: usize,
@@ -85,7 +87,7 @@ pub struct TopicsQuery {
 pub struct TopicSummary {
     /// The name.
     pub name: String,
-    /// `true` for Kafka's internal topics.
+    /// `true` for Kafka's internal topics, and for `__remote_log_metadata`.
     pub is_internal: bool,
     /// Number of partitions.
     pub partition_count: usize,
@@ -122,6 +124,9 @@ pub struct TopicUsage {
     pub group_count: usize,
     /// The first ten of them whose ids have at most 255 bytes.
     pub groups: Vec<String>,
+    /// The tiers of the partitions that the node leads, if the topic is tiered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tiering: Option<TieringReport>,
 }
 
 /// A query for the existence of the coordinators' topics. It needs no rights.
@@ -167,6 +172,9 @@ pub struct ReplicaReport {
     pub last_stable_offset: i64,
     /// Records that are appended.
     pub records_in_rate: f64,
+    /// The tiers, if this node leads the partition and the topic is tiered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tiering: Option<TieringReport>,
 }
 
 /// A query for the recent appends to the partitions that the node leads.

@@ -76,7 +76,7 @@ pub(super) async fn delete(
     Ok(Json(json!({ "name": name })))
 }
 
-/// Rejects changes that would lose the state of groups or transactions. The brokers allow them.
+/// Rejects changes that would lose the state of groups, transactions or tiering. The brokers allow them.
 async fn reject_internal(session: &Session, name: &str) -> Result<(), HttpError> {
     if super::metadata::describe(session.cluster.client(), name).await?.is_internal {
         return Err(HttpError::bad_request(format!(

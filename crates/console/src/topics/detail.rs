@@ -9,7 +9,7 @@ use ottla_protocol::messages::metadata_response::{MetadataResponsePartition, Met
 use serde::Serialize;
 
 use super::metadata;
-use crate::report::{TopicSummary, TopicUsageQuery};
+use crate::report::{TieringReport, TopicSummary, TopicUsageQuery};
 use crate::view::{Tone, badge, format};
 use crate::{Cluster, HttpError, Session, Unavailable};
 
@@ -29,6 +29,8 @@ pub(super) struct Usage {
     /// The first groups that read the topic.
     pub groups: BTreeSet<String>,
     pub group_count: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tiering: Option<TieringReport>,
 }
 
 /// One topic.
@@ -89,6 +91,9 @@ pub(super) async fn load_usage(
         usage.record_count = usage.record_count.saturating_add(share.record_count);
         usage.records_in_rate += share.records_in_rate;
         usage.group_count = usage.group_count.saturating_add(share.group_count);
+        if let Some(tiering) = &share.tiering {
+            usage.tiering.get_or_insert_default().add(tiering);
+        }
         usage.groups.extend(share.groups.into_iter().take(GROUP_COUNT_MAX));
         while usage.groups.len() > GROUP_COUNT_MAX {
             usage.groups.pop_last();
@@ -108,5 +113,12 @@ pub(super) fn health(topic: &TopicSummary) -> Markup {
         } @else {
             (badge(Tone::Good, "Healthy"))
         }
+    }
+}
+
+/// Returns a badge if uploads to remote storage fail.
+pub(super) fn upload_health(tiering: Option<&TieringReport>) -> Markup {
+    html! {
+        @if tiering.is_some_and(|it| it.failing_count > 0) { " " (badge(Tone::Warning, "uploads fail")) }
     }
 }

@@ -31,12 +31,20 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
     let replicas = format!("{} of each", format::plural(summary.replication_factor, "replica"));
     let total = format!("{} in all replicas", format::bytes(usage.replica_bytes));
     let readers = format!("Read by {}", format::plural(usage.group_count, "group"));
+    let size_label = if usage.tiering.is_some() { "Local size" } else { "Size" };
     let figures = html! {
         (view::unavailable(&topic.unavailable))
         (view::tiles(html! {
             (view::tile("Records", format::count(usage.record_count), "Counted by offsets"))
             (view::tile("Records in", format::rate(usage.records_in_rate), readers))
-            (view::tile("Size", format::bytes(usage.size_bytes), total))
+            (view::tile(size_label, format::bytes(usage.size_bytes), total))
+            @if let Some(tiering) = &usage.tiering {
+                @let segments = format::plural(tiering.remote_segment_count, "segment");
+                @let closed = format::plural(tiering.upload_lag_segment_count, "closed segment");
+                @let state = tiering.upload_state().map(|it| format!(", {it}")).unwrap_or_default();
+                (view::tile("Remote size", format::bytes(tiering.remote_bytes), segments))
+                (view::tile("Upload lag", format::bytes(tiering.upload_lag_bytes), format!("{closed}{state}")))
+            }
             (view::tile("Partitions", format::count(summary.partition_count), replicas))
         }))
     };

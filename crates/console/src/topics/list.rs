@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
 
 use super::changes;
-use super::detail::{TopicRow, health, load_usage};
+use super::detail::{TopicRow, health, load_usage, upload_health};
 use crate::report::TopicsQuery;
 use crate::view::{self, Column, Icon, ListParams, Page, Paged, Section, Tone, format};
 use crate::{Cluster, HttpError, Session, Unavailable};
@@ -103,11 +103,16 @@ fn table(topics: &[TopicRow]) -> Markup {
                     (view::link(&url, &summary.name))
                     @if summary.is_internal { " " (view::badge(Tone::Neutral, "internal")) }
                 }
-                td { (health(summary)) }
+                td { (health(summary)) (upload_health(usage.tiering.as_ref())) }
                 td.num { (format::count(summary.partition_count)) }
                 td.num { (summary.replication_factor) }
                 td.num { (format::count(usage.record_count)) }
-                td.num { (format::bytes(usage.size_bytes)) }
+                td.num {
+                    (format::bytes(usage.size_bytes))
+                    @if let Some(tiering) = &usage.tiering {
+                        " local" div.small.muted { (format::bytes(tiering.remote_bytes)) " remote" }
+                    }
+                }
                 td.num.muted[usage.records_in_rate == 0.0] { (format::rate(usage.records_in_rate)) }
                 td {
                     @for group in usage.groups.iter().take(GROUPS_SHOWN) {

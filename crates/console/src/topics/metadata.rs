@@ -18,6 +18,8 @@ use crate::HttpError;
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of a topic's name. Source: Kafka `Topic.MAX_NAME_LENGTH`.
 const NAME_LENGTH_MAX: usize = 249;
+/// The topic without which remote segments are lost. As in Kafka, Metadata does not mark it as internal.
+const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 
 /// Returns the current metadata of a topic, with its partitions sorted by index. It never creates the topic.
 ///
@@ -47,6 +49,7 @@ pub(super) async fn describe(client: &Client, name: &str) -> Result<MetadataResp
         }
         code => return Err(rejection(format!("describe topic `{name}`"), code, None)),
     }
+    topic.is_internal |= name == REMOTE_LOG_METADATA;
     topic.partitions.sort_by_key(|partition| partition.partition_index);
     Ok(topic)
 }

@@ -9,7 +9,7 @@ use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use serde::Serialize;
 
 use super::{detail, frame, metadata};
-use crate::report::{ReplicaReport, ReplicasQuery};
+use crate::report::{ReplicaReport, ReplicasQuery, TieringReport};
 use crate::view::{self, Column, ListParams, Paged, Tone, format};
 use crate::{Cluster, HttpError, Session, Unavailable};
 
@@ -80,7 +80,8 @@ async fn load(
 }
 
 fn table(name: &str, partitions: &[Partition]) -> Markup {
-    let columns = [
+    let is_tiered = partitions.iter().flat_map(|each| &each.log).any(|log| log.tiering.is_some());
+    let mut columns = vec![
         Column::Text("Partition"),
         Column::Text("Leader"),
         Column::Text("Replicas"),
@@ -88,8 +89,11 @@ fn table(name: &str, partitions: &[Partition]) -> Markup {
         Column::Number("Start offset"),
         Column::Number("High watermark"),
         Column::Number("Records in"),
-        Column::Number("Size"),
+        Column::Number(if is_tiered { "Local size" } else { "Size" }),
     ];
+    if is_tiered {
+        columns.extend([Column::Number("Remote size"), Column::Number("Upload lag")]);
+    }
     let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
     let largest = partitions.iter().flat_map(|each| &each.log).map(|log| log.size_bytes).max().unwrap_or(0);
     let rows = html! {
@@ -128,8 +132,22 @@ fn table(name: &str, partitions: &[Partition]) -> Markup {
                     (format::optional(log.map(|log| log.size_bytes), format::bytes))
                     (view::meter(log.map_or(0.0, |log| log.size_bytes as f64 / largest as f64), Tone::Info))
                 }
+                @if is_tiered { (tiering_cells(log.and_then(|log| log.tiering.as_ref()))) }
             }
         }
     };
     view::table(&columns, rows)
+}
+
+fn tiering_cells(tiering: Option<&TieringReport>) -> Markup {
+    let tone = if tiering.is_some_and(|it| it.failing_count > 0) { Tone::Warning } else { Tone::Info };
+    html! {
+        td.num { (format::optional(tiering.map(|it| it.remote_bytes), format::bytes)) }
+        td.num {
+            @if let Some(state) = tiering.and_then(TieringReport::upload_state) {
+                (view::badge(tone, state)) " "
+            }
+            (format::optional(tiering.map(|it| it.upload_lag_bytes), format::bytes))
+        }
+    }
 }

@@ -8,6 +8,7 @@ use super::{ClusterOptions, OutputOptions};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each finding has its evidence and a remedy. Exits with 1 if a finding is a warning or critical.
+Tiered topics are listed with their local size, remote size and upload lag.
 
 Examples:
   ottla diagnose

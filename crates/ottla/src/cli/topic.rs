@@ -63,6 +63,8 @@ Examples:
     },
     /// Show the partitions, offsets and configs of topics.
     #[command(after_help = "\
+A tiered topic also shows the local size, the remote size and the upload lag of each partition.
+
 Examples:
   ottla topic describe orders
   ottla topic describe --json orders returns")]

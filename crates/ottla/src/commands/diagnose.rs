@@ -1,20 +1,26 @@
 //! `ottla diagnose`: prints the findings of all nodes.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::bail;
-use ottla_console::diagnosis::{Diagnosis, diagnose};
-use ottla_console::report::Severity;
+use ottla_console::diagnosis::{Diagnosis, diagnose, tiered_topics};
+use ottla_console::report::{Severity, TieringReport};
 use ottla_console::{Cluster, QueryError};
 
-use super::output::print_json;
+use super::output::{align_right, counted, print_json, print_table, table};
+use super::tiering;
 use crate::cli::DiagnoseOptions;
+
+/// Maximum number of tiered topics in the text.
+const TIERED_TOPICS_MAX: usize = 10;
 
 /// Runs `ottla diagnose`.
 pub async fn run(options: DiagnoseOptions) -> anyhow::Result<ExitCode> {
     let client = super::connect(&options.cluster, super::BRIEF_WAIT).await?;
-    let result = diagnose(&Cluster::new(client.clone())).await;
+    let cluster = Cluster::new(client.clone());
+    let (result, tiered) = tokio::join!(diagnose(&cluster), tiered_topics(&cluster));
     super::close(&client).await;
     let diagnosis = match result {
         Err(QueryError::Unsupported) => bail!(
@@ -24,9 +30,13 @@ pub async fn run(options: DiagnoseOptions) -> anyhow::Result<ExitCode> {
         result => result?,
     };
     let printed = if options.output.json {
-        print_json(&serde_json::to_value(&diagnosis)?)
+        let mut json = serde_json::to_value(&diagnosis)?;
+        if !tiered.is_empty() {
+            json["tiered_topics"] = serde_json::to_value(&tiered)?;
+        }
+        print_json(&json)
     } else {
-        write_text(&mut io::stdout().lock(), &diagnosis)
+        print_tiered(&tiered).and_then(|()| write_text(&mut io::stdout().lock(), &diagnosis))
     };
     match printed {
         // The exit code reports the diagnosis, also if a reader such as `head` has closed the pipe.
@@ -34,6 +44,26 @@ pub async fn run(options: DiagnoseOptions) -> anyhow::Result<ExitCode> {
         _ if diagnosis.health.has_problems() => Ok(ExitCode::FAILURE),
         _ => Ok(ExitCode::SUCCESS),
     }
+}
+
+/// Prints the tiered topics with the largest upload lag, and then those with the largest remote size.
+fn print_tiered(topics: &BTreeMap<String, TieringReport>) -> io::Result<()> {
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let mut topics = Vec::from_iter(topics);
+    topics.sort_by_key(|(_, it)| std::cmp::Reverse((it.upload_lag_bytes, it.remote_bytes)));
+    let mut table = table(&[&["TIERED-TOPIC"][..], &tiering::HEADER[..]].concat());
+    for (name, report) in topics.iter().take(TIERED_TOPICS_MAX) {
+        table.add_row([printable(name)].into_iter().chain(tiering::cells(Some(report))));
+    }
+    align_right(&mut table, &[1, 2, 3]);
+    print_table(&table)?;
+    if topics.len() > TIERED_TOPICS_MAX {
+        let rest = counted(topics.len() - TIERED_TOPICS_MAX, "more tiered topic");
+        writeln!(io::stdout(), "and {rest}; `--json` lists all")?;
+    }
+    writeln!(io::stdout())
 }
 
 fn write_text(out: &mut impl Write, diagnosis: &Diagnosis) -> io::Result<()> {

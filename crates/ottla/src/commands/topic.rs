@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::bail;
+use ottla_broker::config::REMOTE_LOG_METADATA;
 use ottla_client::{
     Admin, ConfigEntry, ConfigResource, ConfigSource, EachResult, Error, NewTopic, OffsetSpec, Topic,
     TopicPartition,
@@ -22,6 +23,7 @@ use super::explain::print_error;
 use super::lookup;
 use super::offsets::OffsetReader;
 use super::output::{align_right, counted, or_broken_pipe, print_json, print_table, table};
+use super::tiering::{self, TieringReader, Tiers};
 use crate::cli::{Mode, PartitionFilter, TopicArgs, TopicCommand};
 
 /// Runs `ottla topic`.
@@ -113,7 +115,9 @@ impl Topics {
 
     async fn list(&self, internal: bool) -> anyhow::Result<ExitCode> {
         let topics = self.admin.list_topics().await?;
-        let shown = topics.iter().filter(|topic| internal || !topic.is_internal);
+        let shown = topics
+            .iter()
+            .filter(|topic| internal || !(topic.is_internal || &*topic.name == REMOTE_LOG_METADATA));
         if self.is_json {
             let list: Vec<Value> = shown
                 .map(|topic| {
@@ -158,6 +162,7 @@ impl Topics {
         let mut list = Vec::new();
         let mut exit = ExitCode::SUCCESS;
         let mut offset_reader = OffsetReader::new(self.admin.client());
+        let mut tiering_reader = TieringReader::new(self.admin.client());
         let mut is_first = true;
         for (name, topic) in described {
             let topic = match topic {
@@ -174,16 +179,17 @@ impl Topics {
             if selected.is_empty() {
                 continue;
             }
+            let tiers = tiering_reader.read(&topic, &configs).await;
             configs.retain(|config| all_configs || config.source == ConfigSource::Topic);
             configs.sort_by(|a, b| a.name.cmp(&b.name));
             let offsets = offsets(&mut offset_reader, &topic).await;
             if self.is_json {
-                list.push(describe_json(&topic, &selected, &configs, &offsets));
+                list.push(describe_json(&topic, &selected, &configs, &offsets, tiers.as_ref()));
             } else {
                 if !std::mem::take(&mut is_first) {
                     writeln!(std::io::stdout())?;
                 }
-                describe_text(&topic, &selected, &configs, &offsets)?;
+                describe_text(&topic, &selected, &configs, &offsets, tiers.as_ref())?;
             }
         }
         let exit = offset_reader.report(exit);
@@ -280,6 +286,7 @@ fn describe_json(
     selected: &BTreeSet<i32>,
     configs: &[ConfigEntry],
     offsets: &[(Option<i64>, Option<i64>)],
+    tiers: Option<&Tiers>,
 ) -> Value {
     let raw = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
     let partitions: Vec<Value> = topic
@@ -288,7 +295,7 @@ fn describe_json(
         .zip(offsets)
         .filter(|(partition, _)| selected.contains(&partition.index))
         .map(|(partition, (earliest, latest))| {
-            json!({
+            let mut json = json!({
                 "partition": partition.index,
                 "leader": partition.leader.map(|broker| broker.0),
                 "leader_epoch": partition.leader_epoch.0,
@@ -297,20 +304,28 @@ fn describe_json(
                 "offline_replicas": raw(&partition.offline_replicas),
                 "earliest_offset": earliest,
                 "latest_offset": latest,
-            })
+            });
+            if let Some(tiers) = tiers {
+                json["tiering"] = json!(tiers.partitions.get(&partition.index));
+            }
+            json
         })
         .collect();
     let configs: Vec<Value> = configs
         .iter()
         .map(|config| json!({ "name": config.name, "value": config.value, "source": config.source.name() }))
         .collect();
-    json!({
+    let mut json = json!({
         "topic": &*topic.name,
         "topic_id": topic.id.to_string(),
         "is_internal": topic.is_internal,
         "partitions": partitions,
         "configs": configs,
-    })
+    });
+    if let Some(tiers) = tiers {
+        json["tiering"] = json!(tiers.total);
+    }
+    json
 }
 
 fn describe_text(
@@ -318,6 +333,7 @@ fn describe_text(
     selected: &BTreeSet<i32>,
     configs: &[ConfigEntry],
     offsets: &[(Option<i64>, Option<i64>)],
+    tiers: Option<&Tiers>,
 ) -> std::io::Result<()> {
     let partitions = counted(topic.partition_count(), "partition");
     let replicas = counted(i32::try_from(replication_factor(topic)).unwrap_or(i32::MAX), "replica");
@@ -330,11 +346,17 @@ fn describe_text(
             config.value.as_deref().unwrap_or("(not shown)")
         )?;
     }
-    let mut table = table(&["PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE", "EARLIEST", "LATEST"]);
+    let mut header = vec!["PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE", "EARLIEST", "LATEST"];
+    if let Some(tiers) = tiers {
+        let [local, remote, lag] = tiering::cells(tiers.total.as_ref());
+        writeln!(std::io::stdout(), "local size {local}, remote size {remote}, upload lag {lag}")?;
+        header.extend(tiering::HEADER);
+    }
+    let mut table = table(&header);
     let shown = |offset: &Option<i64>| offset.map_or_else(|| "?".to_owned(), |offset| offset.to_string());
     let rows = topic.partitions.iter().zip(offsets);
     for (partition, (earliest, latest)) in rows.filter(|(partition, _)| selected.contains(&partition.index)) {
-        table.add_row([
+        let cells = [
             partition.index.to_string(),
             partition.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string()),
             ids(&partition.replicas),
@@ -342,8 +364,10 @@ fn describe_text(
             ids(&partition.offline_replicas),
             shown(earliest),
             shown(latest),
-        ]);
+        ];
+        let sizes = tiers.map(|tiers| tiering::cells(tiers.partitions.get(&partition.index)));
+        table.add_row(cells.into_iter().chain(sizes.into_iter().flatten()));
     }
-    align_right(&mut table, &[0, 5, 6]);
+    align_right(&mut table, &[0, 5, 6, 7, 8, 9]);
     print_table(&table)
 }

@@ -3,6 +3,7 @@
 mod contract;
 mod faults;
 mod fixture;
+mod monitoring;
 mod proxy;
 mod records;
 mod start;

@@ -24,24 +24,12 @@ const EVIDENCE_MAX: usize = 10;
 pub(super) fn findings(node: BrokerId, viewer: &Viewer<'_>) -> Vec<Finding> {
     let mut errors = recent::lines();
     errors.retain(|line| line.level == Level::ERROR);
-    corrupt_log(node, viewer, &errors).into_iter().chain(cluster_id_mismatch(node, viewer, &errors)).collect()
+    let rules = [corrupt_log, corrupt_remote_log, cluster_id_mismatch];
+    rules.iter().filter_map(|rule| rule(node, viewer, &errors)).collect()
 }
 
 fn corrupt_log(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>]) -> Option<Finding> {
-    let mut partitions = BTreeMap::new();
-    for line in errors.iter().filter(|line| line.message == "read failed" && age(line) < CORRUPTION_AGE_MAX) {
-        let Some((partition, error)) = field(line, "partition").zip(field(line, "error")) else { continue };
-        let topic = partition.rsplit_once('-').map_or(partition, |(topic, _)| topic);
-        if field(line, "is_corrupt") == Some("true")
-            && viewer.image.topics.by_name(topic).is_some()
-            && viewer.sees_topic(topic)
-        {
-            // The error names a file, which a restricted viewer must not see.
-            let details = if viewer.sees_all() { format!(": {error}") } else { String::new() };
-            let evidence = format!("A read of {partition} failed {} ago{details}.", duration(age(line)));
-            partitions.entry(partition).or_insert(evidence);
-        }
-    }
+    let partitions = failed_reads(viewer, errors, |line| line.message == "read failed" && is_corrupt(line));
     (!partitions.is_empty()).then(|| Finding {
         kind: "corrupt_log".to_owned(),
         severity: Severity::Critical,
@@ -56,6 +44,55 @@ fn corrupt_log(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>]) -> Opt
                  replacing its disk loses nothing."
                 .to_owned(),
     })
+}
+
+fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>]) -> Option<Finding> {
+    let partitions = failed_reads(viewer, errors, |line| {
+        (line.message == "remote read failed" && is_corrupt(line))
+            || line.message == "no remote segment has the offset"
+    });
+    (!partitions.is_empty()).then(|| Finding {
+        kind: "corrupt_remote_log".to_owned(),
+        severity: Severity::Critical,
+        subject: Subject::Broker(node.0),
+        summary: format!(
+            "Broker {node} has found remote records of {} missing or corrupt.",
+            plural(partitions.len(), "partition")
+        ),
+        evidence: partitions.into_values().take(EVIDENCE_MAX).collect(),
+        remedy: "Restore the object from the bucket's versions, and check that no lifecycle rule expires \
+                 objects and that `__remote_log_metadata` has unlimited retention. If the records are lost, \
+                 move the consumers past them with `ottla group reset` or `ottla topic delete-records`."
+            .to_owned(),
+    })
+}
+
+/// Returns a sentence about the latest of the selected reads of each visible partition, by its name.
+fn failed_reads<'a>(
+    viewer: &Viewer<'_>,
+    errors: &'a [Arc<Line>],
+    is_selected: fn(&Line) -> bool,
+) -> BTreeMap<&'a str, String> {
+    let mut partitions = BTreeMap::new();
+    for line in errors.iter().filter(|line| is_selected(line) && age(line) < CORRUPTION_AGE_MAX) {
+        let Some(partition) = field(line, "partition") else { continue };
+        let topic = partition.rsplit_once('-').map_or(partition, |(topic, _)| topic);
+        if viewer.image.topics.by_name(topic).is_some() && viewer.sees_topic(topic) {
+            // The error names a file or an object, which a restricted viewer must not see.
+            let error = field(line, "error").unwrap_or(&line.message);
+            let details = if viewer.sees_all() { format!(": {error}") } else { String::new() };
+            let offset = field(line, "offset").map(|it| format!(" at offset {it}")).unwrap_or_default();
+            let ago = duration(age(line));
+            partitions
+                .entry(partition)
+                .or_insert(format!("A read of {partition}{offset} failed {ago} ago{details}."));
+        }
+    }
+    partitions
+}
+
+fn is_corrupt(line: &Line) -> bool {
+    field(line, "is_corrupt") == Some("true")
 }
 
 fn cluster_id_mismatch(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>]) -> Option<Finding> {

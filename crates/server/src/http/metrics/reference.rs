@@ -16,6 +16,8 @@ them. Kafka's metrics have the names that Strimzi's rules for jmx_exporter give 
 * A metric of the type *quantiles* has gauges in milliseconds with the label `quantile` (`0.50`, `0.75`,
   `0.95`, `0.98`, `0.99` and `0.999`), and a counter with the suffix `_count_total`.
 * `ottla.metrics.per.partition.enable=false` omits the metrics that have the label `partition`.
+* Under \"Tiered storage\", only tiered topics have series with `topic`. The series without it is the total,
+  which is 0 on a broker without remote storage.
 * Each series under a heading \"as in kafka_exporter\" comes from exactly one node. `GET /metrics/cluster`
   returns those of all nodes.
 ";

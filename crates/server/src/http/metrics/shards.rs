@@ -1,6 +1,6 @@
 //! The series that come from the shards' counters: traffic, requests, connections and flushes.
 
-use ottla_broker::metrics::{ApiMetrics, RequestKind, RequestMetrics, TopicCounters};
+use ottla_broker::metrics::{ApiMetrics, RemoteCounters, RequestKind, RequestMetrics, TopicCounters};
 use ottla_protocol::api::ApiKey;
 
 use super::{Metric, Writer};
@@ -10,12 +10,19 @@ use crate::monitor::counters::Reading;
 /// Adds the series of `now`. Quantiles cover the time since `window_start`.
 pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_start: &Reading) {
     let total = &now.total;
-    for (metric, count) in topic_series(&total.traffic) {
+    for (metric, count) in
+        topic_series(&total.traffic).into_iter().chain(remote_series(&total.traffic.remote))
+    {
         out.add_total(metric, count);
     }
     for (topic, counters) in monitor.traffic.counters.topics(&monitor.sources.image()) {
         for (metric, count) in topic_series(&counters) {
             out.add(metric, &[&topic], count);
+        }
+        if counters.remote != RemoteCounters::default() {
+            for (metric, count) in remote_series(&counters.remote) {
+                out.add(metric, &[&topic], count);
+            }
         }
     }
     for (metric, value) in [
@@ -57,6 +64,20 @@ fn topic_series(counters: &TopicCounters) -> [(Metric, u64); 8] {
         (Metric::TotalFetchRequests, counters.fetch_requests),
         (Metric::FailedProduceRequests, counters.failed_produce_requests),
         (Metric::FailedFetchRequests, counters.failed_fetch_requests),
+    ]
+}
+
+fn remote_series(RemoteCounters { copy, fetch, delete }: &RemoteCounters) -> [(Metric, u64); 9] {
+    [
+        (Metric::RemoteCopyRequests, copy.requests),
+        (Metric::RemoteCopyBytes, copy.bytes),
+        (Metric::RemoteCopyErrors, copy.errors),
+        (Metric::RemoteFetchRequests, fetch.requests),
+        (Metric::RemoteFetchBytes, fetch.bytes),
+        (Metric::RemoteFetchErrors, fetch.errors),
+        (Metric::RemoteDeleteRequests, delete.requests),
+        (Metric::RemoteDeleteBytes, delete.bytes),
+        (Metric::RemoteDeleteErrors, delete.errors),
     ]
 }
 

@@ -223,7 +223,7 @@ metrics! {
     Node "Logs" {
         LogSize: Gauge "kafka_log_log_size" ["topic", "partition"]
             "kafka.log:type=Log,name=Size"
-            "Size of the log in bytes.";
+            "Size of the log in bytes, without its remote segments.";
         LogStartOffset: Gauge "kafka_log_log_logstartoffset" ["topic", "partition"]
             "kafka.log:type=Log,name=LogStartOffset"
             "First offset of the log.";
@@ -264,6 +264,59 @@ metrics! {
         LogFlushDuration: Histogram "ottla_log_flush_duration_seconds" []
             ""
             "Duration of a flush of a log, including its wait for a disk thread.";
+    }
+
+    Node "Tiered storage" {
+        RemoteCopyRequests: Counter "kafka_server_brokertopicmetrics_remotecopyrequests_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyRequestsPerSec"
+            "Uploads of segments, including failed ones.";
+        RemoteCopyBytes: Counter "kafka_server_brokertopicmetrics_remotecopybytes_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyBytesPerSec"
+            "Bytes of the uploaded segments.";
+        RemoteCopyErrors: Counter "kafka_server_brokertopicmetrics_remotecopyerrors_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyErrorsPerSec"
+            "Failed uploads.";
+        RemoteFetchRequests: Counter "kafka_server_brokertopicmetrics_remotefetchrequests_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteFetchRequestsPerSec"
+            "Reads of remote records for consumers, including failed ones and those from the cache.";
+        RemoteFetchBytes: Counter "kafka_server_brokertopicmetrics_remotefetchbytes_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteFetchBytesPerSec"
+            "Bytes of the records that those reads returned.";
+        RemoteFetchErrors: Counter "kafka_server_brokertopicmetrics_remotefetcherrors_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteFetchErrorsPerSec"
+            "Failed reads of remote records.";
+        RemoteDeleteRequests: Counter "kafka_server_brokertopicmetrics_remotedeleterequests_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteDeleteRequestsPerSec"
+            "Deletions of remote segments, including failed ones.";
+        RemoteDeleteBytes: Counter "ottla_remote_deleted_bytes_total" ["topic"]
+            ""
+            "Bytes of the deleted remote segments.";
+        RemoteDeleteErrors: Counter "kafka_server_brokertopicmetrics_remotedeleteerrors_total" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteDeleteErrorsPerSec"
+            "Failed deletions of remote segments.";
+        RemoteCopyLagBytes: Gauge "kafka_server_brokertopicmetrics_remotecopylagbytes" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyLagBytes"
+            "Bytes of the closed segments of led partitions that are not uploaded yet.";
+        RemoteCopyLagSegments: Gauge "kafka_server_brokertopicmetrics_remotecopylagsegments" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyLagSegments"
+            "Number of those segments.";
+        RemoteCopyWait: Gauge "ottla_remote_copy_wait_seconds" ["topic"]
+            ""
+            "The longest time for which the next upload of a led partition has been due or impossible, or \
+             0. The series without `topic` is the maximum.";
+        RemoteLogSizeBytes: Gauge "kafka_server_brokertopicmetrics_remotelogsizebytes" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteLogSizeBytes"
+            "Size of the remote segments of led partitions. Each offset counts once.";
+        RemoteLogMetadataCount: Gauge "kafka_server_brokertopicmetrics_remotelogmetadatacount" ["topic"]
+            "kafka.server:type=BrokerTopicMetrics,name=RemoteLogMetadataCount"
+            "Number of those segments.";
+        RemoteReaderQueueSize: Gauge "ottla_remote_reader_queue_size" []
+            "org.apache.kafka.storage.internals.log:type=RemoteStorageThreadPool,\
+             name=RemoteLogReaderTaskQueueSize"
+            "Number of remote reads that are queued or running, up to `remote.log.reader.max.pending.tasks`.";
+        RemoteCacheSize: Gauge "ottla_remote_cache_size_bytes" []
+            ""
+            "Size of the cache of remote records, up to `ottla.remote.cache.bytes`.";
     }
 
     Node "Controller" {

@@ -87,7 +87,7 @@ impl Writer {
     }
 
     /// Adds the series without labels of a metric that Kafka reports both by topic and in total.
-    pub fn add_total(&mut self, metric: Metric, value: u64) {
+    pub fn add_total(&mut self, metric: Metric, value: impl Display) {
         if let Some(family) = &mut self.families[metric as usize] {
             write_line(&mut family.lines, &DEFINITIONS[metric as usize], "", &[], None, &value);
         }

@@ -154,7 +154,8 @@ impl Leaders {
                 stable_end: Some(range.last_stable_offset.0),
                 retention_ms: range.retention_ms,
                 size_and_retention_bytes: range.size_and_retention_bytes,
-                next_record: None,
+                next_record: (range.remote_record)
+                    .map(|(offset, at)| NextRecord::At { offset: offset.0, timestamp: at.0 }),
             });
         }
         if !lookups.is_empty() {

@@ -1,10 +1,11 @@
-//! The diagnosis rules for replicas, disks and transactions. Each is a pure function of a sample or an image,
-//! and returns a bounded number of findings.
+//! The diagnosis rules for replicas, disks, uploads and transactions. Each is a pure function of a sample or
+//! an image, and returns a bounded number of findings.
 
 mod control_plane;
 mod disks;
 mod redundancy;
 mod replication;
+mod tiering;
 mod transactions;
 
 use std::time::Duration;
@@ -35,6 +36,13 @@ impl Partitions {
         let now = sources.clock.monotonic();
         findings.extend(transactions::hung(&viewer.image, &replicas, aborted_after, now, &is_readable));
 
+        let may_describe_cluster = viewer.check_cluster(AclOperation::Describe).is_ok();
+        // A foreign prefix is the cause of all failing uploads, and has a remedy of its own.
+        match tiering::foreign_prefix(config, &replicas).filter(|_| may_describe_cluster) {
+            Some(finding) => findings.push(finding),
+            None => findings.extend(tiering::of_uploads(config, viewer, &replicas, now)),
+        }
+
         let status = sources.node_status();
         findings.extend(control_plane::no_controller(config.node.id, &status, now));
         findings.extend(control_plane::no_offsets_topic(config, &viewer.image));
@@ -44,7 +52,7 @@ impl Partitions {
         if !is_single_node {
             findings.extend(redundancy::of_partitions(replication, &is_visible));
         }
-        if viewer.check_cluster(AclOperation::Describe).is_ok() {
+        if may_describe_cluster {
             findings.extend(match is_single_node {
                 true => Some(redundancy::single_node()),
                 false => redundancy::of_quorum(voter_count),

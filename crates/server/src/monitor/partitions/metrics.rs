@@ -30,6 +30,7 @@ impl Partitions {
         if sources.config.node.roles.broker {
             write_assignments(sources, replication, &replicas, out);
             write_sample_totals(sources, &replicas, now, out);
+            super::tiering::write_metrics(&image, &replicas, out);
             write_disks(&self.disks.states(&replicas, sources), out);
         }
         if sources.config.node.roles.controller {

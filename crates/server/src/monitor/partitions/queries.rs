@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_broker::authorizer::AclOperation;
-use ottla_broker::config::is_internal_topic;
+use ottla_broker::config::{self, REMOTE_LOG_METADATA};
 use ottla_broker::image::{BrokerRegistration, TopicImage};
 use ottla_client::Address;
 use ottla_console::report::{
-    BrokerReport, ClusterReport, DiskReport, Listing, ReplicaReport, ReplicasQuery, TopicLoad,
+    BrokerReport, ClusterReport, DiskReport, Listing, ReplicaReport, ReplicasQuery, TieringReport, TopicLoad,
     TopicLoadQuery, TopicSummary, TopicUsage, TopicUsageQuery, TopicsQuery,
 };
 use ottla_protocol::error::ErrorCode;
@@ -98,6 +98,9 @@ impl Partitions {
             for (_, replica) in replicas.of_topic(topic) {
                 let log = &replica.log;
                 usage.replica_bytes = usage.replica_bytes.saturating_add(log.size);
+                if let Some(tiering) = &replica.tiering {
+                    usage.tiering.get_or_insert_default().add(&tiering.report);
+                }
                 if log.is_leader {
                     let count = log.high_watermark.0.saturating_sub(log.log_start_offset.0).max(0);
                     usage.leader_bytes = usage.leader_bytes.saturating_add(log.size);
@@ -136,9 +139,17 @@ impl Partitions {
                 high_watermark: replica.log.high_watermark.0,
                 last_stable_offset: replica.log.last_stable_offset.0,
                 records_in_rate: replica.records_in_rate.into(),
+                tiering: replica.tiering.as_ref().map(|it| it.report),
             })
         });
         Ok(reports.collect())
+    }
+
+    /// Returns this node's share of the visible tiered topics, by name.
+    pub fn tiered_topics(&self, viewer: &Viewer<'_>) -> BTreeMap<String, TieringReport> {
+        let topics = super::tiering::by_topic(&viewer.image, &self.latest()).into_iter();
+        let visible = topics.filter(|(name, _)| viewer.sees_topic(name)).take(ITEMS_MAX);
+        visible.map(|(name, report)| (name.to_owned(), report)).collect()
     }
 
     pub fn load(&self, viewer: &Viewer<'_>, query: &TopicLoadQuery) -> Vec<TopicLoad> {
@@ -155,6 +166,11 @@ impl Partitions {
         loads.truncate(BUSIEST_TOPICS_MAX);
         loads
     }
+}
+
+/// Returns `true` for the topics that only brokers use. Unlike Kafka's list, they include that of tiering.
+fn is_internal_topic(name: &str) -> bool {
+    config::is_internal_topic(name) || name == REMOTE_LOG_METADATA
 }
 
 /// Returns the existing and visible topics among `names`, once each.

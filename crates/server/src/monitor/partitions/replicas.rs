@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::image::{MetadataImage, TopicImage};
 use ottla_broker::shard::{
-    LogManagerSnapshot, LogSnapshot, OpenTransaction, ReplicaSnapshot, Shard, owner_of,
+    LogManagerSnapshot, LogSnapshot, OpenTransaction, RemoteStorageSnapshot, ReplicaSnapshot, Shard, owner_of,
 };
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, Offset, PartitionId};
 
+use super::tiering::Tiering;
 use crate::monitor::sources::Sources;
 
 /// Maximum number of replicas that a shard reads between two of its rounds.
@@ -36,6 +37,8 @@ pub(crate) struct Replica {
     pub window_rates: [Option<f32>; 2],
     /// The log end offset at the start of the current window, if the replica has been the leader since.
     window_start: Option<Offset>,
+    /// The tiers, if the replica leads a tiered partition.
+    pub(super) tiering: Option<Box<Tiering>>,
 }
 
 /// The oldest open transaction of a partition.
@@ -65,6 +68,7 @@ pub(super) struct ShardSample {
     /// Number of offline replicas of partitions that another broker leads.
     pub failed_follower_count: usize,
     pub log_manager: LogManagerSnapshot,
+    pub remote_storage: RemoteStorageSnapshot,
     /// The totals of each directory of `log_manager`.
     pub dirs: Vec<DirUsage>,
     /// Time for which the longest page occupied the shard.
@@ -105,6 +109,12 @@ impl Replicas {
         self.shards.iter().map(|shard| shard.log_manager.unrecovered_count).sum()
     }
 
+    /// Returns the tiered partitions that this node leads, in no particular order.
+    pub(super) fn tiered(&self) -> impl Iterator<Item = (PartitionId, &Tiering)> {
+        let all = self.shards.iter().flat_map(|shard| shard.ids.iter().zip(&shard.replicas));
+        all.filter_map(|(id, replica)| Some((*id, replica.as_ref()?.tiering.as_deref()?)))
+    }
+
     pub(super) fn transactions(&self) -> impl Iterator<Item = &TrackedTransaction> {
         self.shards.iter().flat_map(|shard| &shard.transactions)
     }
@@ -140,9 +150,12 @@ impl ShardSample {
         if Arc::strong_count(&previous.pending_reads) > 1 {
             return None;
         }
-        let (log_manager, at) =
-            previous.read(sources, shard, |shard, now| (shard.log_manager_snapshot(), now.mono)).await?;
+        let read = |shard: &Shard, now: Now| {
+            (shard.log_manager_snapshot(), shard.remote_storage_snapshot(), now.mono)
+        };
+        let (log_manager, remote_storage, at) = previous.read(sources, shard, read).await?;
         let (mut sample, image) = (previous.successor(ids, log_manager, at), sources.image());
+        sample.remote_storage = remote_storage;
         while sample.replicas.len() < sample.ids.len() {
             let (ids, first) = (Arc::clone(&sample.ids), sample.replicas.len());
             let (page, time) =
@@ -225,7 +238,8 @@ impl ShardSample {
             window_rates = [window_start.map(|it| rate(it, previous.window_started_at)), window_rates[0]];
             window_start = Some(log.log_end_offset);
         }
-        self.replicas.push(Some(Replica { log, records_in_rate, window_rates, window_start }));
+        let tiering = Tiering::of(&log, before.and_then(|it| it.tiering.as_deref()), self.at).map(Box::new);
+        self.replicas.push(Some(Replica { log, records_in_rate, window_rates, window_start, tiering }));
     }
 
     /// Returns a transaction of the next sample, with the history that this sample has of it.

@@ -78,6 +78,11 @@ impl RemoteReplica {
         &self.finished
     }
 
+    /// Returns the last result of [`Partition::remote_log`], unless the segments have changed since.
+    pub fn cached_log(&self) -> Option<&RemoteLog> {
+        self.log.as_ref().map(|(_, log)| &**log)
+    }
+
     pub fn set_finished(&mut self, finished: Vec<Arc<RemoteSegment>>) {
         self.finished_end = finished.iter().map(|it| it.end_offset).max().unwrap_or(Offset::ZERO);
         (self.finished, self.log) = (finished, None);
@@ -167,6 +172,7 @@ impl Partition {
                 return held;
             }
             if let Some(suppressed) = remote.failure_log.allow(now.mono) {
+                // The finding `corrupt_remote_log` reads this line.
                 tracing::error!(partition = name, %offset, suppressed, "no remote segment has the offset");
             }
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
@@ -218,6 +224,7 @@ impl Partition {
         if let Some(remote) = self.remote.as_mut().filter(|_| !is_deleted) {
             remote.failure = Some((offset, code, now.mono + FAILURE_TTL));
             if let Some(suppressed) = remote.failure_log.allow(now.mono) {
+                // The finding `corrupt_remote_log` reads these fields.
                 let is_corrupt = code == ErrorCode::CORRUPT_MESSAGE;
                 tracing::error!(partition = name, %offset, %error, is_corrupt, suppressed, "remote read failed");
             }

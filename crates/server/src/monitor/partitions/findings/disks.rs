@@ -14,8 +14,9 @@ const WARNING_SAMPLES: u32 = 4_320;
 /// The number of samples within which it is critical: 30 minutes at the default interval.
 const CRITICAL_SAMPLES: u32 = 360;
 
-const FREE_SPACE: &str = "Enlarge the disk, lower `retention.ms` or `retention.bytes` of the largest topics, \
-                          or add a broker and run `ottla cluster rebalance`.";
+const FREE_SPACE: &str = "Enlarge the disk, lower `retention.ms` or `retention.bytes` of the largest topics \
+                          (`local.retention.ms` or `local.retention.bytes` if they are tiered), or \
+                          add a broker and run `ottla cluster rebalance`.";
 
 /// Returns one finding for each kind of problem that the broker's directories have.
 pub(super) fn of_broker(id: BrokerId, disks: &[DiskState], interval: Duration) -> Vec<Finding> {
