@@ -79,6 +79,11 @@ pub const SUITES: &[Suite] = &[
         "log directories of four Kafka versions; moves between directories",
         &["pytest compat/ottla_compat/directories -m full"],
     ),
+    long(
+        "tiered",
+        "tiered storage: Apache Kafka and Ottla each serve what the other uploaded",
+        &["pytest compat/ottla_compat/tiered -m full"],
+    ),
     long("metadata", "metadata logs of Kafka 4.3 and 4.4", &["pytest compat/ottla_compat/metadata -m full"]),
     long("acls", "ACL requests in mixed clusters", &["pytest compat/ottla_compat/acls -m full"]),
     long(
