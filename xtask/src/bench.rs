@@ -20,6 +20,7 @@ mod segments;
 mod shards;
 mod start;
 mod throughput;
+mod tiered;
 mod trash;
 mod workload;
 
@@ -33,7 +34,7 @@ use anyhow::{Context, ensure};
 
 use broker::{Kind, LongestStep};
 use report::Report;
-use run::Run;
+use run::{Publish, Run};
 
 /// A group of cases, and its section of the results.
 struct Suite {
@@ -59,6 +60,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "connections", title: "Many connections", run: connections::run },
     Suite { name: "segments", title: "Many segments", run: segments::run },
     Suite { name: "partitions", title: "Many partitions", run: partitions::run },
+    Suite { name: "tiered", title: "Tiered storage", run: tiered::run },
 ];
 
 const REPETITIONS: u32 = 3;
@@ -88,6 +90,9 @@ pub struct Options {
     /// Add to the run of this name. Without suites, run those that it has not completed.
     #[arg(long)]
     resume: bool,
+    /// Put the sections of the completed suites into bench/RESULTS.md, and keep its other sections.
+    #[arg(long)]
+    publish: bool,
     /// First of the 200 ports that the brokers may use.
     #[arg(long, default_value_t = 24_000)]
     port: u16,
@@ -108,6 +113,10 @@ impl Options {
 ///
 /// Errors: a build failed, the run cannot be resumed, or a case failed. The other cases still run.
 pub fn run(options: &Options) -> anyhow::Result<()> {
+    ensure!(
+        !(options.publish && options.is_experiment()),
+        "--publish needs the standard cases: omit --kinds, --only, --repetitions, --scale and $OTTLA_BIN"
+    );
     let run = Run::open(options)?;
     let bench = Bench::new(options)?;
     let is_selected = |suite: &&Suite| match &options.suites[..] {
@@ -131,7 +140,8 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
             run.complete(suite)?;
         }
     }
-    run.write_page()?;
+    let published = crate::root().join("bench");
+    run.write_page(&published, if options.publish { Publish::Sections } else { Publish::CompleteRun })?;
     trash::empty()?;
     ensure!(failed.is_empty(), "cases failed in {}; repeat these suites with --resume", failed.join(", "));
     Ok(())

@@ -24,6 +24,8 @@ struct Schedule {
     /// Records per second.
     rate: f64,
     count: usize,
+    /// Number of records at the start that are not measured.
+    lead_in: usize,
 }
 
 impl Schedule {
@@ -32,7 +34,7 @@ impl Schedule {
     }
 }
 
-/// Runs `latency` on partition 0.
+/// Runs `latency` on partition 0. It also reports `produce_p99_ms`, from the due time to the acknowledgment.
 pub fn run(arguments: &Arguments) -> Outcome {
     let (topic, broker) = (arguments.text("topic")?.to_owned(), arguments.brokers()?[0]);
     let (rate, size, acks) =
@@ -47,45 +49,47 @@ pub fn run(arguments: &Arguments) -> Outcome {
     let first_offset = fetch(&mut consumer, &topic, 0)?.high_watermark;
 
     let mut report = Report::start(&[]);
-    let schedule = Schedule { started: Instant::now(), rate, count: lead_in + measured };
+    let schedule = Schedule { started: Instant::now(), rate, count: lead_in + measured, lead_in };
     let own_topic = topic.clone();
     let mut sender = Some(thread::spawn(move || send_all(&mut producer, &own_topic, schedule, size, acks)));
-    let mut received = 0;
+    let (mut received, mut produce_p99_ms) = (0, 0.0);
     while received < schedule.count {
         let next_offset = fetch(&mut consumer, &topic, first_offset + received as i64)?.next_offset;
         let (now, end) =
             (Instant::now(), next_offset.map_or(received, |next| (next - first_offset) as usize));
         (received.max(lead_in)..end).for_each(|index| report.record_latency(now - schedule.due(index)));
         received = end;
-        if let Some(sender) = sender.take_if(|sender| sender.is_finished()) {
-            sender.join().map_err(|_| "the producer panicked")??;
+        if let Some(sender) = sender.take_if(|sender| sender.is_finished() || received >= schedule.count) {
+            produce_p99_ms = sender.join().map_err(|_| "the producer panicked")??;
         }
         if now > schedule.due(received) + TIMEOUT {
             return Err(format!("timed out after {received} records").into());
         }
     }
-    Ok(report.finish())
+    Ok(report.finish_with("produce_p99_ms", produce_p99_ms))
 }
 
 /// Sends the records like a client with `linger.ms=0` and one request in flight: each request has all records
-/// that are due.
+/// that are due. Returns the p99 of the acknowledgments in milliseconds.
 fn send_all(
     stream: &mut TcpStream,
     topic: &str,
     schedule: Schedule,
     size: usize,
     acks: i16,
-) -> io::Result<()> {
-    let mut sent = 0;
+) -> io::Result<f64> {
+    let (mut sent, mut report) = (0, Report::start(&[]));
     while sent < schedule.count {
         thread::sleep(schedule.due(sent).saturating_duration_since(Instant::now()));
         let now = Instant::now();
         let due = (sent..schedule.count).take_while(|&index| schedule.due(index) <= now).count();
         let count = due.min(BYTES_MAX / size).max(1);
         produce(stream, topic, &wire::batch(count, size), acks)?;
+        let (now, measured) = (Instant::now(), sent.max(schedule.lead_in)..sent + count);
+        measured.for_each(|index| report.record_latency(now - schedule.due(index)));
         sent += count;
     }
-    Ok(())
+    Ok(report.percentile_ms(0.99))
 }
 
 fn produce(stream: &mut TcpStream, topic: &str, batch: &[u8], acks: i16) -> io::Result<()> {

@@ -6,6 +6,7 @@
 mod arguments;
 mod clients;
 mod connection;
+mod consume;
 mod drive;
 mod exchange;
 mod failover;
@@ -36,6 +37,8 @@ ottla-load probe    --broker HOST:PORT --topic T --operation produce|tail|offset
                     [--connections C] [--partitions P] [--each K] [--records R] [--first-timestamp MS]
                     [--timestamp-step MS] [--segments S] [--distance SEGMENTS]
                     measure one request at a time; `offset` and `time` seek in a log that `fill` has written
+ottla-load consume  --broker HOST:PORT --topic T --end OFFSET [--seconds S] [--pid BROKER]
+                    read and count every offset of partition 0 below the end, once or repeatedly for that time
 ottla-load cpu      --pid BROKER --seconds S
                     measure the broker's CPU time without sending requests
 ottla-load clients  --broker HOST:PORT --topic T --partitions P --each K --seconds S --pid BROKER [--parked C]
@@ -48,9 +51,11 @@ ottla-load create   --broker HOST:PORT --topic T --partitions P [--config KEY=VA
                     create a topic, and wait until every partition accepts a record
 ottla-load writable --broker HOST:PORT --topic T --partitions P
                     wait until every partition accepts a record
+ottla-load reassign --broker HOST:PORT --topic T --node ID
+                    make the node the only replica of partition 0, and measure the time until it is the leader
 ottla-load delete   --broker HOST:PORT --topic T
 ottla-load latency  --broker HOST:PORT --topic T --rate RECORDS/S --size BYTES --acks A --lead-in S --seconds S
-                    measure the time from a record's due time until a consumer has it
+                    measure the time from a record's due time until a consumer has it, and until it is acknowledged
 ottla-load failover --broker HOST:PORT --pid BROKER --topic T --partitions P --node controller|other
                     --signal kill|stop
                     send the signal to a node, and measure the longest time without an acknowledgment
@@ -83,12 +88,14 @@ fn run(command: &str, arguments: &Arguments) -> Outcome {
     match command {
         "produce" | "fetch" | "api" => drive::run(command, arguments),
         "probe" => probe::run(arguments),
+        "consume" => consume::run(arguments),
         "cpu" => probe::cpu(arguments),
         "clients" => clients::run(arguments),
         "idle" => clients::idle(arguments),
         "fill" => segments::fill(arguments),
         "create" => topic::create(arguments),
         "writable" => topic::writable(arguments),
+        "reassign" => topic::reassign(arguments),
         "delete" => topic::delete(arguments),
         "exchange" => exchange::run(arguments),
         "latency" => latency::run(arguments),

@@ -12,8 +12,6 @@ use crate::segments::BATCHES_PER_SEGMENT;
 use crate::topic::call;
 use crate::wire;
 
-/// Timestamp of ListOffsets that selects the high watermark.
-const LATEST: i64 = -1;
 /// A prime. Its multiples visit all segments, in an order without locality.
 const STRIDE: i64 = 1_000_003;
 
@@ -85,7 +83,7 @@ impl<'a> Operation<'a> {
                 step: arguments.number_or("timestamp-step", 0)?,
             },
             "tail" => {
-                let end = wire::listed_offset(&call(stream, &wire::list_offset(topic, 0, LATEST))?);
+                let end = wire::listed_offset(&call(stream, &wire::list_offset(topic, 0, wire::LATEST))?);
                 Kind::Tail(end.ok_or("failed to list the end offset")? - 1)
             }
             "offset" => Kind::Offset,

@@ -53,27 +53,32 @@ impl Report {
         self.latencies.push(u32::try_from(latency.as_micros()).unwrap_or(u32::MAX));
     }
 
+    /// Returns the latency in milliseconds that `share` of the requests do not exceed, or 0 without requests.
+    pub fn percentile_ms(&mut self, share: f64) -> f64 {
+        self.latencies.sort_unstable();
+        let count = self.latencies.len();
+        let index = ((count as f64 * share).ceil() as usize).clamp(1, count.max(1)) - 1;
+        self.latencies.get(index).map_or(0.0, |&us| f64::from(us) / 1000.0)
+    }
+
+    /// Like [`Self::finish`], with one more figure.
+    pub fn finish_with(self, name: &str, value: f64) -> String {
+        format!("{},\"{name}\":{value:.3}}}", self.finish().trim_end_matches('}'))
+    }
+
     /// Formats the figures. A GB is 1,000,000,000 bytes on the wire.
     pub fn finish(mut self) -> String {
         let seconds = self.started.elapsed().as_secs_f64();
         let requests = self.latencies.len();
-        self.latencies.sort_unstable();
-        let percentile = |share: f64| {
-            let index = ((requests as f64 * share).ceil() as usize).clamp(1, requests.max(1)) - 1;
-            self.latencies.get(index).map_or(0.0, |&us| f64::from(us) / 1000.0)
-        };
+        let [p50, p99, p999, max] = [0.5, 0.99, 0.999, 1.0].map(|share| self.percentile_ms(share));
         let mut line = format!(
             "{{\"requests\":{requests},\"errors\":{},\"records\":{},\"seconds\":{seconds:.3},\"requests_per_s\":{:.0},\
-             \"records_per_s\":{:.0},\"mb_per_s\":{:.2},\"p50_ms\":{:.3},\"p99_ms\":{:.3},\"p999_ms\":{:.3},\"max_ms\":{:.3}",
+             \"records_per_s\":{:.0},\"mb_per_s\":{:.2},\"p50_ms\":{p50:.3},\"p99_ms\":{p99:.3},\"p999_ms\":{p999:.3},\"max_ms\":{max:.3}",
             self.errors,
             self.records,
             requests as f64 / seconds,
             self.records as f64 / seconds,
             self.bytes as f64 / seconds / 1e6,
-            percentile(0.5),
-            percentile(0.99),
-            percentile(0.999),
-            percentile(1.0),
         );
         let own = cpu_seconds(std::process::id()) - self.own_cpu_before;
         let _ = write!(line, ",\"client_cpu_s\":{own:.2}");

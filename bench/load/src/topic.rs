@@ -1,4 +1,4 @@
-//! Creates topics with many partitions, and waits until every partition accepts a record.
+//! Creates, moves and deletes topics, and waits until their partitions serve clients.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -52,6 +52,28 @@ pub fn writable(arguments: &Arguments) -> Outcome {
         }
     }
     Ok(format!("{{\"writable_s\":{:.4}}}", started.elapsed().as_secs_f64()))
+}
+
+/// Makes `--node` the only replica of partition 0. Reports the milliseconds until that node returns the high
+/// watermark, which only a leader does, and the high watermark.
+pub fn reassign(arguments: &Arguments) -> Outcome {
+    let (topic, node): (_, i32) = (arguments.text("topic")?, arguments.number("node")?);
+    let brokers = arguments.brokers()?;
+    let mut stream = TcpStream::connect(brokers.get((node - 1) as usize).ok_or("no such node")?)?;
+    let started = Instant::now();
+    match wire::reassign_error(&call(&mut stream, &wire::reassign(topic, node))?) {
+        Some(0) => {}
+        error => return Err(format!("failed to reassign the partition: error {error:?}").into()),
+    }
+    let request = wire::list_offset(topic, 0, wire::LATEST);
+    while started.elapsed() < TIMEOUT {
+        if let Some(end) = wire::listed_offset(&call(&mut stream, &request)?) {
+            let move_ms = started.elapsed().as_secs_f64() * 1000.0;
+            return Ok(format!("{{\"move_ms\":{move_ms:.1},\"end_offset\":{end}}}"));
+        }
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    Err("timed out before the node was the leader".into())
 }
 
 /// Deletes a topic.

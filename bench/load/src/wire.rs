@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+/// Timestamp of ListOffsets that selects the high watermark.
+pub const LATEST: i64 = -1;
+
 const PRODUCE: (i16, i16) = (0, 7);
 const FETCH: (i16, i16) = (1, 4);
 const LIST_OFFSETS: (i16, i16) = (2, 1);
@@ -10,6 +13,7 @@ const METADATA: (i16, i16) = (3, 1);
 const API_VERSIONS: (i16, i16) = (18, 0);
 const CREATE_TOPICS: (i16, i16) = (19, 2);
 const DELETE_TOPICS: (i16, i16) = (20, 1);
+const ALTER_PARTITION_REASSIGNMENTS: (i16, i16) = (45, 0);
 const DESCRIBE_QUORUM: (i16, i16) = (55, 0);
 const METADATA_TOPIC: &str = "__cluster_metadata";
 const CLIENT_ID: &str = "ottla-load";
@@ -301,6 +305,30 @@ pub fn quorum_leader(response: &[u8]) -> Option<i32> {
     reader.skip(2 + METADATA_TOPIC.len() + 5)?;
     reader.i16().filter(|error| *error == 0)?;
     reader.i32()
+}
+
+/// Builds an AlterPartitionReassignments request that makes `node` the only replica of partition 0. It is
+/// encoded like [`describe_quorum`], so the topic's name must have less than 127 bytes.
+pub fn reassign(topic: &str, node: i32) -> Vec<u8> {
+    let mut request = Request::new(ALTER_PARTITION_REASSIGNMENTS);
+    request.bytes(&[0]).i32(TIMEOUT_MS).bytes(&[2, topic.len() as u8 + 1]).bytes(topic.as_bytes());
+    request.bytes(&[2]).i32(0).bytes(&[2]).i32(node).bytes(&[0, 0, 0]);
+    request.finish()
+}
+
+/// Returns the first error of the response to [`reassign`], or 0.
+pub fn reassign_error(response: &[u8]) -> Option<i16> {
+    let mut reader = Reader(response);
+    reader.skip(5)?;
+    let error = reader.i16()?;
+    if error != 0 {
+        return Some(error);
+    }
+    // The absent error message, and the number of topics.
+    reader.skip(2)?;
+    let [name_size] = reader.array()?;
+    reader.skip(usize::from(name_size).checked_sub(1)? + 5)?;
+    reader.i16()
 }
 
 /// A reader of big-endian values. Its methods return `None` if the response is too short.

@@ -87,6 +87,7 @@ impl Bench<'_> {
                 port,
                 address,
                 configs: all,
+                environment: Vec::new(),
                 wrapper: Vec::new(),
                 has_many_files: false,
                 ready_seconds: f64::NAN,
@@ -119,6 +120,8 @@ pub struct Broker {
     pub address: String,
     /// The `key=value` configs of the next start. The last value of a key applies.
     pub configs: Vec<String>,
+    /// Additional environment variables of the next start.
+    pub environment: Vec<(String, String)>,
     /// A program and its arguments that run the node at the next start, such as `valgrind`; or empty.
     pub wrapper: Vec<String>,
     /// If set, the directory is deleted at the end of the run instead of when the node is dropped.
@@ -197,6 +200,11 @@ impl Broker {
         self.status_mb("VmRSS:")
     }
 
+    /// Returns the largest resident set size since the start, in MB.
+    pub fn rss_peak_mb(&self) -> anyhow::Result<f64> {
+        self.status_mb("VmHWM:")
+    }
+
     /// Returns the resident memory in MB without the pages of the program's file, whose number varies.
     pub fn anonymous_mb(&self) -> anyhow::Result<f64> {
         self.status_mb("RssAnon:")
@@ -234,7 +242,8 @@ impl Broker {
         String::from_utf8_lossy(&fs::read(self.dir.join("output.log")).unwrap_or_default()).into_owned()
     }
 
-    fn output_tail(&self) -> String {
+    /// Returns the last lines of the node's log.
+    pub fn output_tail(&self) -> String {
         let output = self.output() + &fs::read_to_string(self.dir.join("server.log")).unwrap_or_default();
         let lines: Vec<&str> = output.lines().collect();
         lines[lines.len().saturating_sub(20)..].join("\n")
@@ -274,6 +283,7 @@ impl Broker {
             serve.args(arguments).arg(inner.get_program()).args(inner.get_args());
         }
         let output = OpenOptions::new().create(true).append(true).open(self.dir.join("output.log"))?;
+        serve.envs(self.environment.iter().cloned());
         serve.arg(properties).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         Ok(serve)
     }

@@ -3,10 +3,10 @@
 //! ```text
 //! bench/.cache/runs/NAME/
 //!     crates                  the Git tree ID of the measured code
-//!     header.md               the date, the commit and the machine
+//!     machine.md              the machine and the programs
 //!     SUITE.md, SUITE.log     a suite's section, and the figures of each round
 //!     SUITE.complete          exists if all standard cases of the suite succeeded
-//!     RESULTS.md, chart.svg   copied to bench/ once all suites are complete
+//!     RESULTS.md, chart.svg   copied to bench/ once all suites are complete; see `Publish`
 //! ```
 
 use std::fs;
@@ -47,9 +47,20 @@ const SUMMARY: &[[&str; 5]] = &[
 ];
 const SUMMARY_FOOTNOTE: &str = "\\* One replica: Ottla syncs before it acknowledges, and Kafka does not. With 3 nodes, min.insync.replicas is 2.";
 
+/// The part of a run that replaces the published results.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Publish {
+    /// The whole page, if all suites are complete; otherwise nothing.
+    CompleteRun,
+    /// The section of each completed suite.
+    Sections,
+}
+
 /// The results of one or more commands that measured the same code.
 pub struct Run {
     dir: PathBuf,
+    /// The first paragraph of the sections that this command writes.
+    origin: String,
 }
 
 impl Run {
@@ -61,10 +72,14 @@ impl Run {
         let dir =
             crate::root().join("bench/.cache/runs").join(options.name.as_deref().unwrap_or(default_name));
         let crates = stdout_of("git", &["rev-parse", "HEAD:crates"]).unwrap_or_default();
-        if options.resume { Self::resume(dir, &crates) } else { Self::create(dir, &crates, &header(options)) }
+        if options.resume {
+            Self::resume(dir, &crates, origin(options))
+        } else {
+            Self::create(dir, &crates, origin(options), &machine::description())
+        }
     }
 
-    fn create(dir: PathBuf, crates: &str, header: &str) -> anyhow::Result<Self> {
+    fn create(dir: PathBuf, crates: &str, origin: String, machine: &str) -> anyhow::Result<Self> {
         if dir.exists() {
             // A forgotten `--resume` must not delete a run.
             let previous = dir.with_added_extension("previous");
@@ -73,25 +88,27 @@ impl Run {
         }
         fs::create_dir_all(&dir)?;
         fs::write(dir.join("crates"), crates)?;
-        fs::write(dir.join("header.md"), header)?;
-        Ok(Self { dir })
+        fs::write(dir.join("machine.md"), machine)?;
+        Ok(Self { dir, origin })
     }
 
-    fn resume(dir: PathBuf, crates: &str) -> anyhow::Result<Self> {
+    fn resume(dir: PathBuf, crates: &str, origin: String) -> anyhow::Result<Self> {
         let measured = fs::read_to_string(dir.join("crates"));
         let measured = measured.with_context(|| format!("no run to resume in {}", dir.display()))?;
         ensure!(measured == crates, "cannot resume the run: a commit has changed crates/ since it began");
-        Ok(Self { dir })
+        Ok(Self { dir, origin })
     }
 
-    /// Discards the run's results of a suite, and returns an empty report for it.
+    /// Discards the run's results of a suite, and returns a new report for it.
     pub fn begin(&self, suite: &Suite) -> anyhow::Result<Report> {
         for path in ["complete", "md", "log"].map(|extension| self.path(suite.name, extension)) {
             if path.exists() {
                 fs::remove_file(path)?;
             }
         }
-        Ok(Report::new(self.path(suite.name, "md"), suite.title))
+        let mut report = Report::new(self.path(suite.name, "md"), suite.title);
+        report.text(&self.origin);
+        Ok(report)
     }
 
     /// Records that all standard cases of a suite succeeded.
@@ -104,29 +121,43 @@ impl Run {
         self.path(suite.name, "complete").exists()
     }
 
-    /// Writes the page and its chart to the run's directory, and to bench/ if all suites are complete.
-    pub fn write_page(&self) -> anyhow::Result<()> {
-        self.write_page_and_publish(&crate::root().join("bench"))
-    }
-
-    fn write_page_and_publish(&self, published: &Path) -> anyhow::Result<()> {
-        let page = self.page()?;
+    /// Writes the page and its chart to the run's directory, and updates those in `published`.
+    pub fn write_page(&self, published: &Path, publish: Publish) -> anyhow::Result<()> {
+        let machine = fs::read_to_string(self.dir.join("machine.md"))?;
+        let page = self.page(&machine, |suite| self.section(suite))?;
+        write_page_and_chart(&self.dir, &page)?;
         let missing: Vec<_> = SUITES.iter().filter(|s| !self.has_completed(s)).map(|s| s.name).collect();
-        for dir in [Some(self.dir.as_path()), missing.is_empty().then_some(published)].into_iter().flatten() {
-            fs::write(dir.join("RESULTS.md"), &page)?;
-            fs::write(dir.join("chart.svg"), chart::draw(&page)?)?;
-            println!("wrote RESULTS.md and chart.svg in {}", dir.display());
-        }
-        if !missing.is_empty() {
+        if missing.is_empty() {
+            write_page_and_chart(published, &page)
+        } else if publish == Publish::Sections {
+            let old = fs::read_to_string(published.join("RESULTS.md"))?;
+            write_page_and_chart(published, &self.updated_page(&old, &machine)?)
+        } else {
             println!("bench/RESULTS.md is unchanged: no complete standard run of {}", missing.join(", "));
+            Ok(())
         }
-        Ok(())
     }
 
-    fn page(&self) -> anyhow::Result<String> {
+    /// Returns the page `old` with the sections of the completed suites. Such a section ends with `machine` if
+    /// that differs from the page's.
+    fn updated_page(&self, old: &str, machine: &str) -> anyhow::Result<String> {
+        let introduction = old.split_inclusive('\n').take_while(|line| !line.starts_with("## "));
+        let old_machine: String = introduction.filter(|line| line.starts_with("* **")).collect();
+        let difference = if machine == old_machine { String::new() } else { format!("\n{machine}") };
+        self.page(&old_machine, |suite| {
+            if self.has_completed(suite) {
+                self.section(suite) + &difference
+            } else {
+                section_of_page(old, suite.title).to_owned()
+            }
+        })
+    }
+
+    fn page(&self, machine: &str, section: impl Fn(&Suite) -> String) -> anyhow::Result<String> {
+        let section_by_name = |name| SUITES.iter().find(|suite| suite.name == name).map(&section);
         let mut summary = String::new();
         for [label, unit, suite, row, column] in SUMMARY {
-            match pair(&self.section(suite), row, column) {
+            match pair(&section_by_name(*suite).unwrap_or_default(), row, column) {
                 Some([ottla, kafka]) => {
                     let is_loss = if chart::is_rate(unit) { ottla < kafka } else { ottla > kafka };
                     let mark = if is_loss { LOSS_MARK } else { "" };
@@ -139,28 +170,27 @@ impl Run {
                 ),
             }
         }
-        let sections: String = SUITES.iter().map(|suite| self.section(suite.name)).collect();
+        let sections: String = SUITES.iter().map(&section).collect();
         let loss_count =
             sections.lines().filter(|line| line.starts_with('|') && line.contains(LOSS_MARK)).count();
         Ok(format!(
             "# Benchmark results\n\n\
              <!-- Generated by `cargo xtask bench`: do not edit. -->\n\n\
-             All figures are from one run. [README.md](README.md) describes the method.\n\n\
-             {}\
+             Each section states the date and the commit of its run. [README.md](README.md) describes the method.\n\n\
+             {machine}\
              * The brokers and the load share the machine's cores and its disk, whose speed can vary from\n  \
              minute to minute. Compare figures only within a row.\n\n\
              **A cell `A / B` is Ottla / Apache Kafka.** {LOSS_MARK} marks a figure in which Ottla is worse; rows\n\
              with such a figure after the summary: {loss_count}. A dash means not measured.\n\n\
              ## Summary\n\n\
              | case | Ottla | Apache Kafka | unit | |\n|---|---|---|---|---|\n{summary}\n\
-             {SUMMARY_FOOTNOTE}\n{sections}",
-            fs::read_to_string(self.dir.join("header.md"))?
+             {SUMMARY_FOOTNOTE}\n{sections}"
         ))
     }
 
     /// Returns a suite's section after an empty line, or nothing if the suite has not run.
-    fn section(&self, suite: &str) -> String {
-        fs::read_to_string(self.path(suite, "md")).map(|text| format!("\n{text}")).unwrap_or_default()
+    fn section(&self, suite: &Suite) -> String {
+        fs::read_to_string(self.path(suite.name, "md")).map(|text| format!("\n{text}")).unwrap_or_default()
     }
 
     fn path(&self, suite: &str, extension: &str) -> PathBuf {
@@ -168,15 +198,28 @@ impl Run {
     }
 }
 
-/// Describes the circumstances of a run as a Markdown list.
-fn header(options: &Options) -> String {
+fn write_page_and_chart(dir: &Path, page: &str) -> anyhow::Result<()> {
+    fs::write(dir.join("RESULTS.md"), page)?;
+    fs::write(dir.join("chart.svg"), chart::draw(page)?)?;
+    println!("wrote RESULTS.md and chart.svg in {}", dir.display());
+    Ok(())
+}
+
+/// Returns a section of a page after its empty line, or nothing if the page has no such heading.
+fn section_of_page<'a>(page: &'a str, title: &str) -> &'a str {
+    let rest = page.find(&format!("\n## {title}\n")).map_or("", |start| &page[start..]);
+    rest.match_indices("\n## ").nth(1).map_or(rest, |(end, _)| &rest[..end])
+}
+
+/// Returns the first paragraph of a section: the date and the commit of its measurement.
+fn origin(options: &Options) -> String {
     let date = stdout_of("date", &["-u", "+%Y-%m-%d"]).unwrap_or_default();
     let commit = stdout_of("git", &["rev-parse", "--short", "HEAD"]).unwrap_or_default();
     let is_clean = stdout_of("git", &["status", "--porcelain", "crates"]).is_some_and(|text| text.is_empty());
     let changes = if is_clean { "" } else { " with uncommitted changes" };
     let experiment =
         if options.is_experiment() { " **It is an experiment, not the standard run.**" } else { "" };
-    format!("* **Run:** {date}, commit `{commit}`{changes}.{experiment}\n{}", machine::description())
+    format!("Measured on {date}, at commit `{commit}`{changes}.{experiment}")
 }
 
 /// Returns the figures of a cell `OTTLA / KAFKA` in any table of a section.
@@ -209,18 +252,18 @@ mod tests {
     #[test]
     fn run_is_not_resumed_after_code_changed() {
         let dir = tempfile::tempdir().unwrap();
-        let resume = |crates| Run::resume(dir.path().join("run"), crates).is_ok();
+        let resume = |crates| Run::resume(dir.path().join("run"), crates, String::new()).is_ok();
         assert!(!resume("a"));
-        Run::create(dir.path().join("run"), "a", "").unwrap();
+        Run::create(dir.path().join("run"), "a", String::new(), "").unwrap();
         assert_eq!([resume("a"), resume("b")], [true, false]);
     }
 
     #[test]
     fn page_is_published_only_while_all_suites_are_complete() {
         let dir = tempfile::tempdir().unwrap();
-        let run = Run::create(dir.path().join("run"), "", "").unwrap();
+        let run = Run::create(dir.path().join("run"), "", String::new(), "").unwrap();
         let publish = || {
-            run.write_page_and_publish(dir.path()).unwrap();
+            run.write_page(dir.path(), Publish::CompleteRun).unwrap();
             ["RESULTS.md", "chart.svg"].map(|name| fs::remove_file(dir.path().join(name)).is_ok())
         };
         for suite in SUITES {
@@ -233,8 +276,28 @@ mod tests {
             run.complete(suite).unwrap();
         }
         assert_eq!(publish(), [true; 2]);
-        assert!(run.page().unwrap().contains("| 200 partitions, acks=all * | 1.00 | 2.00 | MB/s | ▼ |\n"));
+        let page = fs::read_to_string(run.dir.join("RESULTS.md")).unwrap();
+        assert!(page.contains("| 200 partitions, acks=all * | 1.00 | 2.00 | MB/s | ▼ |\n"));
         run.begin(&SUITES[0]).unwrap();
         assert_eq!(publish(), [false; 2]);
+    }
+
+    #[test]
+    fn completed_section_replaces_only_its_own_in_published_page() {
+        let (dir, old) = (tempfile::tempdir().unwrap(), include_str!("../../../bench/RESULTS.md"));
+        let path = dir.path().join("RESULTS.md");
+        fs::write(&path, old).unwrap();
+        let run = Run::create(dir.path().join("run"), "", "Today.".to_owned(), "* **Machine:** b\n").unwrap();
+        let publish = || {
+            run.write_page(dir.path(), Publish::Sections).unwrap();
+            fs::read_to_string(&path).unwrap()
+        };
+        let suite = SUITES.iter().find(|suite| suite.name == "segments").unwrap();
+        run.begin(suite).unwrap().text("New.");
+        assert_eq!(publish(), old);
+        run.complete(suite).unwrap();
+        let [start, end] = ["## Many segments", "## Many partitions"].map(|title| old.find(title).unwrap());
+        let new = "## Many segments\n\nToday.\n\nNew.\n\n* **Machine:** b\n\n";
+        assert_eq!(publish(), [&old[..start], new, &old[end..]].concat());
     }
 }
