@@ -27,5 +27,5 @@ pub mod telemetry;
 pub mod testkit;
 
 pub use ottla_coordinator::{group, partitioner, share_state};
-pub use ottla_metadata::{authorizer, image, topic_name};
+pub use ottla_metadata::{authorizer, image, restore, topic_name};
 pub use request::route::is_served;

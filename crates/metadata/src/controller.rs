@@ -25,6 +25,7 @@ mod producer_ids;
 mod quotas;
 mod reassignments;
 mod replication_factor;
+mod restore;
 mod scram;
 mod topics;
 

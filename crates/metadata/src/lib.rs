@@ -12,5 +12,6 @@ pub mod delta;
 pub mod features;
 pub mod image;
 pub mod record;
+pub mod restore;
 pub mod snapshot;
 pub mod topic_name;

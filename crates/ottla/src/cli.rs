@@ -19,6 +19,7 @@ mod perf;
 mod produce;
 mod profile;
 mod quota;
+mod restore;
 mod serve;
 mod spellings;
 mod standard_form;
@@ -52,6 +53,7 @@ pub use self::perf::{
 pub use self::produce::{AcksOption, Codec, InputFormat, ProduceOptions};
 pub use self::profile::{ProfileArgs, ProfileCommand, ProfileOptions};
 pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
+pub use self::restore::RestoreOptions;
 pub use self::serve::{LogFormat, ServeOptions};
 pub use self::standard_form::standard_form;
 pub use self::storage::{
@@ -131,6 +133,8 @@ pub enum Command {
     Storage(StorageArgs),
     /// Move a cluster from Apache Kafka to Ottla without copying its data, or back.
     Migrate(Box<migrate::MigrateArgs>),
+    /// Rebuild a lost cluster from its remote storage: topics, records, configs, ACLs and group offsets.
+    Restore(RestoreOptions),
     /// Print a script that completes commands and options in a shell.
     Completion(CompletionOptions),
     /// Write the man pages of all commands.

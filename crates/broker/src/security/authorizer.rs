@@ -142,6 +142,11 @@ impl Authorizer {
         })
     }
 
+    /// Returns `true` if no ACL can restrict the request's principal.
+    pub fn is_super_user(&self, context: &RequestContext) -> bool {
+        self.policy(context).is_none_or(|policy| policy.config.is_super_user(context.principal.name()))
+    }
+
     /// Returns `true` if the operation is allowed on the resource, and writes the decision to the audit log.
     pub fn authorize(
         &self,

@@ -288,8 +288,8 @@ impl RemoteLogManager {
         if let Some(topic) = cx.image.topics.by_name(REMOTE_LOG_METADATA) {
             let owner = owner(&cx.identity.cluster_id, topic.id);
             self.claim = Claim::InFlight(reason.clone());
-            let is_restoring = cx.config.remote_storage.is_restore_enabled;
-            return start_write(cx, owner, Write::Claim { is_restoring });
+            let awaits_restore = cx.config.remote_storage.is_restore_enabled;
+            return start_write(cx, owner, Write::Claim { awaits_restore });
         }
         self.next_setup = now.mono + SETUP_INTERVAL;
         let is_active = cx.image.cluster.broker(cx.identity.node_id).is_some_and(|broker| broker.is_active());

@@ -10,6 +10,7 @@ use ottla_protocol::messages::list_offsets_request::ListOffsetsRequest;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::types::DirectoryId;
 use ottla_storage::io::simulated::CrashMode;
+use ottla_storage::remote::simulated::StoreFault;
 
 use super::*;
 
@@ -275,6 +276,23 @@ fn leader_with_an_empty_log_continues_after_the_remote_segments() {
     assert_eq!(acknowledged(cluster, 2, &["c"]), 2);
     assert_eq!(read_from(cluster, 2, 0), "abc");
     assert_eq!(starts(cluster, 3), (0, 2));
+}
+
+/// After a restore, the followers are in the ISR before they have downloaded their start.
+#[test]
+fn follower_that_is_elected_before_its_restart_continues_after_the_remote_segments() {
+    let cluster = &mut tiered_cluster(3, &[1], &[]);
+    write_segments(cluster, 1, &["a", "b", "c"]);
+    delete_records(cluster, 1);
+    cluster.store.set_faults(&[StoreFault::Fail], 100);
+    change(cluster, 1, &[1, 2], &[1, 2]);
+    cluster.advance(seconds(3));
+    assert_eq!(starts(cluster, 2), (1, 1));
+    change(cluster, 2, &[2], &[2]);
+    cluster.store.set_faults(&[], 0);
+    cluster.advance(seconds(5));
+    assert_eq!(acknowledged(cluster, 2, &["d"]), 3);
+    assert_eq!((starts(cluster, 2).0, read_from(cluster, 2, 1)), (1, "bcd".to_owned()));
 }
 
 #[test]

@@ -26,6 +26,11 @@ pub trait TopicAccess {
     fn may_alter(&self, _topic: &str) -> bool {
         true
     }
+
+    /// Returns `true` if the principal may create topics with the identities that they had in another cluster.
+    fn may_restore(&self) -> bool {
+        true
+    }
 }
 
 /// A [`TopicAccess`] that allows everything.

@@ -162,6 +162,21 @@ impl Controller {
         Ok(to_records(resource, values))
     }
 
+    /// Like [`Self::alter_new_resource`], for a restored topic. Another cluster has accepted its configs, with
+    /// other defaults or in an older version, so they are not validated against the config table.
+    pub(super) fn restore_configs(
+        &self,
+        resource: &ConfigResource,
+        changes: &[ConfigChange],
+    ) -> Result<Vec<MetadataRecord>, ApiError> {
+        let existing = ConfigMap::new();
+        let values = new_values(resource, changes, &existing)?;
+        for (name, value) in &values {
+            self.check_value(resource, &existing, name, value.as_deref(), false)?;
+        }
+        Ok(to_records(resource, values))
+    }
+
     fn alter_one(
         &self,
         request: &AlterConfigsResource,

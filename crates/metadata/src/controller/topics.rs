@@ -25,6 +25,7 @@ use super::{Controller, Outcome, RequestContext, check_record_count, placement};
 use crate::api_error::ApiError;
 use crate::config::{ConfigLayers, ConfigValue, broker_def, describe};
 use crate::image::{ConfigMap, ConfigResource, PartitionRegistration};
+use crate::restore::RestoredTopic;
 use crate::snapshot::partition_record;
 use crate::topic_name;
 
@@ -49,6 +50,7 @@ impl Controller {
             layers: &layers,
             random: Random::new(context.seed),
             records: Vec::new(),
+            restored: BTreeMap::new(),
             throttle_time_ms: 0,
         };
         let is_accepted = |topic: &&CreatableTopic| {
@@ -131,6 +133,7 @@ struct Creation<'a> {
     layers: &'a ConfigLayers,
     random: Random,
     records: Vec<MetadataRecord>,
+    restored: BTreeMap<TopicId, RestoredTopic>,
     throttle_time_ms: i32,
 }
 
@@ -153,6 +156,8 @@ impl Creation<'_> {
             results.push(created.unwrap_or_else(|error| error_result(&topic.name, &error)));
             check_record_count(&self.records)?;
         }
+        let next_producer_id = self.restored.values().map(|topic| topic.next_producer_id.0).max();
+        self.records.extend(next_producer_id.and_then(|next| self.controller.skip_producer_ids(next)));
         Ok(results)
     }
 
@@ -162,14 +167,20 @@ impl Creation<'_> {
         context: &mut RequestContext<'_>,
     ) -> Result<CreatableTopicResult, ApiError> {
         self.check_name(&topic.name)?;
+        let restored = self.controller.restored_topic(topic, context.access, self.layers)?;
+        restored.map_or(Ok(()), |restored| self.check_id(restored.id))?;
         let (overrides, config_records) = self.configs(topic, context)?;
-        let partitions =
+        let mut partitions =
             if topic.assignments.is_empty() { self.place(topic)? } else { self.assigned(topic)? };
         if let Err(exceeded) = context.quota.charge(partitions.len()) {
             self.throttle_time_ms = self.throttle_time_ms.max(exceeded.throttle_time_ms);
             return Err(quota_exceeded(exceeded));
         }
-        let topic_id = TopicId(self.random.uuid());
+        let topic_id = restored.map_or_else(|| TopicId(self.random.uuid()), |restored| restored.id);
+        if let Some(restored) = restored {
+            partitions.iter_mut().for_each(|partition| partition.leader_epoch = restored.leader_epoch);
+            self.restored.insert(topic_id, restored);
+        }
         let record = TopicRecord { name: topic.name.clone(), topic_id: topic_id.0 };
         self.records.push(record.into());
         // Config records precede the partition records, so that brokers open the logs with the right configs.
@@ -206,6 +217,13 @@ impl Creation<'_> {
         Ok(())
     }
 
+    fn check_id(&self, id: TopicId) -> Result<(), ApiError> {
+        if self.controller.latest.topics.by_id(id).is_some() || self.restored.contains_key(&id) {
+            return Err(ApiError::invalid_request(format!("Another topic has the id {id}.")));
+        }
+        Ok(())
+    }
+
     /// Validates the topic's config overrides, and returns them with their records.
     fn configs(
         &self,
@@ -222,8 +240,9 @@ impl Creation<'_> {
             let reason = format!("Null value not supported for topic configs: {}", nulls.join(","));
             return Err(ApiError::invalid_config(reason));
         }
-        let values: BTreeMap<&str, &str> =
+        let mut values: BTreeMap<&str, &str> =
             topic.configs.iter().map(|c| (c.name.as_str(), c.value.as_deref().unwrap_or_default())).collect();
+        let is_restored = values.remove(RestoredTopic::KEY).is_some();
         let overrides = values.iter().map(|(name, value)| (Arc::from(*name), Arc::from(*value))).collect();
         let changes: Vec<_> = values
             .iter()
@@ -237,8 +256,11 @@ impl Creation<'_> {
             return Ok((overrides, Vec::new()));
         }
         let resource = ConfigResource::topic(&topic.name);
-        let records =
-            self.controller.alter_new_resource(&resource, &changes, context.is_forwarded, self.layers)?;
+        let records = if is_restored {
+            self.controller.restore_configs(&resource, &changes)?
+        } else {
+            self.controller.alter_new_resource(&resource, &changes, context.is_forwarded, self.layers)?
+        };
         Ok((overrides, records))
     }
 

@@ -195,7 +195,8 @@ fn level(feature: &KeyValue) -> anyhow::Result<(String, i16)> {
     Ok((key.clone(), level))
 }
 
-fn random_uuid() -> anyhow::Result<Uuid> {
+/// Returns a random id that Kafka could have generated.
+pub fn random_uuid() -> anyhow::Result<Uuid> {
     loop {
         if let Some(uuid) = Uuid::from_random_bits(u128::from_ne_bytes(random_bytes()?)) {
             return Ok(uuid);

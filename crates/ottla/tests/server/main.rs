@@ -31,6 +31,7 @@ mod quorum_recovery;
 mod quotas;
 mod request_limits;
 mod restart;
+mod restore;
 mod sasl;
 mod secure_mode;
 mod service_manager;

@@ -56,6 +56,9 @@ pub struct ClusterBackup {
     pub topics: BTreeMap<String, TopicBackup>,
     /// The dynamic configs of all brokers.
     pub broker_configs: BTreeMap<String, String>,
+    /// The effective defaults of the topic configs that delete records. They may come from static configs.
+    #[serde(default)]
+    pub retention_defaults: BTreeMap<String, String>,
     /// The configs of each group.
     pub group_configs: BTreeMap<String, BTreeMap<String, String>>,
     /// The ACLs.
@@ -132,6 +135,17 @@ impl RemoteStorage {
         };
         let reason = format!("{reason}; use another prefix, or take this one over with `ottla restore`");
         Err(RemoteError::new(RemoteErrorKind::Foreign, &key, reason))
+    }
+
+    /// Like [`Self::claim`], but leaves a prefix without an owner unclaimed. It may hold the segments of Apache
+    /// Kafka, and an owner deletes those whose topics a restore has yet to create.
+    pub fn check_restored(&self, cluster: &Owner) -> Result<(), RemoteError> {
+        if self.owner()?.is_some() {
+            return self.claim(cluster);
+        }
+        let reason =
+            "the prefix has no owner; run `ottla restore`, or remove ottla.remote.storage.restore.enable";
+        Err(RemoteError::new(RemoteErrorKind::Foreign, &self.owner_key(), reason))
     }
 
     /// Makes `cluster` the owner, whatever cluster is now.

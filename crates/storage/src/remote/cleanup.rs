@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_protocol::types::{Offset, Uuid};
+use ottla_protocol::types::{Offset, PartitionId, TopicId, Uuid};
 
 use super::segment::{INDEXES, LOG, MANIFEST};
-use super::{RemoteError, RemotePartition, RemoteSegment, RemoteStorage};
+use super::{ObjectInfo, RemoteError, RemotePartition, RemoteSegment, RemoteStorage};
 
 /// Key suffix of the empty object that records a log start offset.
 const LOG_START: &str = ".log-start";
@@ -40,15 +40,19 @@ impl ListedSegment {
     pub fn is_complete(&self) -> bool {
         [LOG, INDEXES, MANIFEST].iter().all(|wanted| self.suffixes.iter().any(|it| it == wanted))
     }
+
+    /// Returns `true` if the segment has a manifest: its upload was completed, and its deletion has not begun.
+    #[must_use]
+    pub fn has_manifest(&self) -> bool {
+        self.suffixes.iter().any(|it| it == MANIFEST)
+    }
 }
 
-impl RemoteStorage {
-    /// Lists the objects of a partition.
-    pub fn list(&self, partition: &RemotePartition) -> Result<ListedPartition, RemoteError> {
-        let dir = partition.dir(&self.prefix);
+impl ListedPartition {
+    fn new(dir: &str, objects: Vec<ObjectInfo>) -> Self {
         let (mut segments, mut log_start_offsets) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-        for object in self.store.list(&dir)? {
-            let Some((digits, rest)) = object.key.strip_prefix(&dir).and_then(|it| it.split_at_checked(20))
+        for object in objects {
+            let Some((digits, rest)) = object.key.strip_prefix(dir).and_then(|it| it.split_at_checked(20))
             else {
                 continue;
             };
@@ -69,7 +73,43 @@ impl RemoteStorage {
             key_stem: format!("{dir}{:020}-{id}", start_offset.0),
             suffixes,
         };
-        Ok(ListedPartition { segments: segments.into_iter().map(segment).collect(), log_start_offsets })
+        Self { segments: segments.into_iter().map(segment).collect(), log_start_offsets }
+    }
+}
+
+/// Returns the topic's name and the partition of a key without its prefix, or `None` if it has another form.
+fn partition_of(key: &str) -> Option<(&str, PartitionId)> {
+    let (topic, rest) = key.split_once('/')?;
+    // The id has 22 characters, which may include hyphens.
+    let (name, id) = topic.split_at_checked(topic.len().checked_sub(23)?)?;
+    let topic_id = TopicId(id.strip_prefix('-')?.parse().ok()?);
+    let partition = rest.split_once('/')?.0.parse().ok().filter(|index| *index >= 0)?;
+    Some((name, PartitionId { topic_id, partition }))
+}
+
+impl RemoteStorage {
+    /// Lists the objects of a partition.
+    pub fn list(&self, partition: &RemotePartition) -> Result<ListedPartition, RemoteError> {
+        let dir = partition.dir(&self.prefix);
+        Ok(ListedPartition::new(&dir, self.store.list(&dir)?))
+    }
+
+    /// Lists the objects of all partitions, in the order of their topics' names.
+    pub fn list_partitions(&self) -> Result<Vec<(RemotePartition, ListedPartition)>, RemoteError> {
+        // The prefix of Aiven's plug-in need not end with a slash.
+        let root = &self.prefix[..self.prefix.rfind('/').map_or(0, |slash| slash + 1)];
+        let mut partitions = BTreeMap::<(Arc<str>, PartitionId), Vec<_>>::new();
+        for object in self.store.list(root)? {
+            if let Some((topic, id)) = object.key.strip_prefix(&self.prefix).and_then(partition_of) {
+                partitions.entry((topic.into(), id)).or_default().push(object);
+            }
+        }
+        let listed = partitions.into_iter().map(|((topic, id), objects)| {
+            let partition = RemotePartition { topic, id };
+            let listed = ListedPartition::new(&partition.dir(&self.prefix), objects);
+            (partition, listed)
+        });
+        Ok(listed.collect())
     }
 
     /// Deletes the objects of segments.

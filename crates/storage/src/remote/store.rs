@@ -27,7 +27,7 @@ pub trait ObjectStore: Send + Sync + fmt::Debug {
     ) -> Result<(), RemoteError>;
     /// Removes the parts that an interrupted [`Self::upload`] of `key` has left, by any process.
     fn abort_upload(&self, key: &str) -> Result<(), RemoteError>;
-    /// Lists all objects whose keys begin with `dir`, which ends with a slash, in any order.
+    /// Lists all objects whose keys begin with `dir`, which is empty or ends with a slash, in any order.
     fn list(&self, dir: &str) -> Result<Vec<ObjectInfo>, RemoteError>;
     /// Deletes objects, in any order. Missing ones are ignored.
     fn delete(&self, keys: &[String]) -> Result<(), RemoteError>;

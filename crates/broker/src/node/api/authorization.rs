@@ -138,6 +138,11 @@ impl TopicAccess for ClientAccess {
     fn may_alter(&self, topic: &str) -> bool {
         self.on_topic(AclOperation::Alter, topic)
     }
+
+    /// A restore creates the old cluster's ACLs first, which could lock any other principal out.
+    fn may_restore(&self) -> bool {
+        self.authorizer.is_super_user(&self.context)
+    }
 }
 
 /// Returns the permission needed to change a config resource, or `None` for an unknown type, which the

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_metadata::config::TopicConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, Offset, PartitionId, TopicId, Uuid};
@@ -41,9 +42,10 @@ pub(crate) enum RemoteWork {
 /// A change of the object store.
 #[derive(Debug)]
 pub(crate) enum Write {
-    /// No change besides the claim of the prefix. During a restore, only the command may set the owner.
+    /// No change besides the claim of the prefix.
     Claim {
-        is_restoring: bool,
+        /// `true` to leave a prefix without an owner to `ottla restore`.
+        awaits_restore: bool,
     },
     Upload {
         id: (PartitionId, Uuid),
@@ -54,6 +56,7 @@ pub(crate) enum Write {
     Cleanup(RemotePartition, Cleanup),
     ClusterBackup {
         image: Arc<MetadataImage>,
+        defaults: Box<TopicConfig>,
         previous: Option<Arc<ClusterBackup>>,
         now: Timestamp,
     },
@@ -127,14 +130,8 @@ impl Write {
         // A restore may take the prefix over while this cluster still runs.
         let claim = || storage.claim(&owner);
         match self {
-            Self::Claim { is_restoring } => {
-                let result = match storage.owner() {
-                    Ok(None) if is_restoring => {
-                        let reason = "it has no owner; run `ottla restore`, or unset ottla.remote.storage.restore.enable";
-                        Err(RemoteError::new(RemoteErrorKind::Foreign, storage.prefix(), reason))
-                    }
-                    owner => owner.and_then(|_| claim()),
-                };
+            Self::Claim { awaits_restore } => {
+                let result = if awaits_restore { storage.check_restored(&owner) } else { claim() };
                 RemoteOutcome::Claimed(owner, result)
             }
             Self::Upload { id, upload, broker, now } => {
@@ -146,8 +143,8 @@ impl Write {
                 let result = claim().and_then(|()| step.run(storage, &partition));
                 RemoteOutcome::Cleaned(partition.id, step, result)
             }
-            Self::ClusterBackup { image, previous, now } => {
-                let backup = cluster_backup::of(&image);
+            Self::ClusterBackup { image, defaults, previous, now } => {
+                let backup = cluster_backup::of(&image, &defaults);
                 let result = if previous.is_some_and(|previous| *previous == backup) {
                     Ok(())
                 } else {

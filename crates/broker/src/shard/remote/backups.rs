@@ -61,7 +61,8 @@ impl RemoteLogManager {
             backups.cluster = None;
         } else if !std::mem::replace(&mut backups.is_cluster_in_flight, true) {
             let (image, previous) = (Arc::clone(&cx.image), backups.cluster.clone());
-            start_write(cx, owner, Write::ClusterBackup { image, previous, now: now.wall });
+            let defaults = Box::new(cx.config.topic_config.clone());
+            start_write(cx, owner, Write::ClusterBackup { image, defaults, previous, now: now.wall });
         }
     }
 

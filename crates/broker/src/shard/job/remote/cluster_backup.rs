@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::config::{ConfigDef, broker_def};
+use ottla_metadata::config::{ConfigDef, TopicConfig, broker_def};
 use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage, TopicImage};
 use ottla_metadata::topic_name::{REMOTE_LOG_METADATA, is_internal};
 use ottla_storage::remote::backup::{AclBackup, ClusterBackup, TopicBackup};
 
 /// Returns the backup of `image`, without a timestamp. Secrets and unknown broker configs are left out.
-pub(super) fn of(image: &MetadataImage) -> ClusterBackup {
+pub(super) fn of(image: &MetadataImage, defaults: &TopicConfig) -> ClusterBackup {
     let configs = |resource: &ConfigResource| -> BTreeMap<String, String> {
         let configs = image.configs.get_or_empty(resource);
         configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
@@ -39,8 +39,19 @@ pub(super) fn of(image: &MetadataImage) -> ClusterBackup {
         timestamp_ms: 0,
         topics: topics.map(|it| (it.name.to_string(), topic(it))).collect(),
         broker_configs,
+        retention_defaults: retention(defaults),
         group_configs: groups.map(|(group, _)| (group.name.to_string(), configs(group))).collect(),
         acls: acls.collect(),
         next_producer_id: image.producer_ids.next_producer_id.map_or(0, |id| id.0),
     }
+}
+
+fn retention(config: &TopicConfig) -> BTreeMap<String, String> {
+    let policies = [(config.cleanup_policy.compact, "compact"), (config.cleanup_policy.delete, "delete")];
+    let policies: Vec<_> = policies.into_iter().filter_map(|(is_set, name)| is_set.then_some(name)).collect();
+    BTreeMap::from([
+        ("cleanup.policy".to_owned(), policies.join(",")),
+        ("retention.bytes".to_owned(), config.retention_bytes.to_string()),
+        ("retention.ms".to_owned(), config.retention_ms.to_string()),
+    ])
 }

@@ -1,0 +1,116 @@
+//! `ottla restore`: rebuilds a lost cluster from its remote storage, on a new cluster that is running.
+//!
+//! ```text
+//! read the store ─► check ─► ACLs, configs ─► segment records ─► topics ─► aborts ─► log starts
+//!                                                                  take over ◄─ group offsets ◄─┘
+//! ```
+//!
+//! The new cluster writes and deletes no object until the last step makes it the owner of the prefix. Until
+//! then every run derives the same [`Plan`], and every step can be repeated.
+
+mod lineage;
+mod plan;
+mod report;
+mod target;
+#[cfg(test)]
+mod tests;
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context, bail, ensure};
+use ottla_client::Client;
+use ottla_protocol::time::Timestamp;
+use ottla_server::remote_storage::{self, Cancellation};
+use ottla_server::{Configuration, Environment, Options};
+use ottla_storage::remote::RemoteStorage;
+use tokio::runtime::Runtime;
+
+use self::plan::{Plan, Selection};
+use self::target::Target;
+use super::output::counted;
+use crate::cli::{Mode, RestoreOptions};
+
+/// Runs `ottla restore`.
+pub fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
+    let cancellation = Cancellation::default();
+    let storage = open_storage(options, &cancellation)?;
+    if options.confirmation.mode.is_dry_run {
+        let plan = read_plan(&storage, options)?;
+        report::print(&plan, options.confirmation.mode, options.output)?;
+        options.confirmation.mode.finish();
+        return Ok(ExitCode::SUCCESS);
+    }
+    // The calls to the store block, so they are made between the uses of the runtime.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let client = runtime.block_on(super::connect(&options.cluster, options.cluster.timeout.0))?;
+    let restored = restore(&runtime, &client, &storage, options);
+    runtime.block_on(super::close(&client));
+    report::print(&restored?, options.confirmation.mode, options.output)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn open_storage(options: &RestoreOptions, cancellation: &Cancellation) -> anyhow::Result<Arc<RemoteStorage>> {
+    let environment = Environment::of_process();
+    if let Some(url) = &options.url {
+        return remote_storage::open_url(url, &environment, options.cluster.timeout.0);
+    }
+    let node = Options { config: options.config.clone(), environment, ..Options::default() };
+    let storage = remote_storage::open(&Configuration::load(&node)?, cancellation)?;
+    storage.context("the configuration has no remote storage; give a broker's file, or the URL")
+}
+
+/// Reads the store. If a partition has errors that the operator has not accepted, prints the report and fails.
+fn read_plan(storage: &RemoteStorage, options: &RestoreOptions) -> anyhow::Result<Plan> {
+    let selection = Selection {
+        includes_unlisted: options.include_unlisted,
+        keeps_expired: options.keep_expired,
+        skips_acls: options.skip_acls,
+    };
+    let plan = Plan::read(storage, selection, now())?;
+    let corrupt_count = plan.partitions().filter(|(_, lineage)| !lineage.errors.is_empty()).count();
+    if corrupt_count > 0 && !options.accept_data_loss {
+        report::print(&plan, Mode { is_dry_run: true }, options.output)?;
+        bail!(
+            "objects of {} are missing or corrupt; nothing was changed\n  Put them back, for example from the \
+             bucket's versions, or add --accept-data-loss to restore the offsets above.",
+            counted(corrupt_count, "partition")
+        );
+    }
+    Ok(plan)
+}
+
+fn restore(
+    runtime: &Runtime,
+    client: &Client,
+    storage: &RemoteStorage,
+    options: &RestoreOptions,
+) -> anyhow::Result<Plan> {
+    let target = runtime.block_on(Target::inspect(client))?;
+    ensure!(
+        storage.owner()?.as_ref() != Some(&target.owner),
+        "this cluster already owns the remote storage\n  A restore that has got this far is complete. To \
+         restore again, start a new, empty cluster."
+    );
+    let mut plan = read_plan(storage, options)?;
+    let missing = runtime.block_on(target.check(&plan))?;
+    eprintln!(
+        "warning: the old cluster must be stopped for good. It loses the remote storage, and this cluster \
+         deletes the segments that it copies from now on."
+    );
+    options.confirmation.confirm(&format!("Restore {}?", counted(plan.topics.len(), "topic")))?;
+    let mut steps = || {
+        plan.put_empty_segments(storage, &missing, now())?;
+        runtime.block_on(target.restore(&mut plan, &missing, now()))?;
+        let offsets_partition_count = runtime.block_on(target.offsets_partition_count(&plan))?;
+        plan.take_over(storage, &target.owner, offsets_partition_count, now())
+    };
+    steps().context("the restore is incomplete, and can be run again")?;
+    Ok(plan)
+}
+
+fn now() -> Timestamp {
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Timestamp(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
+}

@@ -1,0 +1,403 @@
+//! The object store's side of a restore: reading what it holds, and passing it to the new cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anyhow::{Context, ensure};
+use indicatif::{ProgressBar, ProgressStyle};
+use ottla_broker::config::validate::is_true;
+use ottla_broker::partitioner::partition_for;
+use ottla_broker::restore::RestoredTopic;
+use ottla_client::TopicPartition;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, Uuid};
+use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner, Series, TopicBackup};
+use ottla_storage::remote::{ListedPartition, ListedSegment, RemoteError, RemotePartition, RemoteStorage};
+
+use super::lineage::{Found, Lineage};
+use crate::commands::storage::random_uuid;
+
+/// Number of concurrent requests to the store.
+const THREAD_COUNT: usize = 64;
+/// Number of leader epochs that are skipped. The old cluster may have had more than its backup and segments
+/// show, and clients ignore metadata with a lower epoch than they have seen.
+const EPOCH_MARGIN: i32 = 1000;
+/// Number of producer ids that are skipped for the same reason.
+const PRODUCER_ID_MARGIN: i64 = 1 << 32;
+const TIERED: &str = "remote.storage.enable";
+
+/// The operator's choices.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Selection {
+    /// `--include-unlisted`.
+    pub includes_unlisted: bool,
+    /// `--keep-expired`.
+    pub keeps_expired: bool,
+    /// `--skip-acls`.
+    pub skips_acls: bool,
+}
+
+/// Everything that a restore creates.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// The newest backup, without its topics; the default if there is none.
+    pub backup: ClusterBackup,
+    /// The topics, by name.
+    pub topics: BTreeMap<String, TopicPlan>,
+    /// The offsets of each group, at most the recovery points.
+    pub groups: BTreeMap<String, Vec<(TopicPartition, Offset)>>,
+    /// Descriptions of what is left out or changed.
+    pub warnings: Vec<String>,
+    /// The owner of the prefix; `None` if only Apache Kafka has written to it.
+    owner: Option<Owner>,
+    /// The ids of all segments that have a manifest.
+    segment_ids: BTreeSet<Uuid>,
+}
+
+/// One topic of a [`Plan`].
+#[derive(Debug)]
+pub struct TopicPlan {
+    /// The topic id.
+    pub id: TopicId,
+    /// The replication factor in the old cluster, or -1 if it is unknown.
+    pub replication_factor: i16,
+    /// The highest known leader epoch in the old cluster.
+    pub leader_epoch: LeaderEpoch,
+    /// The topic's own configs.
+    pub configs: BTreeMap<String, String>,
+    /// The partitions, by index.
+    pub partitions: Vec<Lineage>,
+}
+
+/// The listed partitions of each topic.
+type Listing = BTreeMap<(String, TopicId), Vec<(RemotePartition, ListedPartition)>>;
+
+impl TopicPlan {
+    /// Returns `true` if the topic uses tiered storage.
+    pub fn is_tiered(&self) -> bool {
+        self.is_set(TIERED)
+    }
+
+    fn is_set(&self, key: &str) -> bool {
+        self.configs.get(key).is_some_and(|value| is_true(value))
+    }
+
+    fn from_backup(name: &str, topic: TopicBackup) -> anyhow::Result<Self> {
+        let id = topic.id.parse().with_context(|| format!("the backup of topic `{name}` is corrupt"))?;
+        Ok(Self {
+            id: TopicId(id),
+            replication_factor: topic.replication_factor,
+            leader_epoch: LeaderEpoch(topic.leader_epoch),
+            configs: topic.configs,
+            partitions: (0..topic.partition_count).map(|_| Lineage::default()).collect(),
+        })
+    }
+
+    /// Makes the topic a tiered one whose remote records never expire. The disks keep one day.
+    fn disable_retention(&mut self) {
+        let configs = [
+            (TIERED, "true"),
+            ("cleanup.policy", "delete"),
+            ("retention.bytes", "-1"),
+            ("retention.ms", "-1"),
+        ];
+        self.configs.extend(configs.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        if !self.is_set("remote.log.copy.disable") {
+            self.configs.entry("local.retention.ms".to_owned()).or_insert_with(|| "86400000".to_owned());
+        }
+    }
+}
+
+impl Plan {
+    /// Reads the backups, and the manifest of every segment of the topics to restore.
+    ///
+    /// Errors: the store fails, a backup is corrupt, or there is nothing to restore.
+    pub fn read(storage: &RemoteStorage, selection: Selection, now: Timestamp) -> anyhow::Result<Self> {
+        let mut plan = Self { owner: storage.owner()?, ..Self::default() };
+        let mut offsets = BTreeMap::new();
+        if let Some(owner) = &plan.owner {
+            plan.backup = storage.cluster_backup(owner)?.unwrap_or_default();
+            offsets = storage.offsets_backups(owner)?;
+        }
+        if selection.skips_acls {
+            plan.backup.acls.clear();
+        }
+        for (name, topic) in std::mem::take(&mut plan.backup.topics) {
+            let topic = TopicPlan::from_backup(&name, topic)?;
+            plan.topics.insert(name, topic);
+        }
+        let mut listing = Listing::new();
+        for (partition, listed) in list_partitions(storage)? {
+            plan.segment_ids.extend(listed.segments.iter().filter(|it| it.has_manifest()).map(|it| it.id));
+            let topic = (partition.topic.to_string(), partition.id.topic_id);
+            listing.entry(topic).or_default().push((partition, listed));
+        }
+        let unlisted = plan.select_topics(&mut listing, selection);
+        for (partition, lineage) in read_lineages(storage, &listing, &unlisted)? {
+            let topic = plan.topics.get_mut(&*partition.topic).expect("only selected topics are read");
+            let index = partition.id.partition.unsigned_abs() as usize;
+            // Partitions may have been added after the backup.
+            topic.partitions.resize_with(topic.partitions.len().max(index + 1), Lineage::default);
+            topic.leader_epoch = topic.leader_epoch.max(lineage.leader_epoch);
+            topic.partitions[index] = lineage;
+        }
+        ensure!(
+            !plan.topics.is_empty(),
+            "the remote storage has no backup with a topic\n  {}",
+            if plan.warnings.is_empty() {
+                "Check the URL, including its path."
+            } else {
+                "It has segments, perhaps of Apache Kafka; --include-unlisted restores their topics."
+            }
+        );
+        plan.check_retention(selection, now);
+        plan.select_offsets(offsets.into_values().collect());
+        Ok(plan)
+    }
+
+    /// Returns the partitions of all topics.
+    pub fn partitions(&self) -> impl Iterator<Item = (TopicPartition, &Lineage)> {
+        self.topics.iter().flat_map(|(name, topic)| {
+            (0..).zip(&topic.partitions).map(|(index, it)| (TopicPartition::new(name.as_str(), index), it))
+        })
+    }
+
+    /// Returns the identity with which the new cluster creates `topic`.
+    pub fn identity(&self, topic: &TopicPlan) -> RestoredTopic {
+        let leader_epoch = LeaderEpoch(topic.leader_epoch.0.saturating_add(EPOCH_MARGIN));
+        RestoredTopic { id: topic.id, leader_epoch, next_producer_id: self.next_producer_id() }
+    }
+
+    fn next_producer_id(&self) -> ProducerId {
+        ProducerId(self.backup.next_producer_id.saturating_add(PRODUCER_ID_MARGIN))
+    }
+
+    /// Keeps the topics to restore in `listing`, and returns the ids of those that the backup does not have.
+    fn select_topics(&mut self, listing: &mut Listing, selection: Selection) -> BTreeSet<TopicId> {
+        let mut unlisted = BTreeSet::new();
+        let mut id_counts = BTreeMap::<String, usize>::new();
+        listing.keys().for_each(|(name, _)| *id_counts.entry(name.clone()).or_default() += 1);
+        listing.retain(|(name, id), partitions| {
+            let has_segments =
+                partitions.iter().any(|it| it.1.segments.iter().any(ListedSegment::has_manifest));
+            let is_name_taken = id_counts[name] > 1 || self.topics.contains_key(name);
+            let (is_restored, warning) = match self.topics.get_mut(name).filter(|topic| topic.id == *id) {
+                Some(topic) if topic.is_tiered() => return true,
+                Some(topic) if topic.is_set("remote.log.delete.on.disable") => return false,
+                _ if !has_segments => return false,
+                Some(topic) => {
+                    topic.disable_retention();
+                    (true, "became a tiered topic after the last backup; its retention is disabled")
+                }
+                None if is_name_taken => {
+                    (false, "has segments, but is not restored, because another topic has the same name")
+                }
+                None if !selection.includes_unlisted => {
+                    (false, "has segments, but is in no backup; --include-unlisted restores it")
+                }
+                None => {
+                    let mut topic = TopicPlan {
+                        id: *id,
+                        replication_factor: -1,
+                        leader_epoch: LeaderEpoch(0),
+                        configs: BTreeMap::new(),
+                        partitions: Vec::new(),
+                    };
+                    topic.disable_retention();
+                    self.topics.insert(name.clone(), topic);
+                    unlisted.insert(*id);
+                    (true, "is in no backup: its retention is disabled, and it may have had more partitions")
+                }
+            };
+            self.warnings.push(format!("topic `{name}` with id {id} {warning}"));
+            is_restored
+        });
+        unlisted
+    }
+
+    fn check_retention(&mut self, selection: Selection, now: Timestamp) {
+        for (name, topic) in self.topics.iter_mut().filter(|(_, topic)| topic.is_tiered()) {
+            if selection.keeps_expired {
+                topic.disable_retention();
+            }
+            let retention = topic.configs.get("retention.ms");
+            let retention = retention.or(self.backup.retention_defaults.get("retention.ms"));
+            let retention_ms = retention.and_then(|text| text.trim().parse::<i64>().ok());
+            let newest = topic.partitions.iter().filter_map(|lineage| lineage.timestamp).max();
+            if newest.zip(retention_ms).is_some_and(|(newest, ms)| (0..now.0 - newest.0).contains(&ms)) {
+                self.warnings.push(format!(
+                    "all records of topic `{name}` are older than its retention.ms, so the new cluster deletes \
+                     them; --keep-expired prevents that"
+                ));
+            }
+        }
+    }
+
+    /// A group that is ahead of a recovery point would skip the first new records.
+    fn select_offsets(&mut self, mut backups: Vec<OffsetsBackup>) {
+        backups.sort_by_key(|backup| backup.timestamp_ms);
+        for (group, topics) in backups.into_iter().flat_map(|backup| backup.groups) {
+            let mut offsets = Vec::new();
+            for (name, partitions) in topics {
+                let restored = self.topics.get(&name).map_or(&[][..], |topic| &topic.partitions);
+                for (index, offset) in partitions.into_iter().filter(|(_, offset)| *offset >= 0) {
+                    if let Some(lineage) = usize::try_from(index).ok().and_then(|index| restored.get(index)) {
+                        let partition = TopicPartition::new(name.as_str(), index);
+                        offsets.push((partition, Offset(offset).min(lineage.recovery_point)));
+                    }
+                }
+            }
+            self.groups.insert(group, offsets);
+        }
+        self.groups.retain(|_, offsets| !offsets.is_empty());
+    }
+
+    /// Writes a segment for each partition of the `missing` topics whose records are all gone, so that its
+    /// offsets continue.
+    pub fn put_empty_segments(
+        &mut self,
+        storage: &RemoteStorage,
+        missing: &BTreeSet<String>,
+        now: Timestamp,
+    ) -> anyhow::Result<()> {
+        for (name, topic) in self.topics.iter_mut().filter(|(name, _)| missing.contains(*name)) {
+            for (partition, lineage) in (0..).zip(&mut topic.partitions) {
+                if lineage.segments.is_empty() && lineage.recovery_point > Offset::ZERO {
+                    let id = PartitionId { topic_id: topic.id, partition };
+                    let partition = RemotePartition { topic: name.as_str().into(), id };
+                    let end = (topic.leader_epoch, lineage.recovery_point);
+                    let segment = storage.put_empty_segment(&partition, random_uuid()?, end, now)?;
+                    self.segment_ids.insert(segment.id);
+                    lineage.segments.push(Arc::new(segment));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the first backups of the cluster `target`, so that it can be restored from the start, and makes
+    /// it the owner. `offsets_partition_count` is that of its `__consumer_offsets`.
+    ///
+    /// Errors: the store fails, or another cluster has written to it since [`Self::read`].
+    pub fn take_over(
+        &self,
+        storage: &RemoteStorage,
+        target: &Owner,
+        offsets_partition_count: i32,
+        now: Timestamp,
+    ) -> anyhow::Result<()> {
+        let mut segments = list_partitions(storage)?.into_iter().flat_map(|(_, listed)| listed.segments);
+        ensure!(
+            segments.all(|it| !it.has_manifest() || self.segment_ids.contains(&it.id))
+                && storage.owner()? == self.owner,
+            "another cluster is still writing to the remote storage, and keeps it\n  Stop that cluster, and \
+             start over with a new, empty one."
+        );
+        let topic = |(name, topic): (&String, &TopicPlan)| {
+            let backup = TopicBackup {
+                id: topic.id.to_string(),
+                partition_count: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+                replication_factor: topic.replication_factor,
+                leader_epoch: self.identity(topic).leader_epoch.0,
+                configs: topic.configs.clone(),
+            };
+            (name.clone(), backup)
+        };
+        let backup = ClusterBackup {
+            topics: self.topics.iter().map(topic).collect(),
+            next_producer_id: self.next_producer_id().0,
+            timestamp_ms: now.0,
+            ..self.backup.clone()
+        };
+        // The number 0 lets every backup of the cluster itself replace these.
+        storage.put_backup(target, (Series::Cluster, 0), &backup)?;
+        let mut backups = BTreeMap::<i32, OffsetsBackup>::new();
+        for (group, offsets) in &self.groups {
+            let backup = backups.entry(partition_for(group, offsets_partition_count)).or_default();
+            backup.timestamp_ms = now.0;
+            let topics = backup.groups.entry(group.clone()).or_default();
+            for (TopicPartition { topic, partition }, offset) in offsets {
+                topics.entry(topic.to_string()).or_default().insert(*partition, offset.0);
+            }
+        }
+        for (partition, backup) in &backups {
+            storage.put_backup(target, (Series::Offsets(*partition), 0), backup)?;
+        }
+        Ok(storage.take_over(target)?)
+    }
+}
+
+fn list_partitions(storage: &RemoteStorage) -> Result<Vec<(RemotePartition, ListedPartition)>, RemoteError> {
+    let spinner = ProgressBar::new_spinner().with_message("listing the remote storage");
+    spinner.enable_steady_tick(std::time::Duration::from_millis(100));
+    storage.list_partitions()
+}
+
+/// Downloads the manifests of the listed partitions, and selects their logs.
+fn read_lineages<'a>(
+    storage: &RemoteStorage,
+    listing: &'a Listing,
+    unlisted: &BTreeSet<TopicId>,
+) -> Result<Vec<(&'a RemotePartition, Lineage)>, RemoteError> {
+    let mut partitions = BTreeMap::new();
+    let mut segments = Vec::new();
+    for (partition, listed) in listing.values().flatten() {
+        // Without a marker, the log start of a topic that Ottla has written was never raised.
+        let default = Some(Offset::ZERO).filter(|_| !unlisted.contains(&partition.id.topic_id));
+        let log_start_offset = listed.log_start_offsets.last().copied().or(default);
+        partitions.insert(partition.id, (partition, Found { log_start_offset, ..Found::default() }));
+        segments.extend(listed.segments.iter().filter(|it| it.has_manifest()).map(|it| (partition, it)));
+    }
+    let described = map_in_parallel("segments", segments, |(partition, listed)| {
+        let segment = match storage.describe(partition, listed) {
+            Ok(_) if !listed.is_complete() => Err(format!("an object of {} is missing", listed.key_stem)),
+            Ok(segment) => Ok(Arc::new(segment)),
+            Err(error) if error.is_data_loss() => Err(error.to_string()),
+            Err(error) => return Err(error),
+        };
+        Ok((partition.id, listed.start_offset, segment))
+    })?;
+    for (id, start_offset, segment) in described {
+        let (_, found) = partitions.get_mut(&id).expect("the partition was listed");
+        match segment {
+            Ok(segment) => found.segments.push(segment),
+            Err(error) => found.corrupt.push((start_offset, error)),
+        }
+    }
+    map_in_parallel("partitions", partitions.into_values().collect(), |(partition, found)| {
+        Ok((partition, Lineage::select(found, |segment| storage.start_after(segment))?))
+    })
+}
+
+/// Maps `items` in order, and shows the progress on a terminal. Stops at the first error.
+fn map_in_parallel<T: Send, R: Send>(
+    noun: &'static str,
+    items: Vec<T>,
+    map: impl Fn(T) -> Result<R, RemoteError> + Sync,
+) -> Result<Vec<R>, RemoteError> {
+    let style = ProgressStyle::with_template("{bar:30} {pos} of {len} {msg}  {eta} left");
+    let bar = ProgressBar::new(items.len() as u64).with_style(style.expect("the template is valid"));
+    bar.set_message(noun);
+    let thread_count = THREAD_COUNT.min(items.len());
+    let (queue, has_failed) = (Mutex::new(items.into_iter().enumerate()), AtomicBool::new(false));
+    let take = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = || {
+        let items = std::iter::from_fn(take).take_while(|_| !has_failed.load(Ordering::Relaxed));
+        let results = items.map(|(index, item)| {
+            let result = map(item);
+            has_failed.fetch_or(result.is_err(), Ordering::Relaxed);
+            bar.inc(1);
+            (index, result)
+        });
+        results.collect::<Vec<_>>()
+    };
+    let results: BTreeMap<_, _> = std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..thread_count).map(|_| scope.spawn(work)).collect();
+        let join = |thread: std::thread::ScopedJoinHandle<'_, _>| {
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        };
+        threads.into_iter().flat_map::<Vec<_>, _>(join).collect()
+    });
+    results.into_values().collect()
+}

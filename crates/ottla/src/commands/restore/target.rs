@@ -1,0 +1,344 @@
+//! The new cluster's side of a restore. Every step can be repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anyhow::{Context, bail, ensure};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ottla_broker::config::CONSUMER_OFFSETS;
+use ottla_broker::restore::RestoredTopic;
+use ottla_broker::topic_name::REMOTE_LOG_METADATA;
+use ottla_client::{
+    Acl, AclFilter, AclOperation, AclPermission, Admin, ApiError, Client, ConfigChange, ConfigResource,
+    Error, IsolationLevel, NewTopic, OffsetSpec, PatternType, Producer, Record, ResourceType, Topic,
+    TopicPartition,
+};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
+use ottla_storage::remote::backup::{AclBackup, Owner};
+use ottla_storage::remote::record::{SegmentEvent, SegmentState, metadata_partition};
+
+use super::plan::Plan;
+use crate::commands::output::counted;
+use crate::commands::storage::random_uuid;
+
+/// Maximum number of metadata records that one request generates, unless a single topic has more.
+const REQUEST_RECORDS_MAX: usize = 2000;
+/// Maximum number of segments whose records are in flight.
+const SEGMENTS_IN_FLIGHT_MAX: usize = 10_000;
+/// Maximum number of concurrent admin calls.
+const CALLS_IN_FLIGHT_MAX: usize = 32;
+
+/// A cluster that accepts a restore from this client.
+pub struct Target {
+    /// The cluster as the owner of a prefix.
+    pub owner: Owner,
+    admin: Admin,
+    metadata_topic: Arc<Topic>,
+    broker_count: i16,
+}
+
+impl Target {
+    /// Describes the cluster.
+    ///
+    /// Errors: it does not allow a restore, or not to this principal.
+    pub async fn inspect(client: &Client) -> anyhow::Result<Self> {
+        let admin = client.admin();
+        topic_defaults(client).await?;
+        let cluster = admin.describe_cluster().await?;
+        let metadata_topic = client.topic(REMOTE_LOG_METADATA).await?;
+        Ok(Self {
+            owner: Owner { cluster_id: cluster.cluster_id, metadata_topic_id: metadata_topic.id.to_string() },
+            broker_count: i16::try_from(cluster.brokers.len()).unwrap_or(i16::MAX),
+            admin,
+            metadata_topic,
+        })
+    }
+
+    /// Checks that the cluster accepts `plan`, and returns the topics that no earlier run has created.
+    pub async fn check(&self, plan: &Plan) -> anyhow::Result<BTreeSet<String>> {
+        let mut missing: BTreeSet<String> = plan.topics.keys().cloned().collect();
+        let mut conflicting = Vec::new();
+        for topic in self.admin.list_topics().await? {
+            if missing.remove(&*topic.name) && plan.topics[&*topic.name].id != topic.id {
+                conflicting.push(format!("`{}`", topic.name));
+            }
+        }
+        ensure!(
+            conflicting.is_empty(),
+            "the cluster has other topics with the names {}\n  Stop the clients that create them, and delete \
+             them with `ottla topic delete`.",
+            conflicting.join(", ")
+        );
+        if !plan.backup.acls.is_empty() {
+            match self.admin.describe_acls(&AclFilter::default()).await {
+                Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => bail!(
+                    "the old cluster had {}, but this one has no authorizer, so every client could read the \
+                     records\n  Start it with --secure or authorizer.class.name, or add --skip-acls.",
+                    counted(plan.backup.acls.len(), "ACL")
+                ),
+                described => drop(described?),
+            }
+        }
+        for topics in self.creations(plan, &missing) {
+            self.admin.validate_topics(&topics).await?.into_iter().try_for_each(|(_, it)| it.map(drop))?;
+        }
+        Ok(missing)
+    }
+
+    /// Applies `plan`, and adds to its warnings and configs. `missing` is the result of [`Self::check`].
+    pub async fn restore(
+        &self,
+        plan: &mut Plan,
+        missing: &BTreeSet<String>,
+        now: Timestamp,
+    ) -> anyhow::Result<()> {
+        // The ACLs precede the topics in the metadata log, so no broker serves a record without them.
+        for acls in plan.backup.acls.chunks(REQUEST_RECORDS_MAX) {
+            self.admin.create_acls(&acls.iter().map(acl).collect::<Vec<_>>()).await?;
+        }
+        let groups = plan.backup.group_configs.iter();
+        let groups = groups.map(|(group, configs)| (ConfigResource::Group(group.clone()), configs));
+        let brokers = (ConfigResource::BrokerDefault, &plan.backup.broker_configs);
+        for (resource, configs) in [brokers].into_iter().chain(groups) {
+            plan.warnings.extend(self.set_configs(&resource, configs).await?);
+        }
+        self.adapt_topics(plan).await?;
+        // A new leader looks for remote segments only once, so their records must be committed first.
+        self.produce_segments(plan, missing, now).await?;
+        for topics in self.creations(plan, missing) {
+            self.admin.create_topics(&topics).await?.into_iter().try_for_each(|(_, it)| it.map(drop))?;
+        }
+        self.admin.client().refresh_all().await?;
+        self.wait_for_recovery_points(plan).await?;
+        self.abort_transactions(plan).await?;
+        let starts = plan.partitions().filter(|(_, lineage)| lineage.log_start_offset > Offset::ZERO);
+        let starts: Vec<_> = starts.map(|(partition, it)| (partition, Some(it.log_start_offset))).collect();
+        self.admin.delete_records(&starts).await.into_iter().try_for_each(|(_, it)| it.map(drop))?;
+        let commits = stream::iter(&plan.groups).map(|(group, offsets)| self.commit(group, offsets));
+        commits.buffer_unordered(CALLS_IN_FLIGHT_MAX).try_collect().await
+    }
+
+    /// Returns the number of partitions of `__consumer_offsets`, or 1 if `plan` has no group that creates it.
+    pub async fn offsets_partition_count(&self, plan: &Plan) -> Result<i32, Error> {
+        if plan.groups.is_empty() {
+            return Ok(1);
+        }
+        Ok(self.admin.client().topic(CONSUMER_OFFSETS).await?.partition_count())
+    }
+
+    /// Sets the configs that the cluster accepts, and returns a warning for each of the others.
+    async fn set_configs(
+        &self,
+        resource: &ConfigResource,
+        configs: &BTreeMap<String, String>,
+    ) -> Result<Vec<String>, Error> {
+        let is_rejected = |error: &Error| {
+            matches!(error.code(), Some(ErrorCode::INVALID_CONFIG | ErrorCode::INVALID_REQUEST))
+        };
+        let changes: Vec<_> = configs.iter().map(|(key, value)| ConfigChange::set(key, value)).collect();
+        let mut warnings = Vec::new();
+        match self.admin.alter_configs(resource, &changes).await {
+            Err(error) if is_rejected(&error) => {}
+            altered => return altered.map(|()| warnings),
+        }
+        for (key, change) in configs.keys().zip(changes) {
+            match self.admin.alter_configs(resource, &[change]).await {
+                Err(error) if is_rejected(&error) => warnings.push(format!("{key} is not restored: {error}")),
+                altered => altered?,
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Gives tiered topics the retention that they had from the old cluster's static configs, and reports the
+    /// topics that get fewer replicas.
+    async fn adapt_topics(&self, plan: &mut Plan) -> anyhow::Result<()> {
+        let defaults = topic_defaults(self.admin.client()).await?;
+        for (key, value) in &plan.backup.retention_defaults {
+            let inherits =
+                plan.topics.values_mut().filter(|it| it.is_tiered() && !it.configs.contains_key(key));
+            let inherits: Vec<_> = inherits.collect();
+            if defaults.get(key) != Some(value) && !inherits.is_empty() {
+                plan.warnings.push(format!(
+                    "{key}={value} is set on {}, because this cluster has another default",
+                    counted(inherits.len(), "tiered topic")
+                ));
+                inherits.into_iter().for_each(|topic| drop(topic.configs.insert(key.clone(), value.clone())));
+            }
+        }
+        let reduced = plan.topics.values().filter(|it| it.replication_factor > self.broker_count).count();
+        if reduced > 0 {
+            plan.warnings.push(format!(
+                "the replication factor of {} is reduced to {}, the number of brokers",
+                counted(reduced, "topic"),
+                self.broker_count
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the topics to create, divided into requests.
+    fn creations(&self, plan: &Plan, missing: &BTreeSet<String>) -> Vec<Vec<NewTopic>> {
+        let (mut requests, mut record_count) = (Vec::<Vec<_>>::new(), 0);
+        for (name, topic) in plan.topics.iter().filter(|(name, _)| missing.contains(*name)) {
+            let new = NewTopic::new(name)
+                .partitions(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))
+                .replication_factor(topic.replication_factor.min(self.broker_count))
+                .config(RestoredTopic::KEY, plan.identity(topic).to_string());
+            let new = topic.configs.iter().fold(new, |new, (key, value)| new.config(key, value));
+            let own_count = 1 + topic.partitions.len() + topic.configs.len();
+            record_count += own_count;
+            match requests.last_mut() {
+                Some(request) if record_count <= REQUEST_RECORDS_MAX => request.push(new),
+                _ => {
+                    requests.push(vec![new]);
+                    record_count = own_count;
+                }
+            }
+        }
+        requests
+    }
+
+    async fn produce_segments(
+        &self,
+        plan: &Plan,
+        missing: &BTreeSet<String>,
+        now: Timestamp,
+    ) -> anyhow::Result<()> {
+        let partitions = plan.partitions().filter(|(partition, _)| missing.contains(&*partition.topic));
+        let segments: Vec<_> = partitions.flat_map(|(_, lineage)| &lineage.segments).collect();
+        let client = self.admin.client();
+        let producer = Producer::builder(client).delivery_timeout(client.options().api_timeout).start();
+        for segments in segments.chunks(SEGMENTS_IN_FLIGHT_MAX) {
+            let mut deliveries = Vec::new();
+            for segment in segments {
+                let partition =
+                    metadata_partition(segment.partition.id, self.metadata_topic.partition_count());
+                for state in [SegmentState::CopyStarted, SegmentState::CopyFinished] {
+                    let value = SegmentEvent::new(segment, state).encode(BrokerId::NONE, now);
+                    let record = Record::new(Arc::clone(&self.metadata_topic.name));
+                    deliveries.push(producer.send(record.partition(partition).value(value)).await?);
+                }
+            }
+            for delivery in deliveries {
+                delivery.await.with_context(|| format!("cannot write to {REMOTE_LOG_METADATA}"))?;
+            }
+        }
+        producer.close().await;
+        Ok(())
+    }
+
+    /// Waits until the local log of every partition continues after its remote segments.
+    async fn wait_for_recovery_points(&self, plan: &Plan) -> anyhow::Result<()> {
+        let restored = plan.partitions().filter(|(_, lineage)| lineage.recovery_point > Offset::ZERO);
+        let expected = restored.map(|(partition, lineage)| (partition, lineage.recovery_point)).collect();
+        let hint = "Check that every node has the URL of this remote storage, and can read it";
+        if let Some((partition, offset)) =
+            self.first_below(expected, OffsetSpec::EarliestLocal).await.context(hint)?
+        {
+            bail!(
+                "{partition} does not continue at its recovery point {offset}\n  The remote storage has changed \
+                 since an earlier run. Stop the old cluster, and start over with a new, empty one."
+            );
+        }
+        Ok(())
+    }
+
+    /// Aborts the transactions whose markers are lost. No coordinator knows them, so they would never end.
+    async fn abort_transactions(&self, plan: &Plan) -> anyhow::Result<()> {
+        let partitions: Vec<_> =
+            plan.partitions().filter(|(_, it)| !it.open_transactions.is_empty()).collect();
+        let open = partitions.iter().flat_map(|(partition, lineage)| {
+            lineage.open_transactions.iter().map(move |(_, first_offset)| (partition, *first_offset))
+        });
+        let aborts = stream::iter(open).map(|(partition, first_offset)| async move {
+            match self.admin.abort_transaction(partition, first_offset).await {
+                // An earlier run has aborted it.
+                Err(error) if error.code() == Some(ErrorCode::INVALID_TXN_STATE) => Ok(()),
+                Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+                    bail!("{error}\n  Without an authorizer, connect to the inter-broker listener.")
+                }
+                aborted => Ok(aborted.map(drop)?),
+            }
+        });
+        aborts.buffer_unordered(CALLS_IN_FLIGHT_MAX).try_collect::<()>().await?;
+        let after_markers = partitions.into_iter().map(|(partition, lineage)| {
+            (partition, lineage.recovery_point.plus(lineage.open_transactions.len() as i64))
+        });
+        if let Some((partition, offset)) =
+            self.first_below(after_markers.collect(), OffsetSpec::Latest).await?
+        {
+            bail!("the last stable offset of {partition} has not reached {offset}");
+        }
+        Ok(())
+    }
+
+    /// Returns the first of `expected` whose offset `spec`, as a `read_committed` consumer sees it, is lower.
+    async fn first_below(
+        &self,
+        expected: Vec<(TopicPartition, Offset)>,
+        spec: OffsetSpec,
+    ) -> Result<Option<(TopicPartition, Offset)>, Error> {
+        let partitions: Vec<_> = expected.iter().map(|(partition, _)| (partition.clone(), spec)).collect();
+        let listed = self.admin.list_offsets(&partitions, IsolationLevel::ReadCommitted).await;
+        for ((_, listed), expected) in listed.into_iter().zip(expected) {
+            if listed?.offset < Some(expected.1) {
+                return Ok(Some(expected));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn commit(&self, group: &str, offsets: &[(TopicPartition, Offset)]) -> anyhow::Result<()> {
+        for (_, result) in self.admin.alter_group_offsets(group, offsets).await? {
+            match result {
+                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_MEMBER_ID) => {
+                    bail!(
+                        "cannot set the offsets of group `{group}`, which has members\n  Stop its consumers."
+                    )
+                }
+                result => result.with_context(|| format!("group `{group}`"))?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the effective defaults of the topic configs, by validating the restore of a topic without any.
+async fn topic_defaults(client: &Client) -> anyhow::Result<BTreeMap<String, String>> {
+    let id = TopicId(random_uuid()?);
+    let identity = RestoredTopic { id, leader_epoch: LeaderEpoch(1), next_producer_id: ProducerId(0) };
+    let config =
+        CreatableTopicConfig { name: RestoredTopic::KEY.to_owned(), value: Some(identity.to_string()) };
+    let topic = CreatableTopic {
+        name: format!("restore-{id}"),
+        num_partitions: 1,
+        replication_factor: 1,
+        configs: vec![config],
+        ..CreatableTopic::default()
+    };
+    let request = CreateTopicsRequest { topics: vec![topic], validate_only: true, ..Default::default() };
+    let result = client.send_to_any(&request).await?.topics.pop().ok_or(Error::MissingResult)?;
+    if result.error_code == i16::from(ErrorCode::TOPIC_AUTHORIZATION_FAILED) {
+        bail!("only a super user may restore a cluster");
+    }
+    ApiError::check(result.error_code, result.error_message).context("cannot restore into this cluster")?;
+    Ok(result.configs.into_iter().flatten().filter_map(|it| Some((it.name, it.value?))).collect())
+}
+
+fn acl(acl: &AclBackup) -> Acl {
+    Acl {
+        resource_type: ResourceType(acl.resource_type),
+        resource_name: acl.resource_name.clone(),
+        pattern_type: PatternType(acl.pattern_type),
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: AclOperation(acl.operation),
+        permission: AclPermission(acl.permission_type),
+    }
+}
