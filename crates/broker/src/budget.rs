@@ -36,7 +36,8 @@ pub struct BrokerBudgets {
     pub(crate) remote_copy_io: ReplicationQuota,
     /// Byte rate of reads from remote storage (`remote.log.manager.fetch.max.bytes.per.second`).
     pub(crate) remote_read_io: ReplicationQuota,
-    /// Number of reads from remote storage that are queued or running (`remote.log.reader.max.pending.tasks`).
+    /// Number of reads from remote storage that are queued or running
+    /// (`remote.log.reader.max.pending.tasks`).
     pub remote_reads: Budget,
     /// Number of share sessions (`group.share.max.share.sessions`).
     pub(crate) share_sessions: Budget,

@@ -339,8 +339,8 @@ impl Log {
         self.epochs.truncate_from_start(offset);
         self.producers.forget_replicated(offset);
         if self.is_tiered() {
-            // The next flush drops the earlier leader epochs. If a crash then lowered the log start offset, no
-            // local batch could restore them.
+            // The next flush drops the earlier leader epochs. If a crash then lowered the log start offset,
+            // no local batch could restore them.
             self.sync.on_deletion(offset);
         }
         true

@@ -138,8 +138,8 @@ impl Run {
         }
     }
 
-    /// Returns the page `old` with the sections of the completed suites. Such a section ends with `machine` if
-    /// that differs from the page's.
+    /// Returns the page `old` with the sections of the completed suites. Such a section ends with `machine`
+    /// if that differs from the page's.
     fn updated_page(&self, old: &str, machine: &str) -> anyhow::Result<String> {
         let introduction = old.split_inclusive('\n').take_while(|line| !line.starts_with("## "));
         let old_machine: String = introduction.filter(|line| line.starts_with("* **")).collect();

@@ -72,8 +72,8 @@ impl ResponseSink {
         self.bytes.len() + self.splices.iter().map(|splice| splice.file.memory_size()).sum::<usize>()
     }
 
-    /// Returns all bytes, with the file regions read into them, or `None` if a read fails. A region is selected
-    /// only once it is in the page cache.
+    /// Returns all bytes, with the file regions read into them, or `None` if a read fails. A region is
+    /// selected only once it is in the page cache.
     pub(crate) fn into_bytes(self) -> Option<Vec<u8>> {
         if self.splices.is_empty() {
             return Some(self.bytes);

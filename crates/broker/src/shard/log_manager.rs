@@ -62,7 +62,8 @@ pub(crate) type Logs<L> = FxHashMap<PartitionId, L>;
 pub(crate) enum LogEvent {
     /// An operation on the partition's log failed, which may take its directory offline.
     Failed { id: PartitionId, error: StorageError },
-    /// The cleaner or retention has rolled a segment. It can be compacted or copied once the log is flushed up to `end`.
+    /// The cleaner or retention has rolled a segment. It can be compacted or copied once the log is flushed
+    /// up to `end`.
     Rolled { id: PartitionId, end: Offset },
 }
 

@@ -467,7 +467,8 @@ impl RemoteLogManager {
         }
     }
 
-    /// Logs a failed change of the store, and gives up the claim if another cluster has taken the prefix over.
+    /// Logs a failed change of the store, and gives up the claim if another cluster has taken the prefix
+    /// over.
     fn on_write_failed(&mut self, action: &str, error: &RemoteError, now: Now) {
         if error.kind == RemoteErrorKind::Foreign && matches!(self.claim, Claim::Held(_)) {
             (self.claim, self.next_setup) = (Claim::Missing(Some(error.to_string().into())), now.mono);

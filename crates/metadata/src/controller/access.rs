@@ -27,7 +27,8 @@ pub trait TopicAccess {
         true
     }
 
-    /// Returns `true` if the principal may create topics with the identities that they had in another cluster.
+    /// Returns `true` if the principal may create topics with the identities that they had in another
+    /// cluster.
     fn may_restore(&self) -> bool {
         true
     }

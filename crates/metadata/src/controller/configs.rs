@@ -162,8 +162,8 @@ impl Controller {
         Ok(to_records(resource, values))
     }
 
-    /// Like [`Self::alter_new_resource`], for a restored topic. Another cluster has accepted its configs, with
-    /// other defaults or in an older version, so they are not validated against the config table.
+    /// Like [`Self::alter_new_resource`], for a restored topic. Another cluster has accepted its configs,
+    /// with other defaults or in an older version, so they are not validated against the config table.
     pub(super) fn restore_configs(
         &self,
         resource: &ConfigResource,

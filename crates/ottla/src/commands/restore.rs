@@ -61,7 +61,8 @@ fn open_storage(options: &RestoreOptions, cancellation: &Cancellation) -> anyhow
     storage.context("the configuration has no remote storage; give a broker's file, or the URL")
 }
 
-/// Reads the store. If a partition has errors that the operator has not accepted, prints the report and fails.
+/// Reads the store. If a partition has errors that the operator has not accepted, prints the report and
+/// fails.
 fn read_plan(storage: &RemoteStorage, options: &RestoreOptions) -> anyhow::Result<Plan> {
     let selection = Selection {
         includes_unlisted: options.include_unlisted,

@@ -41,7 +41,8 @@ impl History {
         std::mem::replace(&mut self.expiry.was_tiering_disabled, self.expiry.is_tiering_disabled)
     }
 
-    /// Exempts the records below `offset` from the final check. The tiering checker verifies that they may go.
+    /// Exempts the records below `offset` from the final check. The tiering checker verifies that they may
+    /// go.
     pub fn audit_log_start(&mut self, topic_partition: &TopicPartition, offset: i64) {
         let highest = self.expiry.audited.entry(topic_partition.clone()).or_default();
         *highest = offset.max(*highest);

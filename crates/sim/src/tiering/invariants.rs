@@ -94,7 +94,8 @@ impl TieringChecker {
         }
     }
 
-    /// Records the batches of the topic `archive`, and the records that disabling its tiered storage discards.
+    /// Records the batches of the topic `archive`, and the records that disabling its tiered storage
+    /// discards.
     fn record_archive(&mut self, view: &View<'_>, replicas: &[Replica], history: &mut History) {
         for replica in replicas.iter().filter(|replica| &*replica.partition.topic == ARCHIVE) {
             let written = self.written.entry(replica.partition.id).or_default();

@@ -1,4 +1,5 @@
-//! The checkers' view of the disks and of the store. It uses none of the broker's knowledge of remote segments.
+//! The checkers' view of the disks and of the store. It uses none of the broker's knowledge of remote
+//! segments.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

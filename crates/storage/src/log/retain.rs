@@ -123,8 +123,8 @@ impl Log {
         Ok(Retained { dropped, unlink })
     }
 
-    /// Returns `true` if a tiered log does not need the local segment at `index`. Its flush has made the leader
-    /// epochs and the next producer snapshot durable, which could not be rebuilt without it.
+    /// Returns `true` if a tiered log does not need the local segment at `index`. Its flush has made the
+    /// leader epochs and the next producer snapshot durable, which could not be rebuilt without it.
     fn is_replaceable(&self, index: usize, copied_end: Offset) -> bool {
         let is_closed = index + 1 < self.segments.len();
         is_closed

@@ -180,8 +180,9 @@ impl Log {
         Ok(())
     }
 
-    /// Adds the leader epochs of a remote segment that end the log's epochs' gap: a lost checkpoint is rebuilt
-    /// only from the local batches. Returns `false` if the segment does not lead up to the first known epoch.
+    /// Adds the leader epochs of a remote segment that end the log's epochs' gap: a lost checkpoint is
+    /// rebuilt only from the local batches. Returns `false` if the segment does not lead up to the first
+    /// known epoch.
     pub fn prepend_epochs(&mut self, segment: &RemoteSegment) -> bool {
         let first = self.epochs.entries().first().copied();
         let start = first.map_or(self.segments[0].base_offset, |first| first.start_offset);

@@ -30,7 +30,8 @@ impl Log {
         }
         self.check_blocking()?;
         if offset < self.segments[0].base_offset {
-            // Restarting a tiered log at `offset` would raise its log start offset, which deletes remote records.
+            // Restarting a tiered log at `offset` would raise its log start offset, which deletes remote
+            // records.
             let start = if self.is_tiered() { Offset::ZERO } else { offset };
             return self.truncate_fully_and_start_at(start, None, now);
         }

@@ -33,8 +33,8 @@ const BACKUPS_KEPT: usize = 3;
 pub struct Owner {
     /// `cluster.id`.
     pub cluster_id: String,
-    /// The id of `__remote_log_metadata`. It distinguishes clusters that were given the same id, and a cluster
-    /// that has lost that topic, and with it the knowledge of which objects are in use.
+    /// The id of `__remote_log_metadata`. It distinguishes clusters that were given the same id, and a
+    /// cluster that has lost that topic, and with it the knowledge of which objects are in use.
     pub metadata_topic_id: String,
 }
 
@@ -137,8 +137,8 @@ impl RemoteStorage {
         Err(RemoteError::new(RemoteErrorKind::Foreign, &key, reason))
     }
 
-    /// Like [`Self::claim`], but leaves a prefix without an owner unclaimed. It may hold the segments of Apache
-    /// Kafka, and an owner deletes those whose topics a restore has yet to create.
+    /// Like [`Self::claim`], but leaves a prefix without an owner unclaimed. It may hold the segments of
+    /// Apache Kafka, and an owner deletes those whose topics a restore has yet to create.
     pub fn check_restored(&self, cluster: &Owner) -> Result<(), RemoteError> {
         if self.owner()?.is_some() {
             return self.claim(cluster);
@@ -184,8 +184,8 @@ impl RemoteStorage {
         newest.into_iter().map(|(partition, key)| Ok((partition, self.get_json(&key)?))).collect()
     }
 
-    /// Writes a segment without records that ends at `end`, which must be positive. A restored partition whose
-    /// records have all expired continues after it.
+    /// Writes a segment without records that ends at `end`, which must be positive. A restored partition
+    /// whose records have all expired continues after it.
     pub fn put_empty_segment(
         &self,
         partition: &RemotePartition,

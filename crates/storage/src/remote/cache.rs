@@ -91,8 +91,8 @@ impl Cache {
         result.clone().map(|value| (value, was_read_ahead))
     }
 
-    /// Reserves the read-ahead of a block, unless it is cached or reserved. Unread blocks may take half of the
-    /// cache; more would evict each other before their readers arrive.
+    /// Reserves the read-ahead of a block, unless it is cached or reserved. Unread blocks may take half of
+    /// the cache; more would evict each other before their readers arrive.
     pub fn begin_read_ahead(&self, key: Key, block_size: u32) -> bool {
         let mut state = self.lock();
         let has_space = (state.unread.len() + 1) * block_size as usize <= self.capacity / 2;

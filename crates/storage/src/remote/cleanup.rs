@@ -41,7 +41,8 @@ impl ListedSegment {
         [LOG, INDEXES, MANIFEST].iter().all(|wanted| self.suffixes.iter().any(|it| it == wanted))
     }
 
-    /// Returns `true` if the segment has a manifest: its upload was completed, and its deletion has not begun.
+    /// Returns `true` if the segment has a manifest: its upload was completed, and its deletion has not
+    /// begun.
     #[must_use]
     pub fn has_manifest(&self) -> bool {
         self.suffixes.iter().any(|it| it == MANIFEST)

@@ -222,8 +222,8 @@ impl Manifest {
 }
 
 /// Decodes the sizes of `count` compressed chunks into their positions. The text is the base64 of a zstd
-/// frame with: the count; a base and a byte width, and each size but the last as its difference from the base,
-/// unless there is only one; and the last size.
+/// frame with: the count; a base and a byte width, and each size but the last as its difference from the
+/// base, unless there is only one; and the last size.
 fn chunk_positions(text: &str, count: u32) -> Option<Vec<u64>> {
     let bytes = decompress(Compression::Zstd, &STANDARD.decode(text).ok()?, CHUNK_SIZE_MAX as usize).ok()?;
     let mut rest = &bytes[..];

@@ -188,8 +188,8 @@ impl RemoteRead {
         }
     }
 
-    /// Reserves the blocks after the cursor, across segments. A reader that has missed the cache may only have
-    /// sought, so it gets one.
+    /// Reserves the blocks after the cursor, across segments. A reader that has missed the cache may only
+    /// have sought, so it gets one.
     fn read_ahead(&self, index: usize, cursor: &Cursor<'_>) -> Vec<ReadAhead> {
         let (storage, block_size) = (&self.storage, self.storage.block_size);
         let remote = self.log.ranges()[index..].iter().take_while(|it| it.offsets.start < self.local_start);

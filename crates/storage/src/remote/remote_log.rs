@@ -62,8 +62,8 @@ impl RemoteSegment {
 }
 
 impl RemoteLog {
-    /// Selects the parts of finished `segments` that belong to a log with these `epochs`, which ends at `end`.
-    /// O(n log n).
+    /// Selects the parts of finished `segments` that belong to a log with these `epochs`, which ends at
+    /// `end`. O(n log n).
     #[must_use]
     pub fn new(segments: &[Arc<RemoteSegment>], epochs: &[EpochEntry], end: Offset) -> Self {
         let shared = segments.iter().filter_map(|it| Some((it.shared_offsets(epochs, end)?, it)));

@@ -44,8 +44,8 @@ impl Tiered {
         Self { local: Fixture::new(tiered_config()), store, storage, segments: Vec::new() }
     }
 
-    /// Returns a log with three closed segments of two batches with two records, in the leader epochs 0, 1 and
-    /// 2, and with one more batch. Producer 1 wrote the first batch.
+    /// Returns a log with three closed segments of two batches with two records, in the leader epochs 0, 1
+    /// and 2, and with one more batch. Producer 1 wrote the first batch.
     fn with_three_segments() -> Self {
         let mut log = Self::new();
         log.local.append(&idempotent(1, 0, 0, 2));

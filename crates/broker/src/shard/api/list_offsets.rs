@@ -252,8 +252,8 @@ fn find_in(log: &mut Log, timestamp: i64, bound: Bound) -> Result<Found, Storage
     })
 }
 
-/// Completes the `local` result with the remote part of a log. `is_loaded` is `false` while a new leader may not
-/// know all remote segments.
+/// Completes the `local` result with the remote part of a log. `is_loaded` is `false` while a new leader may
+/// not know all remote segments.
 fn find_in_tiers(
     cx: &ShardContext,
     log: &Log,

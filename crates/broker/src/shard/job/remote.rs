@@ -11,8 +11,8 @@ use ottla_storage::io::Disk;
 use ottla_storage::log::{LocalStart, TimestampLookup, TimestampedOffset};
 use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner, Series};
 use ottla_storage::remote::{
-    ListedPartition, ReadAhead, RemoteError, RemoteErrorKind, RemotePartition, RemoteRead, RemoteRecords,
-    RemoteSearch, RemoteSegment, RemoteStorage, SegmentUpload, UploadError,
+    ListedPartition, ReadAhead, RemoteError, RemotePartition, RemoteRead, RemoteRecords, RemoteSearch,
+    RemoteSegment, RemoteStorage, SegmentUpload, UploadError,
 };
 
 use super::{JobDone, ResponseIndex};

@@ -1,4 +1,5 @@
-//! A shard's consumer of `__remote_log_metadata`. It uses Fetch and ListOffsets, so the leaders may be Kafka's.
+//! A shard's consumer of `__remote_log_metadata`. It uses Fetch and ListOffsets, so the leaders may be
+//! Kafka's.
 //!
 //! Source: Kafka `ConsumerTask`.
 
@@ -56,8 +57,8 @@ pub(super) struct MetadataConsumer {
     is_incomplete: bool,
     /// The fetches in flight by leader, with their topic and the position of each partition.
     fetches: BTreeMap<BrokerId, (TopicId, BTreeMap<i32, Offset>)>,
-    /// The ListOffsets requests in flight by leader, with their topic and the barrier of each partition. There
-    /// is none for a request of the log start offset.
+    /// The ListOffsets requests in flight by leader, with their topic and the barrier of each partition.
+    /// There is none for a request of the log start offset.
     listings: BTreeMap<BrokerId, (TopicId, BTreeMap<i32, Option<Barrier>>)>,
     last_barrier: Barrier,
     /// Partitions that have passed a barrier since the last [`Self::take_passed`].

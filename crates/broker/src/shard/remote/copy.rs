@@ -28,7 +28,8 @@ pub(super) struct CopyTask {
     backoff: Backoff,
     /// The time of the previous run.
     checked_at: Option<Monotonic>,
-    /// The base offset of the active segment, and the earliest time at which it may have got its first record.
+    /// The base offset of the active segment, and the earliest time at which it may have got its first
+    /// record.
     active_since: Option<(Offset, Monotonic)>,
 }
 
@@ -250,8 +251,8 @@ fn has_reached_lag(partition: &Partition, segment: &RemoteSegment, later_size: u
     reached == [None, None] || reached.contains(&Some(true))
 }
 
-/// Rolls the active segment once its first record has waited for `ottla.remote.upload.delay.max.ms`, unless the
-/// topic delays its copies on purpose. Returns the time of the next check.
+/// Rolls the active segment once its first record has waited for `ottla.remote.upload.delay.max.ms`, unless
+/// the topic delays its copies on purpose. Returns the time of the next check.
 fn maybe_roll(
     cx: &ShardContext,
     partition: &mut Partition,

@@ -1,7 +1,7 @@
 //! Removal of the objects of deleted topics, by the leader of the metadata partition that has their records.
 //!
-//! Kafka leaves this to the last leader of each partition, which may be down. A topic that the image lacks may
-//! also be newer than the image, so the controller must first confirm that it does not exist.
+//! Kafka leaves this to the last leader of each partition, which may be down. A topic that the image lacks
+//! may also be newer than the image, so the controller must first confirm that it does not exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,8 +23,8 @@ use crate::shard::rpc::outbound::{OutboundRequestKind, RemoteRequest, decode_res
 
 /// Timeout of the controller's confirmation.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Number of task intervals after which a partition's directory is emptied once more, because an upload may have
-/// been in flight.
+/// Number of task intervals after which a partition's directory is emptied once more, because an upload may
+/// have been in flight.
 const FINAL_PURGE_INTERVALS: u32 = 20;
 /// Maximum number of cleanup jobs in flight at which another purge starts.
 const PURGES_MAX: usize = 8;

@@ -248,7 +248,8 @@ fn next_sweep(cx: &ShardContext, now: Now) -> Monotonic {
     now.mono + cx.config.remote_storage.task_interval.saturating_mul(SWEEP_INTERVALS)
 }
 
-/// Extends the log's leader epochs down to its start. A lost checkpoint is rebuilt from the local batches only.
+/// Extends the log's leader epochs down to its start. A lost checkpoint is rebuilt from the local batches
+/// only.
 pub(super) fn complete_epochs(partition: &mut Partition) {
     loop {
         let Some(log) = partition.log_if_open() else { return };

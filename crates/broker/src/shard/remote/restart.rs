@@ -71,8 +71,8 @@ impl RemoteLogManager {
         list_offset(cx, &follower, number, EARLIEST_LOCAL);
     }
 
-    /// Begins the restart of a leader with an empty log, unless it has begun. Returns `false` if the partition
-    /// has no remote segment.
+    /// Begins the restart of a leader with an empty log, unless it has begun. Returns `false` if the
+    /// partition has no remote segment.
     pub(super) fn begin_leader_restart(&mut self, partition: &Partition) -> bool {
         let finished = partition.remote.iter().flat_map(|remote| remote.finished());
         let earlier = finished.filter(|segment| segment.last_epoch() < partition.leader_epoch);

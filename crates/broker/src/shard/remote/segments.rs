@@ -22,7 +22,8 @@ struct PartitionSegments {
 }
 
 impl Segments {
-    /// Applies an event. A state never goes back, because events can be repeated, or come from a deposed leader.
+    /// Applies an event. A state never goes back, because events can be repeated, or come from a deposed
+    /// leader.
     pub fn apply(&mut self, event: SegmentEvent) {
         let id = event.target().0.id;
         match event {

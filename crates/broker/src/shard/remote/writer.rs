@@ -21,11 +21,12 @@ use crate::shard::rpc::outbound::{RemoteRequest, decode_response};
 /// Maximum number of events in a batch.
 const BATCH_EVENTS_MAX: usize = 100;
 const PRODUCE_TIMEOUT_MS: i32 = 10_000;
-/// Time after which an acknowledged event that was never read back is forgotten, so that its task can repeat it.
+/// Time after which an acknowledged event that was never read back is forgotten, so that its task can repeat
+/// it.
 const READ_BACK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The events that are not read back yet. Each is sent until it is acknowledged, or until its segment is seen in
-/// that state or a later one.
+/// The events that are not read back yet. Each is sent until it is acknowledged, or until its segment is seen
+/// in that state or a later one.
 #[derive(Default)]
 pub(super) struct MetadataWriter {
     /// At most one event for each segment, so that their order does not matter.

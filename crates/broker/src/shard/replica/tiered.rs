@@ -1,8 +1,8 @@
 //! The replica manager's part of tiered storage (KIP-405): logs that restart after a remote segment, reads of
 //! remote records, and replicas of tiered topics on a broker without remote storage.
 //!
-//! Such a broker would raise the log start offset to its first local segment, and the others would then delete
-//! the remote history. Its replica is therefore offline, with its files and checkpoints unchanged
+//! Such a broker would raise the log start offset to its first local segment, and the others would then
+//! delete the remote history. Its replica is therefore offline, with its files and checkpoints unchanged
 //! (docs/decisions/0033).
 
 use ottla_protocol::error::ErrorCode;

@@ -1,7 +1,8 @@
 //! The choice of the remote segments that form a restored partition.
 //!
-//! The segments of different leaders overlap, and after an unclean election they diverge. The segment with the
-//! newest leader epoch ends the log, and its epoch checkpoint decides which parts of the others belong to it.
+//! The segments of different leaders overlap, and after an unclean election they diverge. The segment with
+//! the newest leader epoch ends the log, and its epoch checkpoint decides which parts of the others belong to
+//! it.
 
 use std::sync::Arc;
 

@@ -31,8 +31,8 @@ fn partition(topic: &str, id: u128, partition: i32) -> RemotePartition {
     }
 }
 
-/// Selects among `uploads`, of which those at the indexes `unreadable` have corrupt indexes. `corrupt` are the
-/// start offsets of corrupt manifests. Returns the offsets, the indexes of the segments, and the errors.
+/// Selects among `uploads`, of which those at the indexes `unreadable` have corrupt indexes. `corrupt` are
+/// the start offsets of corrupt manifests. Returns the offsets, the indexes of the segments, and the errors.
 fn select(uploads: &[Upload], log_start: Option<i64>, unreadable: &[u128], corrupt: &[i64]) -> String {
     let epochs = |upload: &Upload| -> Vec<EpochEntry> {
         let entry = |&(epoch, at)| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(at) };

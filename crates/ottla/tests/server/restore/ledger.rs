@@ -49,7 +49,8 @@ impl Ledger {
         self.write_large(client).await
     }
 
-    /// Writes a transaction. For [`Outcome::CommitInNextSegment`], returns the base offsets of the new segments.
+    /// Writes a transaction. For [`Outcome::CommitInNextSegment`], returns the base offsets of the new
+    /// segments.
     pub async fn write_transaction(
         &mut self,
         client: &Client,

@@ -258,7 +258,8 @@ pub(super) fn read_one(
     }))
 }
 
-/// Completes `fetched` with records that only remote storage has, or returns the job that must read them first.
+/// Completes `fetched` with records that only remote storage has, or returns the job that must read them
+/// first.
 fn read_remote(
     cx: &ShardContext,
     partition: &mut Partition,

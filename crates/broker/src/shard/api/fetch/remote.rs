@@ -1,7 +1,7 @@
 //! A Fetch's wait for records that only remote storage has.
 //!
-//! The partitions are read in parallel, for at most `remote.fetch.max.wait.ms`. A slower read is not cancelled:
-//! it fills the cache for the next attempt. Source: Kafka `DelayedRemoteFetch`.
+//! The partitions are read in parallel, for at most `remote.fetch.max.wait.ms`. A slower read is not
+//! cancelled: it fills the cache for the next attempt. Source: Kafka `DelayedRemoteFetch`.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,8 @@ impl RemoteReads {
     }
 }
 
-/// Stores the result for the partition at `index` of a delayed fetch, and retries the fetch after the last one.
+/// Stores the result for the partition at `index` of a delayed fetch, and retries the fetch after the last
+/// one.
 pub(crate) fn on_remote_read(
     apis: &mut Apis<'_>,
     waiter: DelayedOperationId,

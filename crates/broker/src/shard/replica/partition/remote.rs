@@ -90,8 +90,8 @@ impl RemoteReplica {
 }
 
 impl Partition {
-    /// Returns `true` if the topic is tiered, but the broker has no remote storage. The replica is offline then,
-    /// and its log must stay unchanged.
+    /// Returns `true` if the topic is tiered, but the broker has no remote storage. The replica is offline
+    /// then, and its log must stay unchanged.
     pub fn lacks_remote_storage(&self) -> bool {
         self.topic_config.lacks_remote_storage
     }
@@ -120,8 +120,8 @@ impl Partition {
             && matches!(&self.log, LogState::Open(log) if log.log_end_offset() == Offset::ZERO)
     }
 
-    /// Returns `true` for the only replica of a partition of `__remote_log_metadata`. Its readers delete local
-    /// segments, so they must see no record that a power loss could remove.
+    /// Returns `true` for the only replica of a partition of `__remote_log_metadata`. Its readers delete
+    /// local segments, so they must see no record that a power loss could remove.
     pub fn commits_only_flushed(&self) -> bool {
         self.replicas.is_none() && &*self.topic == REMOTE_LOG_METADATA
     }
@@ -148,7 +148,8 @@ impl Partition {
         self.remote_log().map_or(start, |remote| remote.copied_end(start))
     }
 
-    /// Prepares the read of an offset that is only in remote storage. `is_committed` selects `read_committed`.
+    /// Prepares the read of an offset that is only in remote storage. `is_committed` selects
+    /// `read_committed`.
     ///
     /// Errors: no known segment has the offset, or a read of it has just failed.
     pub fn prepare_remote_read(
