@@ -1,4 +1,4 @@
-//! `cargo xtask test`: the first test tier. It needs Rust, a C compiler and micromamba.
+//! `cargo xtask test`: the first test tier. It needs Rust, a C compiler and curl.
 
 use crate::suite::{self, Selection, Suite};
 

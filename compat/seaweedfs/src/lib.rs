@@ -1,15 +1,16 @@
 //! SeaweedFS, a real S3 server, for the tests and the benchmark of tiered storage.
 //!
-//! The first start installs it from conda-forge with micromamba, into `$OTTLA_CACHE` or `compat/.cache`.
+//! The first start installs it from conda-forge, into `$OTTLA_CACHE` or `compat/.cache`.
+
+mod install;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
-use std::{env, io, thread};
+use std::{io, thread};
 
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -25,9 +26,6 @@ pub const ACCESS_KEY_ID: &str = "ottla-test";
 /// The secret of that key.
 pub const SECRET_ACCESS_KEY: &str = "secret-of-the-test";
 
-const PACKAGE: &str = "seaweedfs=4.18";
-/// The directory that `compat/ottla_compat/lib/conda.py` would use for [`PACKAGE`].
-const ENVIRONMENT: &str = "conda-seaweedfs-14dafaf8";
 /// Each service has two ports: one for HTTP, and the next for gRPC.
 const SERVICES: [&str; 4] = ["s3", "filer", "master", "volume"];
 const PORT_COUNT: u16 = 2 * SERVICES.len() as u16;
@@ -44,9 +42,9 @@ pub struct SeaweedFs {
 impl SeaweedFs {
     /// Starts a server with the empty bucket [`BUCKET`], and waits until it accepts writes.
     ///
-    /// Errors: micromamba is missing or fails, or the server does not start.
+    /// Errors: the installation fails, or the server does not start.
     pub fn start() -> anyhow::Result<Self> {
-        let mut command = Command::new(install()?);
+        let mut command = Command::new(install::executable()?);
         let (dir, port) = (TempDir::new()?, free_ports());
         command.args(["server", "-dir=.", "-ip=127.0.0.1", "-s3", "-s3.port.iceberg=0"]);
         command.args(["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]);
@@ -142,29 +140,6 @@ impl Drop for SeaweedFs {
             let _ = fs::remove_file(format!("/tmp/seaweedfs-{service}-grpc-{port}.sock"));
         }
     }
-}
-
-/// Returns the path of the server's executable, and installs it if necessary.
-fn install() -> anyhow::Result<PathBuf> {
-    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(".cache");
-    let cache = std::path::absolute(env::var_os("OTTLA_CACHE").map_or_else(default, PathBuf::from))?;
-    fs::create_dir_all(&cache)?;
-    let lock = File::create(cache.join(format!("{ENVIRONMENT}.lock")))?;
-    lock.lock()?;
-    let prefix = cache.join(ENVIRONMENT);
-    if !prefix.join(".complete").exists() {
-        // An interrupted installation leaves a directory that micromamba does not accept.
-        let _ = fs::remove_dir_all(&prefix);
-        let mut command = Command::new("micromamba");
-        command.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
-        let status =
-            command.arg("--prefix").arg(&prefix).arg(PACKAGE).stdout(io::stderr()).status().context(
-                "cannot run micromamba, which installs SeaweedFS: install it (https://mamba.readthedocs.io)",
-            )?;
-        ensure!(status.success(), "micromamba failed to install {PACKAGE}");
-        File::create(prefix.join(".complete"))?;
-    }
-    Ok(prefix.join("bin/weed"))
 }
 
 /// Returns the first of [`PORT_COUNT`] free ports. They are below Linux's ephemeral range, so that no
