@@ -3,6 +3,7 @@
 //! The parts of an unfinished multipart upload are invisible, but are billed. The object `<key>.upload` holds
 //! the upload's id from before the first part until after the last, so that any process can abort it.
 
+use std::cell::Cell;
 use std::fmt;
 use std::ops::Range;
 
@@ -120,7 +121,7 @@ impl Store {
         read: Read<'_>,
     ) -> Result<(), RemoteError> {
         self.write(&marker_of(key), id.clone().into(), PutOptions::default()).await?;
-        let parts = stream::iter(0..size.div_ceil(self.part_size)).map(async |index| {
+        let put_part = async |index: u64| {
             let _memory = self.parts.acquire().await;
             let start = index * self.part_size;
             let bytes = read(start..size.min(start + self.part_size))?;
@@ -128,8 +129,14 @@ impl Store {
                 self.backend.put_part(&path, id, (index as usize, start), bytes).await
             })
             .await
-        });
-        let parts = parts.buffered(PARTS_IN_FLIGHT).try_collect().await?;
+        };
+        // After an error, the parts in flight are awaited: the store keeps one that arrives after the abort.
+        let has_failed = Cell::new(false);
+        let indexes = (0..size.div_ceil(self.part_size)).take_while(|_| !has_failed.get());
+        let parts = stream::iter(indexes)
+            .map(async |index| put_part(index).await.inspect_err(|_| has_failed.set(true)));
+        let parts: Vec<_> = parts.buffered(PARTS_IN_FLIGHT).collect().await;
+        let parts = parts.into_iter().collect::<Result<_, _>>()?;
         self.call(key, async |path| self.backend.complete_upload(&path, id, parts, size).await).await
     }
 

@@ -78,19 +78,23 @@ fn check_uploads(store: &dyn ObjectStore, other: &dyn ObjectStore, keys: &dyn Fn
     store.delete(&["u/whole".to_owned()]).unwrap();
 
     // Four parts are in flight, so the fifth is read after the first has arrived.
-    let interrupted = |interrupt: &dyn Fn() -> RemoteError| {
+    let interrupted = |later_size: usize, interrupt: &dyn Fn() -> RemoteError| {
         let read = |range: Range<u64>| {
             assert!(range.end - range.start <= PART_SIZE);
-            if range.start < 4 * PART_SIZE { Ok(bytes.slice(..PART_SIZE as usize)) } else { Err(interrupt()) }
+            match range.start / PART_SIZE {
+                0 => Ok(bytes.slice(..PART_SIZE as usize)),
+                1..4 => Ok(bytes.slice(..later_size)),
+                _ => Err(interrupt()),
+            }
         };
         store.upload("u/partial", 4 * PART_SIZE + 1, &read)
     };
     let error = RemoteError::new(RemoteErrorKind::Corrupt, "local", "unreadable");
-    assert_eq!(interrupted(&|| error.clone()), Err(error));
+    assert_eq!(interrupted(PART_SIZE as usize, &|| error.clone()), Err(error));
     assert_eq!(keys(), BTreeSet::new());
 
-    // Like a killed process, the unwinding call removes nothing.
-    catch_unwind(AssertUnwindSafe(|| interrupted(&|| resume_unwind(Box::new(()))))).unwrap_err();
+    // Like a killed process, the unwinding call removes nothing. Its short parts arrive before the first.
+    catch_unwind(AssertUnwindSafe(|| interrupted(1, &|| resume_unwind(Box::new(()))))).unwrap_err();
     assert!(keys().len() > 1, "there is a marker, and a part");
     assert_eq!(other.get("u/partial", None).unwrap_err().kind, RemoteErrorKind::Missing);
     other.abort_upload("u/partial").unwrap();
