@@ -3,8 +3,9 @@
 Each new follower must start from the remote tier, with the leader epochs and the producer snapshot that the
 other kind uploaded. It then becomes the only replica, and must serve the whole history.
 
-A follower of Apache Kafka 4.3.1 deletes the producer snapshot right after downloading it, whoever uploaded
-it, and so forgets the producers that have no local batch. Kafka's dump tool therefore judges these snapshots.
+A follower of Apache Kafka 4.3.1 deletes the producer snapshot right after downloading it, from either kind of
+leader, and so forgets the producers that have no local batch. Kafka's dump tool therefore judges
+these snapshots.
 """
 
 import glob

@@ -24,7 +24,7 @@ fn cluster(properties: &[&str]) -> Scenario {
     Scenario::with_config(&[1], MetadataVersion::DEFAULT, &properties.join("\n"))
 }
 
-fn restored(name: &str, identity: impl ToString, configs: &[(&str, Option<&str>)]) -> CreatableTopic {
+fn restored(name: &str, identity: &impl ToString, configs: &[(&str, Option<&str>)]) -> CreatableTopic {
     let identity = identity.to_string();
     with_configs(topic(name, 2, 1), &[configs, &[(RestoredTopic::KEY, Some(&identity))]].concat())
 }
@@ -49,7 +49,7 @@ fn restored_topic_gets_its_id_and_epoch_and_keeps_configs_that_no_request_could_
         ("segment.bytes", "4096"),
     ];
     let mut scenario = cluster(&[URL, ENABLE]);
-    scenario.create_ok(restored("orders", IDENTITY, &configs.map(|(key, value)| (key, Some(value)))));
+    scenario.create_ok(restored("orders", &IDENTITY, &configs.map(|(key, value)| (key, Some(value)))));
     assert_eq!(scenario.image().topics.by_name("orders").unwrap().id, IDENTITY.id);
     assert_eq!([0, 1].map(|index| scenario.partition("orders", index)), ["1 / 1 /  /  / 12.0"; 2]);
     let stored = scenario.image().configs.get_or_empty(&ConfigResource::topic("orders"));
@@ -65,10 +65,10 @@ fn restore_needs_flag_remote_storage_and_permission() {
         }
     }
     for properties in [URL, ENABLE] {
-        assert_eq!(codes(&mut cluster(&[properties]), vec![restored("orders", IDENTITY, &[])]), [40]);
+        assert_eq!(codes(&mut cluster(&[properties]), vec![restored("orders", &IDENTITY, &[])]), [40]);
     }
     let mut scenario = cluster(&[URL, ENABLE]);
-    let topics = vec![restored("orders", IDENTITY, &[])];
+    let topics = vec![restored("orders", &IDENTITY, &[])];
     let request = CreateTopicsRequest { topics, ..Default::default() };
     let response =
         scenario.run_as(&Creator, &mut Unlimited, |controller, it| controller.create_topics(&request, it));
@@ -93,22 +93,22 @@ fn invalid_identity_and_id_in_use_are_rejected() {
     }
     let too_long = "1".repeat(40_000);
     assert_eq!(
-        codes(&mut scenario, vec![restored("a", IDENTITY, &[("retention.ms", Some(&too_long))])]),
+        codes(&mut scenario, vec![restored("a", &IDENTITY, &[("retention.ms", Some(&too_long))])]),
         [40]
     );
     assert_eq!(
-        codes(&mut scenario, vec![restored("a", IDENTITY, &[]), restored("b", IDENTITY, &[])]),
+        codes(&mut scenario, vec![restored("a", &IDENTITY, &[]), restored("b", &IDENTITY, &[])]),
         [0, 42]
     );
-    assert_eq!(codes(&mut scenario, vec![restored("c", IDENTITY, &[])]), [42]);
+    assert_eq!(codes(&mut scenario, vec![restored("c", &IDENTITY, &[])]), [42]);
 }
 
 #[test]
 fn restore_raises_next_producer_id_and_never_lowers_it() {
     let mut scenario = cluster(&[URL, ENABLE]);
-    scenario.create_ok(restored("a", IDENTITY, &[]));
+    scenario.create_ok(restored("a", &IDENTITY, &[]));
     assert_eq!(first_id_of_next_block(&mut scenario), 50_000);
-    scenario.create_ok(restored("b", RestoredTopic { id: TopicId(Uuid::from_u128(8888)), ..IDENTITY }, &[]));
+    scenario.create_ok(restored("b", &RestoredTopic { id: TopicId(Uuid::from_u128(8888)), ..IDENTITY }, &[]));
     assert_eq!(first_id_of_next_block(&mut scenario), 51_000);
 }
 
@@ -125,6 +125,6 @@ fn producer_ids_of_cluster_that_allows_restore_are_above_those_of_any_earlier_cl
     assert_eq!(first_id_of_next_block(&mut at_real_time(&[URL, ENABLE])), 1_800_000_000_000_000);
     // The bound must be in the log, because the flag may be removed before the first allocation.
     let mut scenario = at_real_time(&[URL, ENABLE]);
-    scenario.create_ok(restored("a", IDENTITY, &[]));
+    scenario.create_ok(restored("a", &IDENTITY, &[]));
     assert_eq!(scenario.image().producer_ids.next_producer_id, Some(ProducerId(1_800_000_000_000_000)));
 }

@@ -21,7 +21,6 @@ mod url;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::config::RemoteStorageConfig;
 use ottla_storage::remote::RemoteStorage;
 
 pub use self::calls::Cancellation;
@@ -43,7 +42,7 @@ pub fn open(
     configuration: &Configuration,
     cancellation: &Cancellation,
 ) -> anyhow::Result<Option<Arc<RemoteStorage>>> {
-    let RemoteStorageConfig { cache_bytes, .. } = configuration.resolve()?.remote_storage;
+    let cache_bytes = configuration.resolve()?.remote_storage.cache_bytes;
     let config = StoreConfig::of_node(configuration)?;
     config.map(|config| open_store(&config, cache_bytes, Some(cancellation))).transpose()
 }

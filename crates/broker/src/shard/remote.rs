@@ -434,7 +434,7 @@ impl RemoteLogManager {
             }
             RemoteOutcome::Claimed(owner, result) => self.on_claimed(cx, owner, result, now),
             RemoteOutcome::Uploaded(id, result) => self.on_uploaded(cx, replicas, id, result, now),
-            RemoteOutcome::Cleaned(id, step, result) => self.on_cleaned(cx, id, step, result, now),
+            RemoteOutcome::Cleaned(id, step, result) => self.on_cleaned(cx, id, &step, result, now),
             RemoteOutcome::ClusterBackedUp(result) => self.on_cluster_backed_up(result, now),
             RemoteOutcome::OffsetsBackedUp(index, end, result) => {
                 self.on_offsets_backed_up(index, end, result, now)

@@ -145,7 +145,7 @@ async fn populate(node: &Server, ledger: &mut Ledger) -> Vec<(i64, i64)> {
 
     let at = |topic: &str, partition, offset| (TopicPartition::new(topic, partition), Offset(offset));
     let deletions = [at("expired", 0, 3), at("orders", 0, 7)].map(|(partition, at)| (partition, Some(at)));
-    admin.delete_records(&deletions).await.into_iter().for_each(|(_, result)| drop(result.unwrap()));
+    assert!(admin.delete_records(&deletions).await.iter().all(|(_, result)| result.is_ok()));
     let offsets = [at("local", 0, 1), at("orders", 0, 9), at("orders", 1, third_segments[1] + 1)];
     let committed = admin.alter_group_offsets("billing", &offsets).await.unwrap();
     committed.into_iter().for_each(|(_, result)| result.unwrap());

@@ -43,7 +43,8 @@ fn parse_parts(url: &str, call_timeout: Duration) -> anyhow::Result<StoreConfig>
         let (given, value) = parameter.split_once('=').context("an option must have the form NAME=VALUE")?;
         let name = provider.option(given).with_context(|| format!("{scheme}:// has no option `{given}`"))?;
         let value = decode(value)?;
-        ensure!(!is_secret(&name) && !(value.contains("://") && value.contains('@')), NO_SECRETS);
+        let has_password = value.contains("://") && value.contains('@');
+        ensure!(!is_secret(&name) && !has_password, NO_SECRETS);
         let names_bucket = ["aws_bucket", "google_bucket", "azure_container_name"].contains(&name.as_str());
         ensure!(!names_bucket, "the bucket follows {scheme}://, and cannot be an option");
         config.options.insert(name, value);

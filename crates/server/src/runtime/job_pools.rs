@@ -293,7 +293,10 @@ mod tests {
         for _ in 0..5 {
             let (to_test, (release, hang)) = (to_test.clone(), mpsc::channel::<()>());
             releases.push(release);
-            pool.run(move || drop(to_test.send(()).map(|()| hang.recv())));
+            pool.run(move || {
+                to_test.send(()).unwrap();
+                let _ = hang.recv();
+            });
         }
         let threads_and_queued = || {
             let state = pool.lock();

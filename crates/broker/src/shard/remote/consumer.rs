@@ -369,7 +369,7 @@ fn decode_batch(
     if !header.attributes.is_control() {
         for record in records(&batch.uncompressed_records(BATCH_SIZE_MAX)?, header.record_count) {
             let record = record?;
-            if record.offset(&header) >= position {
+            if record.offset(header) >= position {
                 events.extend(SegmentEvent::decode(record.value.unwrap_or_default())?);
             }
         }

@@ -196,13 +196,13 @@ impl RemoteLogManager {
         &mut self,
         cx: &mut ShardContext,
         id: PartitionId,
-        step: Cleanup,
+        step: &Cleanup,
         result: Result<ListedPartition, RemoteError>,
         now: Now,
     ) {
         self.cleaning.remove(&id);
         self.wake(id);
-        if let Cleanup::Delete(segments) | Cleanup::Purge(segments) = &step {
+        if let Cleanup::Delete(segments) | Cleanup::Purge(segments) = step {
             let mut counts = TopicCounters::default();
             for segment in segments {
                 counts.remote.delete.count(segment.size.into(), result.is_ok());
@@ -227,7 +227,7 @@ impl RemoteLogManager {
         };
         state.backoff = Backoff::default();
         match step {
-            Cleanup::MarkLogStart(offset, _) => state.marked_start = Some(offset),
+            Cleanup::MarkLogStart(offset, _) => state.marked_start = Some(*offset),
             Cleanup::List => {
                 listed.segments.retain(|segment| self.segments.state(id, segment.id).is_none());
                 // The highest marker is the valid one.
