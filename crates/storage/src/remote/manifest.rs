@@ -34,8 +34,10 @@ use crate::leader_epochs::EpochEntry;
 use crate::log::LocalStart;
 use crate::producer_state::snapshot;
 
-/// Maximum size in bytes of a decompressed chunk, or of the list of chunk sizes.
+/// Maximum size in bytes of a decompressed chunk.
 const CHUNK_SIZE_MAX: u32 = 256 << 20;
+/// Maximum number of compressed chunks in a segment. The largest segment then has chunks of 2 KiB.
+const CHUNK_COUNT_MAX: u32 = 1 << 20;
 /// The last bytes of an `.indexes` object that has a [`checksum`] before them.
 const CHECKSUM_MAGIC: &[u8] = b"ottlacrc";
 
@@ -117,6 +119,8 @@ pub struct SegmentIndexes {
     /// The log's leader epochs up to the segment's end, from its log start offset at the time of the copy.
     pub epochs: Vec<EpochEntry>,
     producer_snapshot: Bytes,
+    /// Size in bytes of the segment's batches.
+    file_size: u32,
     /// The size of a chunk before compression, and the position of each chunk and of the object's end.
     compressed: Option<(u32, Vec<u64>)>,
     /// Estimated bytes of memory.
@@ -225,7 +229,8 @@ impl Manifest {
 /// frame with: the count; a base and a byte width, and each size but the last as its difference from the
 /// base, unless there is only one; and the last size.
 fn chunk_positions(text: &str, count: u32) -> Option<Vec<u64>> {
-    let bytes = decompress(Compression::Zstd, &STANDARD.decode(text).ok()?, CHUNK_SIZE_MAX as usize).ok()?;
+    let size_max = (count <= CHUNK_COUNT_MAX).then(|| 9 + 4 * count as usize)?;
+    let bytes = decompress(Compression::Zstd, &STANDARD.decode(text).ok()?, size_max).ok()?;
     let mut rest = &bytes[..];
     let mut take = |width: u64| {
         let field = rest.split_off(..usize::try_from(width).ok().filter(|width| (1..=4).contains(width))?)?;
@@ -248,9 +253,15 @@ impl RemoteStorage {
     pub fn indexes(&self, segment: &RemoteSegment) -> Result<Arc<SegmentIndexes>, RemoteError> {
         let load = || self.download_indexes(segment).map(|indexes| Value::Indexes(Arc::new(indexes)));
         match self.cache.get(Key::Indexes(segment.id), false, load)?.0 {
-            Value::Indexes(indexes) => Ok(indexes),
+            Value::Indexes(indexes) if indexes.file_size == segment.size => Ok(indexes),
+            Value::Indexes(_) => Err(self.duplicate_id_error(segment)),
             Value::Block(_) => unreachable!("the key is that of indexes"),
         }
+    }
+
+    /// Returns the error for a cache entry that has the segment's id, but belongs to a segment of another size.
+    pub(super) fn duplicate_id_error(&self, segment: &RemoteSegment) -> RemoteError {
+        RemoteError::corrupt(&segment.key(&self.prefix, LOG), "another segment has the same id")
     }
 
     /// Returns the state with which a local log continues after `segment`.
@@ -337,6 +348,7 @@ impl RemoteStorage {
             first_open_offset: producers.iter().filter_map(|it| it.transaction_first_offset).min(),
             epochs,
             producer_snapshot,
+            file_size: segment.size,
             memory_size: joined.len()
                 + transactions.len()
                 + compressed.as_ref().map_or(0, |it| 8 * it.1.len()),

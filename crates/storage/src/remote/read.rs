@@ -39,8 +39,8 @@ pub struct RemoteRead {
     pub request: ReadRequest,
     /// The local log start offset.
     pub local_start: Offset,
-    /// For a `read_committed` reader, the transactions that local markers abort and that may have records in
-    /// the segment.
+    /// For a `read_committed` reader, the transactions that local markers abort and that began below
+    /// `local_start`.
     pub locally_aborted: Option<Vec<AbortedTransaction>>,
 }
 
@@ -75,23 +75,28 @@ pub struct RemoteSearch {
 }
 
 impl RemoteRead {
-    /// Runs the read. Also returns the blocks to read ahead; dropping one cancels it.
+    /// Runs the read, which ends at the local log. Also returns the blocks to read ahead; dropping one cancels
+    /// it.
     ///
     /// Errors: the store fails, or the first batch or an index that the read needs is missing or corrupt.
-    pub fn run(self) -> Result<(RemoteRecords, Vec<ReadAhead>), RemoteError> {
+    pub fn run(mut self) -> Result<(RemoteRecords, Vec<ReadAhead>), RemoteError> {
+        // Another replica's segment may extend into the local log, where `locally_aborted` is incomplete.
+        self.request.upper_bound = self.request.upper_bound.min(self.local_start);
         let first = self.log.index_of(self.request.offset).expect("the remote log has the offset");
+        let mut next = self.request.offset;
         // Compaction before the topic was tiered may have left offsets without a batch.
-        for index in first..self.log.ranges().len() {
-            let offsets = &self.log.ranges()[index].offsets;
-            if offsets.start >= self.request.upper_bound {
+        for (index, range) in self.log.ranges().iter().enumerate().skip(first) {
+            if next >= self.request.upper_bound || range.offsets.start > next {
                 break;
             }
-            self.check_no_gap_before(index, first)?;
-            let mut cursor =
-                Cursor::at(&self.storage, &self.log.ranges()[index].segment, self.request.offset)?;
-            let Some(region) = self.read_batches(&mut cursor, offsets)? else { continue };
+            next = range.offsets.end;
+            let mut cursor = Cursor::at(&self.storage, &range.segment, self.request.offset)?;
+            let Some(region) = self.read_batches(&mut cursor, &range.offsets)? else { continue };
             let aborted = self.aborted(index, region.end_offset)?;
             return Ok((RemoteRecords { region: Some(region), aborted }, self.read_ahead(index, &cursor)));
+        }
+        if next < self.request.upper_bound {
+            return Err(gap_error(&self.storage, Some(&self.log.ranges()[first].segment), next));
         }
         Ok((RemoteRecords { region: None, aborted: Vec::new() }, Vec::new()))
     }
@@ -306,9 +311,11 @@ impl RemoteStorage {
     ) -> Result<(Bytes, bool), RemoteError> {
         let start = block * self.block_size;
         let range = start..start.saturating_add(self.block_size).min(segment.size);
+        let size = range.len();
         let download = || self.download(segment, indexes, range).map(Value::Block);
         match self.cache.get(Key::Block(segment.id, block), is_read_ahead, download)? {
-            (Value::Block(bytes), is_hit) => Ok((bytes, is_hit)),
+            (Value::Block(bytes), is_hit) if bytes.len() == size => Ok((bytes, is_hit)),
+            (Value::Block(_), _) => Err(self.duplicate_id_error(segment)),
             (Value::Indexes(_), _) => unreachable!("the key is that of a block"),
         }
     }
@@ -373,14 +380,11 @@ impl<'a> Cursor<'a> {
             return Err(self.corrupt(position, "its CRC does not match"));
         }
         let end = position + bytes.len() as u32;
-        // The CRC covers neither the base offset nor the leader epoch, so the neighbors must confirm them.
+        // The CRC covers neither the base offset, which the neighbors confirm, nor the leader epoch.
         let next = self.header_at(end)?;
         let first_offset = |header: &AnyHeader| header.base_offset().unwrap_or(header.last_offset());
         let limit = next.as_ref().map_or(self.segment.end_offset, first_offset);
-        let has_valid_epoch = match header {
-            AnyHeader::Current(header) => header.leader_epoch <= self.segment.last_epoch(),
-            AnyHeader::Legacy(_) => true,
-        };
+        let has_valid_epoch = self.segment.allows_epoch_of(&header);
         if first_offset(&header) < self.next_offset || header.last_offset() >= limit || !has_valid_epoch {
             return Err(self.corrupt(position, "its offset or leader epoch is out of order"));
         }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use ottla_protocol::wire::{DecodeError, Reader};
@@ -73,6 +74,18 @@ impl RemoteSegment {
             (entry.epoch, entry.start_offset.max(self.start_offset)..end.min(self.end_offset))
         };
         self.epochs.iter().zip(ends).map(range).filter(|(_, range)| !range.is_empty())
+    }
+
+    /// Returns `true` if a batch has no leader epoch, or the one that the segment has at its offset. Below the
+    /// log start offset at the time of the copy, only an upper bound is known.
+    pub(super) fn allows_epoch_of(&self, header: &AnyHeader) -> bool {
+        let AnyHeader::Current(header) = header else { return true };
+        let count = self.epochs.partition_point(|entry| entry.start_offset <= header.base_offset);
+        match count.checked_sub(1) {
+            _ if header.leader_epoch == LeaderEpoch::UNKNOWN => true,
+            Some(index) => header.leader_epoch == self.epochs[index].epoch,
+            None => header.leader_epoch <= self.epochs[0].epoch,
+        }
     }
 
     /// Returns the key of the segment's object with this suffix.

@@ -114,8 +114,8 @@ fn verify_and_index(
             StorageError::invalid_data(file.path(), format!("invalid batch at position {position}: {reason}"))
         };
         let header = check_batch(&mut reader, position, &bounds, &mut bytes)?.map_err(|it| corrupt(&it))?;
-        if batch_epoch(&header) > segment.last_epoch() {
-            return Err(corrupt(&"its leader epoch is beyond those of the segment"));
+        if !segment.allows_epoch_of(&header) {
+            return Err(corrupt(&"its leader epoch differs from that in leader-epoch-checkpoint"));
         }
         (bounds.expected, bounds.epoch) = (header.next_offset(), Some(batch_epoch(&header)));
         indexed.on_batch_written(&header, INDEX_INTERVAL_BYTES);

@@ -7,6 +7,7 @@ use super::*;
 /// Returns a log with two remote segments. The first has an aborted transaction and an offset index entry.
 fn small_log() -> Tiered {
     let mut log = Tiered::new();
+    log.local.epoch = 3;
     log.local.append(&batch(1, &["a"]));
     log.local.append(&transactional(1, 0, 0, 2));
     log.local.append(&batch(2, &[&"v".repeat(4096)]));
@@ -20,13 +21,11 @@ fn small_log() -> Tiered {
     log.offload()
 }
 
-/// Returns the result of a read at each offset of the first segment, and of a search for each timestamp. The
-/// leader epochs are left out, because no checksum covers them.
+/// Returns the result of a read at each offset of the first segment, and of a search for each timestamp.
 fn results(log: &mut Tiered) -> Vec<Result<(Vec<u8>, String), RemoteError>> {
     log.set_block_size(1 << 16);
     let read = |offset| {
-        let (mut bytes, aborted) = log.read(offset..9, 1)?;
-        bytes[LEADER_EPOCH_OFFSET..][..4].fill(0);
+        let (bytes, aborted) = log.read(offset..9, 1)?;
         Ok((bytes, format!("{aborted:?}")))
     };
     let mut results: Vec<_> = (0..7).map(read).collect();
@@ -93,6 +92,26 @@ fn corrupt_local_segment_is_not_copied() {
     let segment = log.next_segment().unwrap();
     assert!(matches!(log.copy(segment), Err(UploadError::Local(error)) if error.is_corruption()));
     assert!(log.store.objects().is_empty());
+}
+
+#[test]
+fn local_batch_with_a_lowered_leader_epoch_is_not_copied() {
+    let mut log = Tiered::with_three_segments();
+    let path = log.local.path("00000000000000000004.log");
+    log.local.disk.corrupt(&path, |bytes| bytes[LEADER_EPOCH_OFFSET + 3] = 0);
+    let first = log.next_segment().unwrap();
+    log.copy(first).unwrap();
+    let second = log.next_segment().unwrap();
+    assert!(matches!(log.copy(second), Err(UploadError::Local(error)) if error.is_corruption()));
+}
+
+/// The cache finds entries by the segment's id, which a forged record can repeat with another size.
+#[test]
+fn segment_with_the_id_of_a_cached_one_is_corrupt() {
+    let mut log = small_log();
+    log.read(0..9, u32::MAX).unwrap();
+    Arc::make_mut(&mut log.segments[0]).size -= 1;
+    assert_eq!(log.read(0..9, 1).unwrap_err().kind, RemoteErrorKind::Corrupt);
 }
 
 #[test]

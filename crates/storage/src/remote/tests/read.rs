@@ -93,6 +93,26 @@ fn aborts_are_found_in_later_remote_and_local_segments() {
     assert_eq!(found, [(1, 0, 4), (2, 1, 5)]);
 }
 
+/// Replicas roll at different offsets, so a remote segment can extend into the local log.
+#[test]
+fn read_ends_at_the_local_log_whose_aborts_it_does_not_know() {
+    let write = |roll_at: usize| {
+        let mut log = Tiered::new();
+        for (offset, records) in [batch(1, &["a"]), transactional(1, 0, 0, 1)].iter().enumerate() {
+            log.local.append(records);
+            if offset + 1 == roll_at {
+                log.roll();
+            }
+        }
+        log.local.mark(&marker(1, 0, Abort));
+        log.offload()
+    };
+    let (leader, mut follower) = (write(2), write(1));
+    (follower.segments, follower.storage) = (leader.segments, leader.storage);
+    let (bytes, aborted) = follower.read(0..3, u32::MAX).unwrap();
+    assert_eq!((batches(&bytes).count(), aborted), (1, vec![]));
+}
+
 #[test]
 fn committed_read_fails_if_segment_that_may_have_its_marker_is_lost() {
     for index in [1, 2] {
