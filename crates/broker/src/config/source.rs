@@ -93,16 +93,27 @@ impl EffectiveTopicConfig {
     pub fn of_topic(name: &str, image: &MetadataImage, broker: &BrokerConfig) -> Self {
         let overrides = image.configs.get_or_empty(&ConfigResource::topic(name));
         let mut topic = broker.topic_config.with_overrides(&overrides);
+        // A default for all topics must not discard remote records, or the only knowledge of them.
+        let is_remote_metadata = name == REMOTE_LOG_METADATA;
+        if (topic.remote_storage_enable || is_remote_metadata) && !overrides.contains_key("cleanup.policy") {
+            topic.cleanup_policy.compact = false;
+        }
+        if is_remote_metadata && !overrides.contains_key("retention.ms") {
+            topic.retention_ms = -1;
+        }
+        if is_remote_metadata && !overrides.contains_key("retention.bytes") {
+            topic.retention_bytes = -1;
+        }
         // Source: Kafka `UnifiedLog.isRemoteLogEnabled`.
         topic.remote_storage_enable &=
-            !(topic.cleanup_policy.compact || is_internal(name) || name == REMOTE_LOG_METADATA);
+            !(topic.cleanup_policy.compact || is_internal(name) || is_remote_metadata);
         let mut config = Self::new(topic, broker);
         // Without eligible leader replicas, the last member of the ISR is elected even after it has lost
         // power.
         config.ack_waits_for_sync |=
             config.topic.ack_durability == AckDurability::Auto && !image.features.is_elr_enabled();
         // Its records allow the deletion of local segments, so they must survive a power loss of all nodes.
-        config.ack_waits_for_sync |= name == REMOTE_LOG_METADATA;
+        config.ack_waits_for_sync |= is_remote_metadata;
         config
     }
 

@@ -249,3 +249,19 @@ fn authorized_operations_list_granted_and_implied_operations() {
         assert_eq!(cluster.call_as(user, &request).cluster_authorized_operations, bits(AclOperation::Alter));
     });
 }
+
+#[test]
+fn write_permission_alone_cannot_forge_the_states_of_remote_segments() {
+    use ottla_broker::authorizer::ResourceType;
+    const METADATA: &str = ottla_broker::config::REMOTE_LOG_METADATA;
+    check(&[Right(Write, Topic, "*")], |cluster, user| {
+        let mut request = cluster.produce(&[TOPIC]);
+        request.topic_data[0].name = METADATA.into();
+        // From version 13 on, a request has only topic ids.
+        let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;
+        assert_eq!(error_codes(&cluster.call_in(12, &request)), [denied; 3]);
+        cluster.grant(user, &[Right(AclOperation::ClusterAction, ResourceType::Cluster, "kafka-cluster")]);
+        cluster.connect(BROKER, user);
+        assert_eq!(error_codes(&cluster.call_in(12, &request)), [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0; 3]);
+    });
+}

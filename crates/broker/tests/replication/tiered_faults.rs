@@ -4,9 +4,7 @@ use std::path::Path;
 
 use ottla_broker::testkit::requests::fetch_from;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
+use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::remove_topic_record::RemoveTopicRecord;
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::CrashMode;
@@ -122,13 +120,14 @@ fn lost_leader_epoch_checkpoint_is_rebuilt_from_the_remote_segments() {
 #[test]
 fn restarted_broker_reads_the_metadata_topic_from_its_snapshot() {
     let cluster = &mut tiered_cluster(3, &[1], &[]);
+    for (name, value) in [("segment.ms", "1000"), ("retention.ms", "60000")] {
+        let (resource_name, name, value) = (METADATA.into(), name.into(), Some(value.into()));
+        cluster.controller().append(&[ConfigRecord { resource_type: 2, resource_name, name, value }.into()]);
+    }
+    cluster.publish();
     write_segments(cluster, 1, &["a"; 60]);
-    let partitions = (0..2).map(|partition_index| DeleteRecordsPartition { partition_index, offset: 50 });
-    let topics = vec![DeleteRecordsTopic { name: METADATA.into(), partitions: partitions.collect() }];
-    let ticket = cluster.send(3, 2, &DeleteRecordsRequest { topics, timeout_ms: 5000 });
-    cluster.advance(seconds(1));
-    let response = cluster.take::<DeleteRecordsRequest>(ticket).unwrap();
-    assert!(response.topics[0].partitions.iter().any(|it| it.low_watermark == 50));
+    let first_segment = |index| format!("/data/{METADATA}-{index}/{:020}.log", 0);
+    assert!((0..2).any(|index| !cluster.disk(3).exists(Path::new(&first_segment(index))).unwrap()));
     crash(cluster, 1, Some(CrashMode::LoseUnsynced));
     cluster.start_trusted(1);
     cluster.advance(seconds(5));

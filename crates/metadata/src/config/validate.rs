@@ -72,6 +72,29 @@ pub fn topic_configs(configs: &Configs, existing: &ConfigMap, layers: &ConfigLay
     remote_storage(&values, existing)
 }
 
+/// Checks that the proposed configs of `__remote_log_metadata` delete no more records than the `existing` ones.
+///
+/// Errors: `INVALID_CONFIG`.
+pub fn remote_log_metadata_change(configs: &Configs, existing: &ConfigMap) -> Result<(), ApiError> {
+    let values = |key: &str| (configs.get(key).map(|it| &**it), existing.get(key).map(|it| &**it));
+    // A negative value is no limit.
+    let limit = |text: Option<&str>| text.and_then(|it| it.trim().parse().ok()).unwrap_or(u64::MAX);
+    let is_compacted = |text: Option<&str>| text.is_some_and(|it| it.contains("compact"));
+    let deletes_more = |key: &&str| match (*key, values(key)) {
+        ("cleanup.policy", (new, old)) => is_compacted(new) && !is_compacted(old),
+        (_, (new, old)) => limit(new) < limit(old),
+    };
+    let Some(key) = ["cleanup.policy", "retention.bytes", "retention.ms"].into_iter().find(deletes_more)
+    else {
+        return Ok(());
+    };
+    Err(ApiError::invalid_config(format!(
+        "This value of {key} would delete records of {}, and make their remote segments unreadable. To free \
+         space, lower the retention of the tiered topics instead.",
+        topic_name::REMOTE_LOG_METADATA
+    )))
+}
+
 /// The effective values that a topic would have with the proposed configs.
 struct TopicValues<'a> {
     configs: &'a Configs,

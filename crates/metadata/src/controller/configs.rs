@@ -27,6 +27,7 @@ use crate::api_error::{ApiError, code_and_message};
 use crate::config::{ConfigLayers, describe, validate};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
+use crate::topic_name::REMOTE_LOG_METADATA;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
@@ -251,6 +252,9 @@ impl Controller {
         match resource.kind {
             ConfigResourceType::Topic => {
                 validate::topic_resource_name(name)?;
+                if name == REMOTE_LOG_METADATA && self.latest.topics.by_name(name).is_some() {
+                    validate::remote_log_metadata_change(&all, existing)?;
+                }
                 validate::topic_configs(&all, existing, layers)
             }
             ConfigResourceType::Broker => {

@@ -74,6 +74,13 @@ impl Controller {
                 request.name
             )));
         }
+        if request.name == topic_name::REMOTE_LOG_METADATA {
+            return Err(ApiError::invalid_request(format!(
+                "The partition count of {} cannot be changed: it determines which partition stores the state of \
+                 each remote segment.",
+                request.name
+            )));
+        }
         let first = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let additional = additional_count(request, first)?;
         check_count(earlier_records + additional)?;

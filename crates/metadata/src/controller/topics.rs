@@ -23,7 +23,8 @@ use super::access::QuotaExceeded;
 use super::configs::{AlterOperation, ConfigChange};
 use super::{Controller, Outcome, RequestContext, check_record_count, placement};
 use crate::api_error::ApiError;
-use crate::config::{ConfigLayers, ConfigValue, broker_def, describe};
+use crate::config::validate::is_true;
+use crate::config::{ConfigLayers, ConfigValue, RemoteStorageConfig, broker_def, describe};
 use crate::image::{ConfigMap, ConfigResource, PartitionRegistration};
 use crate::restore::RestoredTopic;
 use crate::snapshot::partition_record;
@@ -102,6 +103,22 @@ impl Controller {
         }
         Random::new(context.seed).shuffle(&mut deletion.responses);
         Outcome::atomic(records, DeleteTopicsResponse { throttle_time_ms: 0, responses: deletion.responses })
+    }
+
+    /// Rejects the deletion of `__remote_log_metadata` while it is in use. Kafka allows it.
+    fn check_deletable(&self, name: &str) -> Result<(), ApiError> {
+        let is_tiered =
+            |configs: &ConfigMap| configs.get("remote.storage.enable").is_some_and(|it| is_true(it));
+        if name == topic_name::REMOTE_LOG_METADATA
+            && (RemoteStorageConfig::is_enabled_in(&self.layers())
+                || self.latest.configs.iter().any(|(_, configs)| is_tiered(configs)))
+        {
+            return Err(ApiError::invalid_request(format!(
+                "{name} cannot be deleted: without it no remote record can be read. First delete the tiered \
+                 topics, and remove the remote storage from the configuration of every node."
+            )));
+        }
+        Ok(())
     }
 }
 
@@ -511,7 +528,8 @@ impl Deletion<'_> {
         for (id, name) in std::mem::take(&mut self.ids) {
             let partitions =
                 self.controller.latest.topics.by_id(id).map_or(0, |topic| topic.partitions.len());
-            let result = context.quota.charge(partitions).map_err(quota_exceeded);
+            let result = self.controller.check_deletable(&name);
+            let result = result.and_then(|()| context.quota.charge(partitions).map_err(quota_exceeded));
             if result.is_ok() {
                 records.push(RemoveTopicRecord { topic_id: id.0 }.into());
             }

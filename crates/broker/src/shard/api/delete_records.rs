@@ -164,7 +164,7 @@ fn delete(
     if !partition.is_leader {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    if internal_topics::is_internal(topic) {
+    if internal_topics::is_internal(topic) || topic == internal_topics::REMOTE_LOG_METADATA {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     let policy = partition.topic_config.topic.cleanup_policy;

@@ -385,17 +385,25 @@ fn find_topic(cx: &ShardContext, access: Access<'_>, topic: &ProduceTopic<'_>) -
     if access.context.api_version >= TOPIC_IDS_FROM {
         let id = TopicId(topic.topic_id);
         let topic = topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID).and_then(|found| {
-            access.check_topic(AclOperation::Write, &found.name)?;
+            check_write(access, &found.name)?;
             Ok((id, Arc::clone(&found.name)))
         });
         return ResolvedTopic { key: TopicKey::Id(id), topic };
     }
     let found = topics.by_name(&topic.name);
     let name = found.map_or_else(|| Arc::from(&*topic.name), |found| Arc::clone(&found.name));
-    let topic = access
-        .check_topic(AclOperation::Write, &name)
+    let topic = check_write(access, &name)
         .and_then(|()| Ok((found.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.id, Arc::clone(&name))));
     ResolvedTopic { key: TopicKey::Name(name), topic }
+}
+
+fn check_write(access: Access<'_>, topic: &str) -> Result<(), ErrorCode> {
+    access.check_topic(AclOperation::Write, topic)?;
+    // Its records make brokers delete the segments of any topic, which a wildcard ACL must not allow.
+    if topic == internal_topics::REMOTE_LOG_METADATA {
+        access.check_cluster(AclOperation::ClusterAction)?;
+    }
+    Ok(())
 }
 
 fn may_append(

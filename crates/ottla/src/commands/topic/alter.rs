@@ -71,7 +71,7 @@ impl Topics {
 
     /// Rejects a factor that the controller would raise again (docs/decisions/0030).
     async fn check_automatic_factor(&self, topic: &str, factor: usize) -> anyhow::Result<()> {
-        if !topic_name::is_internal(topic) {
+        if !topic_name::is_internal(topic) && topic != topic_name::REMOTE_LOG_METADATA {
             return Ok(());
         }
         let (key, brokers) =

@@ -82,6 +82,11 @@ impl Topics {
                 "topic `{name}` is internal, and only its coordinator deletes its records\n  To delete the \
                  offsets of a group, use `ottla group delete`."
             );
+            ensure!(
+                name != ottla_broker::topic_name::REMOTE_LOG_METADATA,
+                "topic `{name}` is internal, and no remote record can be read without its records\n  To free \
+                 space, lower the retention of the tiered topics."
+            );
             let policy = self.admin.describe_topic_config(&[name], "cleanup.policy").await?.remove(name);
             ensure!(
                 policy.as_deref() != Some("compact"),
