@@ -418,6 +418,8 @@ fn read_all(
     // A follower backs off for the one partition instead, so that its others keep replicating.
     let awaits_logs = access == Access::Cached && delayed.params.reader() == ReaderKind::Consumer;
     let (mut copied, mut awaited_log, mut remote_reads) = (0, None, Vec::new());
+    // The space that the first reads leave would otherwise start a read of one partition after another.
+    let may_read_remote = access == Access::Cached && delayed.remote.results.is_empty();
     for (index, target) in delayed.targets.iter().enumerate() {
         let is_first = all.bytes == 0 && remote_reads.is_empty();
         let mut reserved = 0;
@@ -434,7 +436,8 @@ fn read_all(
             let copy_max = COPIED_BYTES_MAX.saturating_sub(copied);
             let remaining = if cx.disk.files().is_scarce() { remaining.min(copy_max) } else { remaining };
             let remote = delayed.remote.results.get(&index);
-            let reader = Reader { params: &delayed.params, remaining, is_first, access, remote, now };
+            let reader =
+                Reader { params: &delayed.params, remaining, is_first, access, remote, may_read_remote, now };
             let id = resolve(cx, replicas, target);
             unknown += usize::from(id.is_err());
             let read = id.and_then(|id| read_one(cx, replicas, id, target, &reader));

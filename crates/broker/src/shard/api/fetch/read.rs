@@ -66,6 +66,8 @@ pub(super) struct Reader<'a> {
     pub access: Access,
     /// The result of an earlier read of this partition from remote storage.
     pub remote: Option<&'a RemoteResult>,
+    /// Set if a read from remote storage may start.
+    pub may_read_remote: bool,
     pub now: Now,
 }
 
@@ -281,7 +283,7 @@ fn read_remote(
         }
         None if request.offset >= request.upper_bound
             || (request.max_bytes == 0 && !request.min_one_batch) => {}
-        None if reader.access == Access::Cached => {
+        None if reader.may_read_remote => {
             match partition.prepare_remote_read(cx, request, is_committed, reader.now)? {
                 RemoteAccess::Read(read) => return Ok(Read::Remote(Box::new(read))),
                 RemoteAccess::Held(until) => fetched.held_until = Some(until),
