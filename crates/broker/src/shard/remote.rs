@@ -26,7 +26,7 @@ use ottla_storage::remote::{RemoteError, RemoteErrorKind, RemotePartition};
 
 use crate::log_throttle::LogThrottle;
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
-use crate::shard::context::ShardContext;
+use crate::shard::context::{ShardContext, millis};
 use crate::shard::job::Job;
 use crate::shard::job::remote::{RemoteJob, RemoteJobDone, RemoteOutcome, RemoteWork, Write, owner};
 use crate::shard::replica::ReplicaManager;
@@ -39,6 +39,7 @@ use deleted_topics::DeletedTopics;
 use expiration::ExpirationTask;
 use restart::Restart;
 use segments::Segments;
+use slots::{JobKind, Slots};
 use writer::MetadataWriter;
 
 mod backups;
@@ -48,12 +49,16 @@ mod deleted_topics;
 mod expiration;
 mod restart;
 mod segments;
+mod slots;
 mod writer;
 
 /// Time after which a failed request for the metadata topic is repeated, or an unmet condition checked again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Interval of the attempts to create the metadata topic and to claim the prefix.
 const SETUP_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of partitions that one run takes from the timers, and from each queue. Their tasks tend to
+/// be due together, and the shard serves requests between two runs.
+const RUN_PARTITIONS_MAX: usize = 32;
 /// Time after which unused blocks leave the cache.
 const CACHE_IDLE_TIME: Duration = Duration::from_secs(60);
 
@@ -66,10 +71,11 @@ pub(crate) struct RemoteLogManager {
     restarts: BTreeMap<PartitionId, Restart>,
     /// Partitions with a cleanup job in flight, which may outlive its task.
     cleaning: BTreeSet<PartitionId>,
-    /// Number of uploads in flight.
-    upload_count: usize,
-    /// Partitions whose upload waits for another one to end.
-    queued_uploads: BTreeSet<PartitionId>,
+    /// By [`JobKind`].
+    slots: [Slots; 3],
+    clock: ClockWatch,
+    /// The time before which no segment expires by age, after a jump of the wall clock.
+    distrusts_clock_until: Monotonic,
     /// The times at which [`Self::run_partition`] is due. An outdated entry causes a harmless run.
     timers: BTreeSet<(Monotonic, PartitionId)>,
     /// Partitions to run when the barrier of a metadata partition is passed, by that partition.
@@ -146,8 +152,9 @@ impl RemoteLogManager {
             tasks: BTreeMap::new(),
             restarts: BTreeMap::new(),
             cleaning: BTreeSet::new(),
-            upload_count: 0,
-            queued_uploads: BTreeSet::new(),
+            slots: Default::default(),
+            clock: ClockWatch::new(now),
+            distrusts_clock_until: Monotonic(0),
             timers: BTreeSet::new(),
             barrier_waiters: BTreeMap::new(),
             deleted_topics: DeletedTopics::new(start),
@@ -176,7 +183,9 @@ impl RemoteLogManager {
         let timer = self.timers.first().map_or(Monotonic::NEVER, |(time, _)| *time);
         let metadata = self.consumer.deadline().min(self.writer.deadline());
         let periodic = self.deleted_topics.deadline().min(self.backups.deadline()).min(self.next_eviction);
-        timer.min(metadata).min(periodic).min(self.next_setup)
+        let config = &cx.config.remote_storage;
+        let queues = JobKind::ALL.map(|kind| self.slots[kind as usize].deadline(kind.limit(config)));
+        queues.into_iter().fold(timer.min(metadata).min(periodic).min(self.next_setup), Monotonic::min)
     }
 
     /// Starts and ends the tasks that a new metadata image affects; `None` for the first image.
@@ -195,6 +204,7 @@ impl RemoteLogManager {
             (self.segments, self.writer) = (Segments::default(), MetadataWriter::default());
             (self.claim, self.next_setup) = (Claim::Missing(None), now.mono);
             self.tasks.clear();
+            self.timers.extend(self.restarts.keys().map(|id| (Monotonic(0), *id)));
         }
         self.writer.wake(now.mono);
         let ids: Vec<PartitionId> = match changes {
@@ -214,14 +224,14 @@ impl RemoteLogManager {
                 tiered.chain(self.tasks.keys().copied()).collect::<BTreeSet<_>>().into_iter().collect()
             }
         };
-        ids.into_iter().for_each(|id| self.reconcile(replicas, id, now));
+        ids.into_iter().for_each(|id| self.reconcile(replicas, id));
         if changes.is_some_and(|changes| !changes.deleted_topics.is_empty()) {
             self.deleted_topics.wake(now.mono);
         }
     }
 
     /// Passes a partition's segments to its replica, and starts, ends or wakes its leader's task.
-    fn reconcile(&mut self, replicas: &mut ReplicaManager, id: PartitionId, now: Now) {
+    fn reconcile(&mut self, replicas: &mut ReplicaManager, id: PartitionId) {
         let Some(replica) = replicas.partition_mut(id) else {
             self.tasks.remove(&id);
             return;
@@ -244,7 +254,7 @@ impl RemoteLogManager {
                 (remote.loaded_in, remote.copy_status) = Default::default();
             }
             let (barrier, next_run) = (self.consumer.barrier(id), Monotonic::NEVER);
-            let (copy, expiration) = (CopyTask::default(), ExpirationTask::new(ClockWatch::new(now)));
+            let (copy, expiration) = (CopyTask::default(), ExpirationTask::new());
             let task = LeaderTask { partition, leader_epoch, is_tiered, barrier, next_run, copy, expiration };
             self.tasks.insert(id, task);
         }
@@ -270,8 +280,16 @@ impl RemoteLogManager {
             self.next_eviction = now.mono + CACHE_IDLE_TIME;
             cx.remote_storage.iter().for_each(|storage| storage.evict_idle());
         }
+        // Like local retention, which skips one check after a jump. Followers watch the clock too, because
+        // they may be elected.
+        if self.clock.jump_ms(now).is_some() {
+            let interval = millis(cx.config.log_manager.retention_check_interval_ms);
+            self.distrusts_clock_until = now.mono + interval.max(cx.config.remote_storage.task_interval);
+        }
+        JobKind::ALL.into_iter().for_each(|kind| self.run_queue(cx, replicas, kind, now));
         let mut due = BTreeSet::new();
-        while self.timers.first().is_some_and(|(time, _)| *time <= now.mono) {
+        while due.len() < RUN_PARTITIONS_MAX && self.timers.first().is_some_and(|(time, _)| *time <= now.mono)
+        {
             due.extend(self.timers.pop_first().map(|(_, id)| id));
         }
         due.into_iter().for_each(|id| self.run_partition(cx, replicas, id, now));
@@ -279,6 +297,28 @@ impl RemoteLogManager {
         self.run_cluster_backup(cx, now);
         self.consumer.run(cx, now);
         self.writer.run(cx, now);
+    }
+
+    /// Runs the partitions that wait to start a job of this kind, while one may start.
+    fn run_queue(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, kind: JobKind, now: Now) {
+        let limit = kind.limit(&cx.config.remote_storage);
+        for _ in 0..RUN_PARTITIONS_MAX {
+            let Some(id) = self.slots(kind).next(limit, now.mono) else { return };
+            self.run_partition(cx, replicas, id, now);
+            // A partition that is still the first has no need for a job any more.
+            if self.slots(kind).next(limit, now.mono) == Some(id) {
+                self.slots(kind).dequeue(id);
+            }
+        }
+    }
+
+    fn slots(&mut self, kind: JobKind) -> &mut Slots {
+        &mut self.slots[kind as usize]
+    }
+
+    /// Returns `true` if the partition may start a job of this kind now. Otherwise it is run when it may.
+    fn may_start(&mut self, cx: &ShardContext, kind: JobKind, id: PartitionId, now: Now) -> bool {
+        self.slots(kind).try_enter(id, kind.limit(&cx.config.remote_storage), now.mono)
     }
 
     /// Creates the metadata topic, and claims the prefix.
@@ -360,7 +400,10 @@ impl RemoteLogManager {
         if partition.awaits_remote_start() && self.begin_leader_restart(partition) {
             return now.mono + SETUP_INTERVAL;
         }
-        // Logs are opened in the background, a few at a time.
+        // Logs are opened in the background, a few at a time. The end of a log's job wakes its task.
+        if partition.awaits_first_open() || partition.has_log_job() {
+            return Monotonic::NEVER;
+        }
         if partition.log_if_open().is_none() {
             return now.mono + if partition.is_online() { RETRY_BACKOFF } else { SETUP_INTERVAL };
         }
@@ -403,7 +446,7 @@ impl RemoteLogManager {
     /// Passes on the changes that the consumer has read.
     fn on_consumed(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
         for id in self.segments.take_changed() {
-            self.reconcile(replicas, id, now);
+            self.reconcile(replicas, id);
             if cx.image.topics.by_id(id.topic_id).is_none() {
                 self.deleted_topics.wake(now.mono + RETRY_BACKOFF);
             }

@@ -15,6 +15,7 @@ mod scenario;
 mod share_groups;
 mod tiered;
 mod tiered_faults;
+mod tiered_limits;
 mod transactions;
 
 use std::time::Duration;

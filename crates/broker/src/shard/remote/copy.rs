@@ -15,6 +15,7 @@ use ottla_storage::StorageError;
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 use ottla_storage::remote::{RemoteSegment, UploadError};
 
+use super::slots::JobKind;
 use super::{Backoff, LeaderTask, RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL, start_write};
 use crate::metrics::TopicCounters;
 use crate::shard::context::{ShardContext, millis};
@@ -113,14 +114,12 @@ impl RemoteLogManager {
             return self.choose_segment(cx, partition, task, now);
         };
         let Some(owner) = self.owner(cx, now) else { return Ok(now.mono + SETUP_INTERVAL) };
-        let not_before =
-            copy.backoff.until.max(cx.budgets.remote_copy_io.exceeded_until(now.mono).unwrap_or(now.mono));
-        if not_before > now.mono {
-            return Ok(not_before);
+        if copy.backoff.until > now.mono {
+            return Ok(copy.backoff.until);
         }
-        // Queued jobs would keep their files open.
-        if self.upload_count >= cx.config.remote_storage.copy_threads.max(1) {
-            self.queued_uploads.insert(id);
+        self.slots(JobKind::Upload).not_before =
+            cx.budgets.remote_copy_io.exceeded_until(now.mono).unwrap_or(now.mono);
+        if !self.may_start(cx, JobKind::Upload, id, now) {
             return Ok(Monotonic::NEVER);
         }
         let Some(upload) = partition.log_if_open().map(|log| log.upload(segment)).transpose()?.flatten()
@@ -130,7 +129,8 @@ impl RemoteLogManager {
         };
         let rate = cx.config.remote_storage.copy_bytes_per_second_max;
         cx.budgets.remote_copy_io.record(segment.size.into(), rate, now.mono);
-        (*stage, self.upload_count) = (Stage::Uploading, self.upload_count + 1);
+        *stage = Stage::Uploading;
+        self.slots(JobKind::Upload).in_flight += 1;
         let write =
             Write::Upload { id: (id, segment.id), upload, broker: cx.identity.node_id, now: now.wall };
         start_write(cx, owner, write);
@@ -178,8 +178,7 @@ impl RemoteLogManager {
         result: Result<(), UploadError>,
         now: Now,
     ) {
-        self.upload_count -= 1;
-        std::mem::take(&mut self.queued_uploads).into_iter().for_each(|id| self.wake(id));
+        self.slots(JobKind::Upload).in_flight -= 1;
         self.wake(id);
         let Some(mut task) = self.tasks.remove(&id) else { return };
         if let Some((segment, stage)) = task.copy.current.as_mut().filter(|(it, _)| it.id == segment_id) {
@@ -247,7 +246,8 @@ fn has_reached_lag(partition: &Partition, segment: &RemoteSegment, later_size: u
     };
     let bytes = u64::try_from(topic.remote_copy_lag_bytes).ok().or(tiering.local_retention_bytes);
     let age = now.wall.0.saturating_sub(segment.max_timestamp.0);
-    let reached = [ms.map(|ms| ms == 0 || age >= ms), bytes.map(|bytes| later_size >= bytes)];
+    // A timestamp in the future could delay this copy, and all later ones, without limit.
+    let reached = [ms.map(|ms| !(0..ms).contains(&age)), bytes.map(|bytes| later_size >= bytes)];
     reached == [None, None] || reached.contains(&Some(true))
 }
 

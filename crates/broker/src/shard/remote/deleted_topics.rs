@@ -15,7 +15,7 @@ use ottla_protocol::types::{PartitionId, TopicId};
 use ottla_storage::remote::RemotePartition;
 
 use super::expiration::DELETE_BATCH_MAX;
-use super::{RemoteLogManager, SETUP_INTERVAL, start_write};
+use super::{RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL, start_write};
 use crate::peer::PeerResponseBody;
 use crate::shard::context::ShardContext;
 use crate::shard::job::remote::{Cleanup, Write};
@@ -26,8 +26,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of task intervals after which a partition's directory is emptied once more, because an upload may
 /// have been in flight.
 const FINAL_PURGE_INTERVALS: u32 = 20;
-/// Maximum number of cleanup jobs in flight at which another purge starts.
+/// Maximum number of purges in flight.
 const PURGES_MAX: usize = 8;
+/// Maximum number of partitions whose deletion one run announces or begins.
+const RUN_PARTITIONS_MAX: usize = 32;
 
 pub(super) struct DeletedTopics {
     next_run: Monotonic,
@@ -39,6 +41,8 @@ pub(super) struct DeletedTopics {
     purged: BTreeMap<PartitionId, (Monotonic, bool)>,
     /// Partitions whose final purge is in flight.
     finishing: BTreeSet<PartitionId>,
+    /// Number of purges in flight.
+    purge_count: usize,
 }
 
 impl DeletedTopics {
@@ -49,6 +53,7 @@ impl DeletedTopics {
             probe: None,
             purged: BTreeMap::new(),
             finishing: BTreeSet::new(),
+            purge_count: 0,
         }
     }
 
@@ -81,16 +86,18 @@ impl RemoteLogManager {
         // During a restore the records precede their topics, but the prefix is claimed only afterwards.
         let Some(owner) = self.owner(cx, now) else { return };
         self.probe(cx, &topics, now);
+        let mut busy_count = 0;
         for partition in own {
             let (id, state) = (partition.id, &mut self.deleted_topics);
-            if !state.confirmed.contains(&id.topic_id)
-                || self.cleaning.contains(&id)
-                || self.cleaning.len() >= PURGES_MAX
-            {
+            if state.purge_count >= PURGES_MAX || busy_count >= RUN_PARTITIONS_MAX {
+                break;
+            }
+            if !state.confirmed.contains(&id.topic_id) || self.cleaning.contains(&id) {
                 continue;
             }
             let segments: Vec<_> =
                 self.segments.of(id).map(|(it, _)| Arc::clone(it)).take(DELETE_BATCH_MAX).collect();
+            busy_count += usize::from(!segments.is_empty());
             let segments = match state.purged.get(&id) {
                 _ if !segments.is_empty() => self.begin_deletion(id, segments),
                 None => Some(segments),
@@ -106,6 +113,7 @@ impl RemoteLogManager {
             };
             if let Some(segments) = segments {
                 self.cleaning.insert(id);
+                self.deleted_topics.purge_count += 1;
                 start_write(cx, owner.clone(), Write::Cleanup(partition, Cleanup::Purge(segments)));
             }
         }
@@ -150,9 +158,11 @@ impl RemoteLogManager {
     pub(super) fn on_purged(&mut self, id: PartitionId, is_success: bool, now: Now) {
         let state = &mut self.deleted_topics;
         let is_final = state.finishing.remove(&id);
+        state.purge_count -= 1;
         if is_success {
             state.purged.insert(id, (now.mono, is_final));
         }
-        state.wake(if is_success { now.mono } else { now.mono + SETUP_INTERVAL });
+        // A run visits all partitions, so it must not follow each purge.
+        state.wake(now.mono + if is_success { RETRY_BACKOFF } else { SETUP_INTERVAL });
     }
 }

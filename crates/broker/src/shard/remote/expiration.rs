@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::planted::{Bug, has_bug};
-use ottla_protocol::time::{ClockWatch, Monotonic, Now};
+use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 use ottla_storage::remote::{ListedPartition, RemoteError, RemoteSegment};
 
 use super::consumer::Barrier;
+use super::slots::JobKind;
 use super::{Backoff, LeaderTask, RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL, start_write};
 use crate::metrics::TopicCounters;
 use crate::shard::context::ShardContext;
@@ -27,6 +28,8 @@ use crate::shard::replica::partition::Partition;
 pub(super) const DELETE_BATCH_MAX: usize = 100;
 /// Number of task intervals between two listings of a partition's objects: six hours by default.
 const SWEEP_INTERVALS: u32 = 720;
+/// The same number while some of the partition's segments are missing.
+const GAP_SWEEP_INTERVALS: u32 = 10;
 /// Time between listing an unknown object and checking it again. A leader that was replaced without noticing
 /// loses its session meanwhile, so that it cannot delete its successor's objects.
 const ORPHAN_DELAY: Duration = Duration::from_secs(20);
@@ -36,9 +39,10 @@ pub(super) struct ExpirationTask {
     marked_start: Option<Offset>,
     sweep: Sweep,
     backoff: Backoff,
-    clock: ClockWatch,
-    /// The time before which no segment expires by age, after a jump of the wall clock.
-    distrusts_clock_until: Monotonic,
+    /// The highest log start offset that the last listing has found in the store.
+    listed_start: Offset,
+    /// The start offset of the first complete segment in the last listing that has no record.
+    first_unknown: Offset,
 }
 
 /// The search for objects without a record, such as those that a timed-out call has written late.
@@ -50,9 +54,9 @@ enum Sweep {
 }
 
 impl ExpirationTask {
-    pub fn new(clock: ClockWatch) -> Self {
+    pub fn new() -> Self {
         let (sweep, backoff) = (Sweep::DueAt(Monotonic(0)), Backoff::default());
-        Self { marked_start: None, sweep, backoff, clock, distrusts_clock_until: Monotonic(0) }
+        Self { marked_start: None, sweep, backoff, listed_start: Offset::ZERO, first_unknown: Offset::ZERO }
     }
 }
 
@@ -69,12 +73,11 @@ impl RemoteLogManager {
         let (Some(owner), Some(partition)) = (self.owner(cx, now), replicas.partition_mut(id)) else {
             return now.mono + SETUP_INTERVAL;
         };
-        let state = &mut task.expiration;
-        if state.clock.jump_ms(now).is_some() {
-            state.distrusts_clock_until = now.mono + cx.config.remote_storage.task_interval;
-        }
-        let retained = retained_start(partition, (state.distrusts_clock_until <= now.mono).then_some(now));
-        let available = available_start(partition).filter(|_| !self.consumer.is_incomplete());
+        let state = &task.expiration;
+        let retained = retained_start(partition, (self.distrusts_clock_until <= now.mono).then_some(now));
+        // Segments are also unknown if their records were lost, so the store must confirm their deletion.
+        let unlisted_end = if self.consumer.is_incomplete() { Offset::ZERO } else { state.first_unknown };
+        let available = available_start(partition).map(|it| it.min(state.listed_start.max(unlisted_end)));
         let start = retained.max(available).map(|start| start.min(partition.high_watermark));
         let Some(log) = partition.log_if_open() else { return Monotonic::NEVER };
         let (previous, is_raised) = (log.log_start_offset(), start > Some(log.log_start_offset()));
@@ -88,7 +91,7 @@ impl RemoteLogManager {
             return now.mono + RETRY_BACKOFF;
         } else if state.backoff.until > now.mono {
             return state.backoff.until;
-        } else if self.cleaning.contains(&id) {
+        } else if self.cleaning.contains(&id) || !self.may_start(cx, JobKind::Cleanup, id, now) {
             return Monotonic::NEVER;
         }
         let step = if task.is_tiered && start > state.marked_start.unwrap_or(Offset::ZERO) {
@@ -101,6 +104,7 @@ impl RemoteLogManager {
         };
         if let Some(step) = step {
             self.cleaning.insert(id);
+            self.slots(JobKind::Cleanup).in_flight += 1;
             start_write(cx, owner, Write::Cleanup(task.partition.clone(), step));
         }
         if let Sweep::Listed(_, due) = task.expiration.sweep {
@@ -175,9 +179,22 @@ impl RemoteLogManager {
                 let remote_only = partition
                     .log_if_open()
                     .map(|log| log.log_start_offset()..log.local_log_start_offset())?;
-                let has_gap =
-                    partition.remote_log().is_some_and(|remote| remote.first_gap(remote_only).is_some());
-                if has_gap || self.consumer.is_incomplete() {
+                let gap = partition.remote_log().and_then(|remote| remote.first_gap(remote_only));
+                if let Some(offset) = gap {
+                    let interval = cx.config.remote_storage.task_interval;
+                    *sweep = Sweep::DueAt(now.mono + interval.saturating_mul(GAP_SWEEP_INTERVALS));
+                    if let Some(suppressed) = self.failure_log.allow(now.mono) {
+                        tracing::error!(
+                            partition = partition.name(),
+                            %offset,
+                            suppressed,
+                            "__remote_log_metadata lacks remote segments; their objects are kept, but cannot be \
+                             read. Recover them in a new cluster with `ottla restore`, or give them up with \
+                             `ottla topic delete-records`"
+                        );
+                    }
+                }
+                if gap.is_some() || self.consumer.is_incomplete() {
                     return None;
                 }
                 if !listed.segments.is_empty() {
@@ -218,6 +235,7 @@ impl RemoteLogManager {
         if let Cleanup::Purge(_) = step {
             return self.on_purged(id, result.is_ok(), now);
         }
+        self.slots(JobKind::Cleanup).in_flight -= 1;
         let Some(state) = self.tasks.get_mut(&id).map(|task| &mut task.expiration) else { return };
         let Ok(mut listed) = result else {
             if let Cleanup::DeleteListed(_) = step {
@@ -230,8 +248,10 @@ impl RemoteLogManager {
             Cleanup::MarkLogStart(offset, _) => state.marked_start = Some(*offset),
             Cleanup::List => {
                 listed.segments.retain(|segment| self.segments.state(id, segment.id).is_none());
+                let complete = listed.segments.iter().find(|segment| segment.has_manifest());
+                state.first_unknown = complete.map_or(Offset(i64::MAX), |segment| segment.start_offset);
                 // The highest marker is the valid one.
-                listed.log_start_offsets.pop();
+                state.listed_start = listed.log_start_offsets.pop().unwrap_or(Offset::ZERO);
                 let is_clean = listed.segments.is_empty() && listed.log_start_offsets.is_empty();
                 state.sweep = if is_clean {
                     Sweep::DueAt(next_sweep(cx, now))
@@ -290,8 +310,8 @@ fn retained_start(partition: &mut Partition, now: Option<Now>) -> Option<Offset>
     expired.last().map(|range| range.offsets.end)
 }
 
-/// Returns the first offset that any tier has. It exceeds the log start offset if the previous leader expired
-/// segments before this replica had learned of it.
+/// Returns the first offset that the local log or a known segment has. It exceeds the log start offset if the
+/// previous leader expired segments before this replica had learned of it.
 fn available_start(partition: &mut Partition) -> Option<Offset> {
     let log = partition.log_if_open()?;
     let (start, local_start) = (log.log_start_offset(), log.local_log_start_offset());

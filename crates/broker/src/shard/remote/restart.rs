@@ -24,6 +24,7 @@ use ottla_storage::log::LocalStart;
 use ottla_storage::remote::{RemoteError, RemoteLog, RemoteSegment};
 
 use super::consumer::Barrier;
+use super::slots::JobKind;
 use super::{RemoteLogManager, send, start_job};
 use crate::peer::PeerResponseBody;
 use crate::shard::context::ShardContext;
@@ -72,11 +73,13 @@ impl RemoteLogManager {
     }
 
     /// Begins the restart of a leader with an empty log, unless it has begun. Returns `false` if the
-    /// partition has no remote segment.
-    pub(super) fn begin_leader_restart(&mut self, partition: &Partition) -> bool {
+    /// partition has no remote segment beyond the log's end.
+    pub(super) fn begin_leader_restart(&mut self, partition: &mut Partition) -> bool {
+        let Some(end) = partition.log_if_open().map(|log| log.log_end_offset()) else { return false };
         let finished = partition.remote.iter().flat_map(|remote| remote.finished());
         let earlier = finished.filter(|segment| segment.last_epoch() < partition.leader_epoch);
-        let Some(last) = earlier.max_by_key(|it| (it.last_epoch(), it.end_offset)) else { return false };
+        let last = earlier.max_by_key(|it| (it.last_epoch(), it.end_offset));
+        let Some(last) = last.filter(|last| last.end_offset > end) else { return false };
         if self.restarts.get(&partition.id).is_none_or(|restart| restart.follower.is_some()) {
             let (deadline, leader_starts) = (Monotonic::NEVER, (Offset::ZERO, Offset::ZERO));
             let restart = Restart {
@@ -114,7 +117,8 @@ impl RemoteLogManager {
                     return give_up(cx, replicas, &restart, now);
                 }
             }
-            (Step::Chosen(segment), Some(storage)) => {
+            (Step::Chosen(segment), Some(storage)) if self.may_start(cx, JobKind::Download, id, now) => {
+                self.slots(JobKind::Download).in_flight += 1;
                 start_job(cx, RemoteWork::Start(storage, Arc::clone(segment)));
                 restart.step = Step::Downloading(Arc::clone(segment));
             }
@@ -169,6 +173,7 @@ impl RemoteLogManager {
         result: Result<LocalStart, RemoteError>,
         now: Now,
     ) {
+        self.slots(JobKind::Download).in_flight -= 1;
         let id = segment.partition.id;
         if !self
             .restarts
@@ -177,7 +182,7 @@ impl RemoteLogManager {
         {
             return;
         }
-        let (Some(restart), Some(partition)) = (self.restarts.remove(&id), replicas.partition(id)) else {
+        let (Some(restart), Some(partition)) = (self.restarts.remove(&id), replicas.partition_mut(id)) else {
             return;
         };
         let result =
@@ -196,7 +201,8 @@ impl RemoteLogManager {
             let extend = |from: Offset, range: &ottla_storage::remote::RemoteRange| {
                 if range.offsets.end == from { range.offsets.start } else { from }
             };
-            start.log_start_offset = log.ranges().iter().rev().fold(start.offset, extend);
+            let own = partition.log_if_open().map_or(Offset::ZERO, |log| log.log_start_offset());
+            start.log_start_offset = log.ranges().iter().rev().fold(start.offset, extend).max(own);
             replicas.restart_log(cx, id, start, now);
         }
     }

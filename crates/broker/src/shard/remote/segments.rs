@@ -19,6 +19,8 @@ pub(super) struct Segments {
 struct PartitionSegments {
     partition: RemotePartition,
     by_id: BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>,
+    /// The finished segments of `by_id`, unless they have changed since the last request for them.
+    finished: Option<Arc<[Arc<RemoteSegment>]>>,
 }
 
 impl Segments {
@@ -34,10 +36,15 @@ impl Segments {
                 self.count += usize::from(is_new);
             }
             SegmentEvent::Update { id: segment_id, state, custom_metadata, .. } => {
-                let Some(by_id) = self.partitions.get_mut(&id).map(|it| &mut it.by_id) else { return };
+                let Some(PartitionSegments { by_id, finished, .. }) = self.partitions.get_mut(&id) else {
+                    return;
+                };
                 let Some((segment, current)) = by_id.get_mut(&segment_id).filter(|it| it.1 < state) else {
                     return;
                 };
+                if [*current, state].contains(&SegmentState::CopyFinished) {
+                    *finished = None;
+                }
                 *current = state;
                 if custom_metadata.is_some() && custom_metadata != segment.custom_metadata {
                     Arc::make_mut(segment).custom_metadata = custom_metadata;
@@ -52,7 +59,8 @@ impl Segments {
     }
 
     fn entry(&mut self, partition: &RemotePartition) -> &mut PartitionSegments {
-        let empty = || PartitionSegments { partition: partition.clone(), by_id: BTreeMap::new() };
+        let empty =
+            || PartitionSegments { partition: partition.clone(), by_id: BTreeMap::new(), finished: None };
         self.partitions.entry(partition.id).or_insert_with(empty)
     }
 
@@ -87,9 +95,10 @@ impl Segments {
     }
 
     /// Returns the readable segments of a tiered partition.
-    pub fn finished(&mut self, partition: &RemotePartition) -> Vec<Arc<RemoteSegment>> {
-        let finished = self.entry(partition).by_id.values().filter(|it| it.1 == SegmentState::CopyFinished);
-        finished.map(|(segment, _)| Arc::clone(segment)).collect()
+    pub fn finished(&mut self, partition: &RemotePartition) -> Arc<[Arc<RemoteSegment>]> {
+        let PartitionSegments { by_id, finished, .. } = self.entry(partition);
+        let readable = by_id.values().filter(|it| it.1 == SegmentState::CopyFinished);
+        Arc::clone(finished.get_or_insert_with(|| readable.map(|(segment, _)| Arc::clone(segment)).collect()))
     }
 
     /// Returns events that rebuild the state.

@@ -1,6 +1,6 @@
 //! A shard's producer for `__remote_log_metadata`. Source: Kafka `ProducerManager`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,23 +25,32 @@ const PRODUCE_TIMEOUT_MS: i32 = 10_000;
 /// it.
 const READ_BACK_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A segment, and the state in its event. It is outdated unless that event is pending.
+type EventId = (Uuid, SegmentState);
+
 /// The events that are not read back yet. Each is sent until it is acknowledged, or until its segment is seen
-/// in that state or a later one.
+/// in that state or a later one. The cost of a run does not grow with the number of events that wait.
 #[derive(Default)]
 pub(super) struct MetadataWriter {
     /// At most one event for each segment, so that their order does not matter.
-    pending: BTreeMap<Uuid, Pending>,
-    /// The events in flight, by partition of the topic.
-    in_flight: BTreeMap<i32, Vec<(Uuid, SegmentState)>>,
+    pending: BTreeMap<Uuid, SegmentEvent>,
+    /// The events that are in no outbox yet.
+    written: Vec<EventId>,
+    /// By partition of the topic.
+    outboxes: BTreeMap<i32, Outbox>,
+    /// The acknowledged events, with the ascending times at which they are forgotten.
+    acknowledged: VecDeque<(EventId, Monotonic)>,
     next_run: Option<Monotonic>,
     failure_log: LogThrottle,
 }
 
-struct Pending {
-    event: SegmentEvent,
-    is_acknowledged: bool,
-    /// The time at which the event is sent or, once acknowledged, forgotten.
-    due: Monotonic,
+/// The unacknowledged events of one partition of the topic.
+#[derive(Default)]
+struct Outbox {
+    queued: VecDeque<EventId>,
+    in_flight: Vec<EventId>,
+    /// The end of the backoff after a failed request.
+    not_before: Monotonic,
 }
 
 impl MetadataWriter {
@@ -60,13 +69,14 @@ impl MetadataWriter {
     pub fn write(&mut self, event: SegmentEvent) {
         let (_, id, state) = event.target();
         if self.pending_state(id).is_none_or(|pending| pending < state) {
-            self.pending.insert(id, Pending { event, is_acknowledged: false, due: Monotonic(0) });
+            self.pending.insert(id, event);
+            self.written.push((id, state));
             self.wake(Monotonic(0));
         }
     }
 
     pub fn pending_state(&self, segment: Uuid) -> Option<SegmentState> {
-        self.pending.get(&segment).map(|pending| pending.event.target().2)
+        self.pending.get(&segment).map(|event| event.target().2)
     }
 
     pub fn on_consumed(&mut self, event: &SegmentEvent) {
@@ -81,27 +91,44 @@ impl MetadataWriter {
         if self.deadline() > now.mono {
             return;
         }
-        self.pending.retain(|_, pending| !pending.is_acknowledged || pending.due > now.mono);
-        self.next_run = self.pending.values().map(|pending| pending.due).filter(|due| *due > now.mono).min();
+        while let Some(&(id, due)) = self.acknowledged.front() {
+            match pending_event(&self.pending, id) {
+                Some(_) if due > now.mono => break,
+                Some(_) => drop(self.pending.remove(&id.0)),
+                None => {}
+            }
+            self.acknowledged.pop_front();
+        }
+        let mut next_run = self.acknowledged.front().map_or(Monotonic::NEVER, |(_, due)| *due);
+        self.next_run = Some(next_run);
         let image = Arc::clone(&cx.image);
         let Some(topic) = image.topics.by_name(REMOTE_LOG_METADATA) else { return };
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
-        let busy: BTreeSet<i32> = self.in_flight.keys().copied().collect();
-        let mut by_partition = BTreeMap::<i32, Vec<&SegmentEvent>>::new();
-        for Pending { event, .. } in self.pending.values().filter(|pending| pending.due <= now.mono) {
-            by_partition.entry(metadata_partition(event.target().0.id, count)).or_default().push(event);
+        for id in std::mem::take(&mut self.written) {
+            let Some(event) = pending_event(&self.pending, id) else { continue };
+            let index = metadata_partition(event.target().0.id, count);
+            self.outboxes.entry(index).or_default().queued.push_back(id);
         }
-        for (index, mut events) in by_partition.into_iter().filter(|(index, _)| !busy.contains(index)) {
+        for (&index, outbox) in self.outboxes.iter_mut().filter(|(_, outbox)| outbox.in_flight.is_empty()) {
             let Some(leader) = topic.partition(index).filter(|it| it.has_leader()).map(|it| it.leader) else {
                 continue;
             };
-            events.truncate(BATCH_EVENTS_MAX);
+            if outbox.not_before > now.mono {
+                next_run = next_run.min(outbox.not_before);
+                continue;
+            }
+            let queued = std::iter::from_fn(|| outbox.queued.pop_front());
+            let events: Vec<_> =
+                queued.filter_map(|id| pending_event(&self.pending, id)).take(BATCH_EVENTS_MAX).collect();
+            if events.is_empty() {
+                continue;
+            }
             let mut batch = BatchBuilder::new(BatchOptions::default());
             for event in &events {
                 let value = event.encode(cx.identity.node_id, now.wall);
                 batch.append(now.wall, None, Some(&value), &[]).expect("a batch has few and small events");
             }
-            self.in_flight.insert(index, events.iter().map(|it| (it.target().1, it.target().2)).collect());
+            outbox.in_flight = events.iter().map(|it| (it.target().1, it.target().2)).collect();
             let partition_data = vec![PartitionProduceData { index, records: Some(batch.build().into()) }];
             let data =
                 TopicProduceData { name: topic.name.to_string(), topic_id: topic.id.0, partition_data };
@@ -109,6 +136,7 @@ impl MetadataWriter {
             let request = ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data: vec![data] };
             send(cx, leader, request, RemoteRequest::Produce(index));
         }
+        self.next_run = Some(next_run);
     }
 
     /// Handles the response of the partition at `index`; `None` if the request failed.
@@ -125,12 +153,18 @@ impl MetadataWriter {
         {
             tracing::warn!(partition = index, %error, suppressed, "cannot write to __remote_log_metadata; retrying");
         }
-        let due = now.mono + if is_acknowledged { READ_BACK_TIMEOUT } else { RETRY_BACKOFF };
-        for (id, state) in self.in_flight.remove(&index).unwrap_or_default() {
-            if let Some(pending) = self.pending.get_mut(&id).filter(|it| it.event.target().2 == state) {
-                (pending.is_acknowledged, pending.due) = (is_acknowledged, due);
-            }
+        let Some(outbox) = self.outboxes.get_mut(&index) else { return };
+        let sent = std::mem::take(&mut outbox.in_flight);
+        if is_acknowledged {
+            self.acknowledged.extend(sent.into_iter().map(|id| (id, now.mono + READ_BACK_TIMEOUT)));
+        } else {
+            outbox.queued.extend(sent);
+            outbox.not_before = now.mono + RETRY_BACKOFF;
         }
         self.wake(now.mono);
     }
+}
+
+fn pending_event(pending: &BTreeMap<Uuid, SegmentEvent>, (id, state): EventId) -> Option<&SegmentEvent> {
+    pending.get(&id).filter(|event| event.target().2 == state)
 }

@@ -27,7 +27,7 @@ const FAILURE_TTL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct RemoteReplica {
     /// The partition's finished segments, of any lineage.
-    finished: Vec<Arc<RemoteSegment>>,
+    finished: Arc<[Arc<RemoteSegment>]>,
     /// The highest end offset in `finished`.
     finished_end: Offset,
     /// The part of `finished` that belongs to the log, with the state of the log for which it was built.
@@ -83,7 +83,11 @@ impl RemoteReplica {
         self.log.as_ref().map(|(_, log)| &**log)
     }
 
-    pub fn set_finished(&mut self, finished: Vec<Arc<RemoteSegment>>) {
+    /// Replaces the finished segments. O(1) if `finished` is the current list.
+    pub fn set_finished(&mut self, finished: Arc<[Arc<RemoteSegment>]>) {
+        if Arc::ptr_eq(&self.finished, &finished) {
+            return;
+        }
         self.finished_end = finished.iter().map(|it| it.end_offset).max().unwrap_or(Offset::ZERO);
         (self.finished, self.log) = (finished, None);
     }
@@ -111,13 +115,14 @@ impl Partition {
     }
 
     /// Returns `true` if this leader has an empty log, and may have to continue after remote segments: it was
-    /// restored, or elected uncleanly. It serves nothing meanwhile.
+    /// restored, or elected uncleanly. As a follower it may have moved to its leader's log start offset. It
+    /// serves nothing meanwhile.
     pub fn awaits_remote_start(&self) -> bool {
         self.remote.is_some()
             && self.is_leader
             && self.leader_epoch > LeaderEpoch(0)
             && !self.is_remote_loaded()
-            && matches!(&self.log, LogState::Open(log) if log.log_end_offset() == Offset::ZERO)
+            && matches!(&self.log, LogState::Open(log) if log.log_end_offset() == log.log_start_offset())
     }
 
     /// Returns `true` for the only replica of a partition of `__remote_log_metadata`. Its readers delete
