@@ -135,8 +135,18 @@ impl Backend {
         }
     }
 
-    /// Writes the part with this `index`, which begins at `position`. In a directory, another object must
-    /// exist beside `path`.
+    /// Creates the staged file in a directory, where another object must exist beside `path`. A part must
+    /// not create it: after a late abort, the file would have holes in place of the earlier parts.
+    pub(super) async fn prepare_parts(&self, path: &Path) -> Result<()> {
+        if let Kind::Bucket(_) = self.kind {
+            return Ok(());
+        }
+        let staged = staged_file(path, 1);
+        blocking(move || File::options().write(true).create(true).truncate(false).open(staged).map(drop))
+            .await
+    }
+
+    /// Writes the part with this `index`, which begins at `position`.
     pub(super) async fn put_part(
         &self,
         path: &Path,
@@ -149,7 +159,7 @@ impl Backend {
         }
         let staged = staged_file(path, 1);
         blocking(move || {
-            let file = File::options().write(true).create(true).truncate(false).open(staged)?;
+            let file = File::options().write(true).open(staged)?;
             file.write_all_at(&bytes, position)?;
             // Each part is synced within its own deadline, and by the descriptor that has written it.
             file.sync_data()
@@ -237,6 +247,11 @@ fn client_options(config: &StoreConfig) -> anyhow::Result<Vec<(String, String)>>
                 options.push(("allow_http".to_owned(), "true".to_owned()));
             }
         }
+        // The parser's error would quote a key that is encoded as a JSON string.
+        ensure!(
+            name != "google_service_account_key" || value.trim_start().starts_with('{'),
+            "the service account key must be a JSON object, without quotes around it"
+        );
         let has_lines = ["google_service_account_key", "proxy_ca_certificate"].contains(&name.as_str());
         ensure!(has_lines || is_header_value(value), "the value of {name} contains a control character");
     }

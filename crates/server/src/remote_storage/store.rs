@@ -102,10 +102,16 @@ impl Store {
     }
 
     async fn upload_in_parts(&self, key: &str, size: u64, read: Read<'_>) -> Result<(), RemoteError> {
+        // An outage fails both an attempt and its abort, and the new marker would replace that attempt's id.
+        // A missing permission to abort must not stop the uploads.
+        match self.abort_marked(key).await {
+            Err(error) if error.kind != RemoteErrorKind::Denied => return Err(error),
+            _ => {}
+        }
         let id = self.call(key, async |path| self.backend.begin_upload(&path, self.attributes.clone()).await);
         let id = id.await?;
         let result = self.write_parts(key, &id, size, read).await;
-        // After a failure here the marker remains, and `abort_upload` is called when the segment is deleted.
+        // After a failure here the marker remains, until the next attempt or the segment's deletion.
         let _ = match result {
             Ok(()) => self.remove(&[marker_of(key)]).await,
             Err(_) => self.abort(key, &id).await,
@@ -121,6 +127,7 @@ impl Store {
         read: Read<'_>,
     ) -> Result<(), RemoteError> {
         self.write(&marker_of(key), id.clone().into(), PutOptions::default()).await?;
+        self.call(key, async |path| self.backend.prepare_parts(&path).await).await?;
         let put_part = async |index: u64| {
             let _memory = self.parts.acquire().await;
             let start = index * self.part_size;
@@ -138,6 +145,14 @@ impl Store {
         let parts: Vec<_> = parts.buffered(PARTS_IN_FLIGHT).collect().await;
         let parts = parts.into_iter().collect::<Result<_, _>>()?;
         self.call(key, async |path| self.backend.complete_upload(&path, id, parts, size).await).await
+    }
+
+    /// Aborts the upload whose id is in the marker of `key`, if there is one.
+    async fn abort_marked(&self, key: &str) -> Result<(), RemoteError> {
+        match self.read(&marker_of(key), None).await {
+            Err(error) if error.kind == RemoteErrorKind::Missing => Ok(()),
+            id => self.abort(key, &String::from_utf8_lossy(&id?).into_owned()).await,
+        }
     }
 
     async fn abort(&self, key: &str, id: &MultipartId) -> Result<(), RemoteError> {
@@ -181,12 +196,7 @@ impl ObjectStore for Store {
     }
 
     fn abort_upload(&self, key: &str) -> Result<(), RemoteError> {
-        self.calls.run(key, async {
-            match self.read(&marker_of(key), None).await {
-                Err(error) if error.kind == RemoteErrorKind::Missing => Ok(()),
-                id => self.abort(key, &String::from_utf8_lossy(&id?).into_owned()).await,
-            }
-        })
+        self.calls.run(key, self.abort_marked(key))
     }
 
     fn list(&self, dir: &str) -> Result<Vec<ObjectInfo>, RemoteError> {

@@ -99,6 +99,13 @@ fn check_uploads(store: &dyn ObjectStore, other: &dyn ObjectStore, keys: &dyn Fn
     assert_eq!(other.get("u/partial", None).unwrap_err().kind, RemoteErrorKind::Missing);
     other.abort_upload("u/partial").unwrap();
     assert_eq!(keys(), BTreeSet::new());
+
+    // An outage also leaves the parts, and the upload is then repeated under the same key.
+    catch_unwind(AssertUnwindSafe(|| interrupted(1, &|| resume_unwind(Box::new(()))))).unwrap_err();
+    upload(store, "u/partial", &bytes).unwrap();
+    assert!(other.get("u/partial", None).unwrap() == bytes);
+    assert_eq!(keys(), BTreeSet::from(["u/partial".to_owned()]));
+    store.delete(&["u/partial".to_owned()]).unwrap();
 }
 
 /// Returns the kinds of the errors of all operations.
@@ -121,6 +128,20 @@ fn directory_fulfills_the_contract() {
     check_contract(&store);
     let Store::Directory(dir) = &store else { unreachable!() };
     assert_eq!(dir.path().read_dir().unwrap().count(), 0, "empty directories are removed");
+}
+
+#[test]
+fn upload_to_directory_fails_if_it_is_aborted_between_its_parts() {
+    let store = Store::directory();
+    let Store::Directory(dir) = &store else { unreachable!() };
+    let read = |range: Range<u64>| {
+        if range.start == 4 * PART_SIZE {
+            std::fs::remove_file(dir.path().join("u#1")).unwrap();
+        }
+        Ok(pattern(0, (range.end - range.start) as usize))
+    };
+    assert!(open(&store.url(), TIMEOUT).store().upload("u", 4 * PART_SIZE + 1, &read).is_err());
+    assert!(!store.keys().contains("u"));
 }
 
 #[test]

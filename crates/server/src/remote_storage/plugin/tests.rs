@@ -127,6 +127,13 @@ fn unsupported_or_invalid_key_is_rejected() {
 }
 
 #[test]
+fn quoted_service_account_key_is_rejected_without_showing_it() {
+    let configuration = load(&format!(r#"{GCS} storage.gcs.credentials.json="hunter2""#), &[]);
+    let error = format!("{:#}", check_config(&configuration).unwrap_err());
+    assert!(error.contains("without quotes") && !error.contains("hunter2"), "{error}");
+}
+
+#[test]
 fn controller_needs_no_store() {
     let settings = "/process.roles=controller /node.id=1 /controller.listener.names=CONTROLLER \
                     /listeners=CONTROLLER://127.0.0.1:9093 /controller.quorum.voters=1@127.0.0.1:9093";
