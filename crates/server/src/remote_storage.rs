@@ -26,6 +26,7 @@ use ottla_storage::remote::RemoteStorage;
 pub use self::calls::Cancellation;
 use self::config::StoreConfig;
 pub(crate) use self::start_check::{check_access, check_owner};
+pub use self::start_check::{check_readable, check_url_readable};
 use self::store::Store;
 pub(crate) use self::url::KEY as URL_KEY;
 use crate::options::{Configuration, Environment};

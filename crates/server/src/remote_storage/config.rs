@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use object_store::aws::AmazonS3ConfigKey;
 use object_store::azure::AzureConfigKey;
 use object_store::gcp::GoogleConfigKey;
@@ -135,6 +135,17 @@ impl StoreConfig {
             Some(url) => url::parse(url, remote.call_timeout)?,
             None => plugin::translate(remote, &settings)?,
         };
+        let is_inside = |dir: &&String| {
+            let keys = format!("{}/{}", store.bucket, store.prefix);
+            std::path::absolute(dir).is_ok_and(|dir| std::path::Path::new(&keys).starts_with(dir))
+        };
+        let mut dirs = config.node.log_dirs.iter().chain([&config.node.metadata_log_dir]);
+        if let Some(dir) = dirs.find(is_inside) {
+            bail!(
+                "the remote storage {store} is inside the log directory {dir}, and would be lost with it: use \
+                 a directory outside, on storage that all brokers share"
+            );
+        }
         Ok(Some(store.with_environment(&configuration.environment)))
     }
 

@@ -20,9 +20,10 @@ pub(super) fn convert(key: &str, error: &Error) -> RemoteError {
         _ if has_any(&["<Code>RequestTimeout<"]) => RemoteErrorKind::Unavailable,
         // The region is wrong, a token is invalid, or the service that issues tokens has rejected the node.
         (_, Some(400 | 401 | 403 | 404)) => RemoteErrorKind::Denied,
-        _ if has_any(&["redirect without LOCATION", "Permission denied", "(code: AccessDenied)"]) => {
+        _ if has_any(&["redirect without LOCATION", "Invalid URI", "(code: AccessDenied)"]) => {
             RemoteErrorKind::Denied
         }
+        _ if has_any(&["Permission denied", "Read-only file system"]) => RemoteErrorKind::Denied,
         _ => RemoteErrorKind::Unavailable,
     };
     RemoteError::new(kind, key, without_body(&text).chars().take(REASON_LENGTH_MAX).collect::<String>())
@@ -44,7 +45,8 @@ pub(super) fn is_not_implemented(error: &Error) -> bool {
     matches!(error, Error::NotImplemented { .. }) || status(&full_text(error)) == Some(501)
 }
 
-fn status(text: &str) -> Option<u16> {
+/// Returns the HTTP status in the message of an error.
+pub(super) fn status(text: &str) -> Option<u16> {
     text.split_once(STATUS)?.1.get(..3)?.parse().ok()
 }
 

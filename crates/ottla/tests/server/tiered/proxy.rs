@@ -15,6 +15,10 @@ pub enum Fault {
     SlowDown,
     /// The second part of the first multipart upload never arrives.
     LoseSecondPart,
+    /// Requests other than GET and HEAD get S3's 403 AccessDenied.
+    ReadOnly,
+    /// Every request gets a 503.
+    Overloaded,
 }
 
 /// A proxy that runs until the process ends.
@@ -47,7 +51,12 @@ impl Proxy {
 
     /// Returns the URL of the bucket through this proxy.
     pub fn url(&self) -> String {
-        format!("s3://{BUCKET}?endpoint=http://127.0.0.1:{}", self.port)
+        format!("s3://{BUCKET}?endpoint={}", self.endpoint())
+    }
+
+    /// Returns the URL of this proxy.
+    pub fn endpoint(&self) -> String {
+        format!("http://127.0.0.1:{}", self.port)
     }
 
     /// Returns the number of requests that have got the fault.
@@ -68,11 +77,13 @@ impl State {
         while let Ok((line, request)) = read_request(&mut requests) {
             if !self.injects_fault(line) {
                 server.write_all(&request)?;
-            } else if self.fault == Fault::SlowDown {
-                let body = "<Error><Code>SlowDown</Code><Message>Reduce the rate.</Message></Error>";
+            } else if self.fault != Fault::LoseSecondPart {
+                let (status, code) =
+                    if self.fault == Fault::ReadOnly { (403, "AccessDenied") } else { (503, "SlowDown") };
+                let body = format!("<Error><Code>{code}</Code><Message>Rejected.</Message></Error>");
                 let size = body.len();
                 client.write_all(
-                    format!("HTTP/1.1 503 Slow Down\r\nContent-Length: {size}\r\n\r\n{body}").as_bytes(),
+                    format!("HTTP/1.1 {status} {code}\r\nContent-Length: {size}\r\n\r\n{body}").as_bytes(),
                 )?;
             }
         }
@@ -83,6 +94,8 @@ impl State {
         let mut rejected = self.rejected.lock().unwrap();
         let is_injected = match self.fault {
             Fault::SlowDown => !rejected.remove(&line) && rejected.insert(line),
+            Fault::ReadOnly => !line.starts_with("GET ") && !line.starts_with("HEAD "),
+            Fault::Overloaded => true,
             Fault::LoseSecondPart => {
                 line.contains("partNumber=2") && self.fault_count.load(Ordering::SeqCst) == 0
             }

@@ -6,6 +6,7 @@ use ottla_seaweedfs::SeaweedFs;
 use rustix::process::Signal;
 
 use super::fixture::{Store, broker, broker_at};
+use super::proxy::{Fault, Proxy};
 use crate::command::Shell;
 use crate::harness::{Server, free_ports};
 
@@ -30,12 +31,28 @@ async fn wrong_credentials_or_missing_bucket_end_the_start() {
     let endpoint = s3.endpoint();
     let expected = "the bucket absent does not exist; create it";
     check_start_fails(broker_at("s3://absent"), &[("AWS_ENDPOINT_URL", &endpoint)], expected).await;
+    check_start_fails(broker_at("s3://b?region=eu%20west"), &[], "the region and the endpoint").await;
+    let read_only = Proxy::start(&s3, Fault::ReadOnly).url();
+    check_start_fails(broker_at(&read_only), &[], "allow the credentials to write and delete").await;
+
+    let shell = Shell::default().with("AWS_METADATA_ENDPOINT", &metadata_service);
+    shell.fails(&format!("restore {url} --dry-run"), "found no credentials");
+
+    let overloaded = Proxy::start(&s3, Fault::Overloaded).endpoint();
+    let mut server = broker_at(&url);
+    let variables = [&no_key[..], &[("AWS_METADATA_ENDPOINT", &overloaded)]].concat();
+    server.environment.extend(variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
+    server.start().await;
+    assert!(server.output().contains("remote storage is unavailable; starting without the check"));
 }
 
 #[tokio::test]
 async fn missing_directory_or_store_ends_the_start() {
     let server = broker_at(&format!("{}/absent", Store::directory().url()));
     check_start_fails(server, &[], "create or mount the directory").await;
+    let server = broker();
+    let inside = format!("file://{}", server.path("data/history").display());
+    check_start_fails(server.set("ottla.remote.storage.url", &inside), &[], "inside the log directory").await;
     let server = broker().set("remote.log.storage.system.enable", "true");
     check_start_fails(server, &[], "set ottla.remote.storage.url").await;
 }
