@@ -32,6 +32,7 @@ use crate::shard::job::remote::{RemoteJob, RemoteJobDone, RemoteOutcome, RemoteW
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::outbound::{OutboundRequestKind, RemoteRequest};
+use audit::Audit;
 use backups::Backups;
 use consumer::{Barrier, MetadataConsumer};
 use copy::CopyTask;
@@ -42,6 +43,7 @@ use segments::Segments;
 use slots::{JobKind, Slots};
 use writer::MetadataWriter;
 
+mod audit;
 mod backups;
 mod consumer;
 mod copy;
@@ -82,6 +84,7 @@ pub(crate) struct RemoteLogManager {
     barrier_waiters: BTreeMap<i32, BTreeSet<PartitionId>>,
     deleted_topics: DeletedTopics,
     backups: Backups,
+    audit: Audit,
     claim: Claim,
     /// The reason for which the store has last refused the claim, until an attempt succeeds.
     claim_conflict: Option<Arc<str>>,
@@ -159,6 +162,7 @@ impl RemoteLogManager {
             barrier_waiters: BTreeMap::new(),
             deleted_topics: DeletedTopics::new(start),
             backups: Backups::new(start),
+            audit: Audit::new(start),
             claim: Claim::Missing(None),
             claim_conflict: None,
             next_setup: start,
@@ -183,6 +187,7 @@ impl RemoteLogManager {
         let timer = self.timers.first().map_or(Monotonic::NEVER, |(time, _)| *time);
         let metadata = self.consumer.deadline().min(self.writer.deadline());
         let periodic = self.deleted_topics.deadline().min(self.backups.deadline()).min(self.next_eviction);
+        let periodic = periodic.min(self.audit.deadline());
         let config = &cx.config.remote_storage;
         let queues = JobKind::ALL.map(|kind| self.slots[kind as usize].deadline(kind.limit(config)));
         queues.into_iter().fold(timer.min(metadata).min(periodic).min(self.next_setup), Monotonic::min)
@@ -227,6 +232,9 @@ impl RemoteLogManager {
         ids.into_iter().for_each(|id| self.reconcile(replicas, id));
         if changes.is_some_and(|changes| !changes.deleted_topics.is_empty()) {
             self.deleted_topics.wake(now.mono);
+        }
+        if changes.is_some_and(|it| it.acls || !it.configs.is_empty() || !it.deleted_topics.is_empty()) {
+            self.backups.on_metadata_changed(now);
         }
     }
 
@@ -295,6 +303,7 @@ impl RemoteLogManager {
         due.into_iter().for_each(|id| self.run_partition(cx, replicas, id, now));
         self.run_deleted_topics(cx, now);
         self.run_cluster_backup(cx, now);
+        self.run_audit(cx, now);
         self.consumer.run(cx, now);
         self.writer.run(cx, now);
     }
@@ -475,6 +484,7 @@ impl RemoteLogManager {
             RemoteOutcome::Start(segment, result) => {
                 self.on_start_downloaded(cx, replicas, &segment, result, now)
             }
+            RemoteOutcome::Audited(segment, result) => self.on_audited(segment, result),
             RemoteOutcome::Claimed(owner, result) => self.on_claimed(cx, owner, result, now),
             RemoteOutcome::Uploaded(id, result) => self.on_uploaded(cx, replicas, id, result, now),
             RemoteOutcome::Cleaned(id, step, result) => self.on_cleaned(cx, id, &step, result, now),

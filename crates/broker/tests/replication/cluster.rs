@@ -75,6 +75,8 @@ pub struct Cluster {
     pub holds_remote_reads: bool,
     /// Those jobs, with their brokers.
     pub held_remote_reads: Vec<(i32, (ShardId, Job))>,
+    /// The flushes that wait for [`Self::release_flushes`], with their brokers; `None` while flushes run.
+    pub held_flushes: Option<Vec<(i32, (ShardId, Job))>>,
     /// Number of requests between brokers, by API.
     pub delivered: BTreeMap<ApiKey, usize>,
     /// Timeout of the latest request between brokers, by API.
@@ -108,6 +110,7 @@ impl Cluster {
             store: SimulatedStore::new(0),
             holds_remote_reads: false,
             held_remote_reads: Vec::new(),
+            held_flushes: None,
             delivered: BTreeMap::new(),
             timeouts: BTreeMap::new(),
             start_count: 0,
@@ -263,6 +266,12 @@ impl Cluster {
         self.run_until_idle();
     }
 
+    /// Runs the held flushes, and all later ones.
+    pub fn release_flushes(&mut self) {
+        self.held_flushes.take().into_iter().flatten().for_each(|(id, job)| self.broker(id).jobs.push(job));
+        self.run_until_idle();
+    }
+
     /// Runs the held reads of the store, and all later ones.
     pub fn release_remote_reads(&mut self) {
         self.holds_remote_reads = false;
@@ -369,6 +378,10 @@ impl Cluster {
                 self.holds_remote_reads && matches!(job.queue(), JobQueue::RemoteRead)
             });
             self.held_remote_reads.extend(held.map(|job| (id, job)));
+            if let Some(held) = &mut self.held_flushes {
+                let is_flush = |job: &Job| matches!(job, Job::Flush { .. } | Job::Commit { .. });
+                held.extend(broker.jobs.extract_if(.., |(_, job)| is_flush(job)).map(|job| (id, job)));
+            }
             broker.run_jobs_once();
         }
         assert_eq!(broker.closed, [], "broker {id} closes connections");

@@ -309,3 +309,19 @@ fn rolled_segments_of_coordinator_are_synced() {
         assert_eq!(cluster.recovery_point(1, "__consumer_offsets"), Some(Offset(2)));
     });
 }
+
+#[test]
+fn offset_that_waits_for_its_flush_during_a_backup_is_in_the_next_one() {
+    let cluster = &mut super::tiered::tiered_cluster(3, &[1], &[("ottla.remote.backup.interval.ms", "500")]);
+    cluster.controller().create_ok(assigned("__consumer_offsets", &[&[1]]));
+    cluster.publish();
+    cluster.advance(seconds(1));
+    cluster.held_flushes = Some(Vec::new());
+    let ticket = cluster.send(1, 9, &commit_request(7));
+    cluster.advance(seconds(2));
+    assert!(cluster.take::<OffsetCommitRequest>(ticket).is_none());
+    cluster.release_flushes();
+    cluster.advance(seconds(2));
+    let (_, newest) = cluster.store.objects().into_iter().rfind(|it| it.0.contains("/offsets/")).unwrap();
+    assert!(String::from_utf8_lossy(&newest).contains(r#"{"0":7}"#), "{newest:?}");
+}

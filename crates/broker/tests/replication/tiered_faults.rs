@@ -222,6 +222,17 @@ fn cluster_changes_nothing_below_a_prefix_that_another_has_taken_over() {
     });
 }
 
+#[test]
+fn changed_topic_is_backed_up_before_the_interval_has_passed() {
+    with_tiers(|cluster| {
+        cluster.advance(seconds(10));
+        set_config(cluster, "retention.ms", "123456789");
+        cluster.advance(seconds(6));
+        let (_, newest) = cluster.store.objects().into_iter().rfind(|it| it.0.contains("/cluster/")).unwrap();
+        assert!(String::from_utf8_lossy(&newest).contains("123456789"));
+    });
+}
+
 /// A restore writes the segments' records before it creates their topics, which would otherwise look deleted.
 #[test]
 fn cluster_that_awaits_a_restore_does_not_claim_a_prefix_without_owner() {

@@ -50,6 +50,7 @@ fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>])
     let partitions = failed_reads(viewer, errors, |line| {
         (line.message == "remote read failed" && is_corrupt(line))
             || line.message == "no remote segment has the offset"
+            || line.message.starts_with("remote segment is missing")
     });
     (!partitions.is_empty()).then(|| Finding {
         kind: "corrupt_remote_log".to_owned(),
@@ -60,9 +61,11 @@ fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>])
             plural(partitions.len(), "partition")
         ),
         evidence: partitions.into_values().take(EVIDENCE_MAX).collect(),
-        remedy: "Restore the object from the bucket's versions, and check that no lifecycle rule expires \
-                 objects and that `__remote_log_metadata` has unlimited retention. If the records are lost, \
-                 move the consumers past them with `ottla group reset` or `ottla topic delete-records`."
+        remedy: "Check that all brokers have the same `ottla.remote.storage.url`, and that a directory is \
+                 shared and mounted; if not, merge the objects into one store. Otherwise restore the object \
+                 from the bucket's versions, and check that no lifecycle rule expires objects and that \
+                 `__remote_log_metadata` has unlimited retention. If the records are lost, move the \
+                 consumers past them with `ottla group reset` or `ottla topic delete-records`."
             .to_owned(),
     })
 }

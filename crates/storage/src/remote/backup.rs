@@ -9,7 +9,7 @@
 //! A backup is named after the end of the log that it reflects, so a deposed writer never replaces a newer
 //! one. Each partition's directory also has an empty object that is named after its log start offset.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ottla_protocol::record::{BatchBuilder, BatchHeader, BatchOptions};
@@ -113,7 +113,7 @@ impl RemoteStorage {
         }
     }
 
-    /// Checks that the prefix belongs to `cluster`, and claims it if it has no owner. Call it before writing.
+    /// Checks that the prefix belongs to `cluster`, and claims it if it has no owner.
     ///
     /// Errors: [`RemoteErrorKind::Foreign`] if it belongs to another cluster.
     pub fn claim(&self, cluster: &Owner) -> Result<(), RemoteError> {
@@ -123,6 +123,21 @@ impl RemoteStorage {
             None if self.store.create(&key, to_json(cluster))? => return Ok(()),
             None => self.get_json(&key)?,
         };
+        self.check_same(owner, cluster)
+    }
+
+    /// Checks that the prefix still belongs to `cluster`, which has claimed it. Call it before writing.
+    ///
+    /// Errors: as [`Self::claim`], and [`RemoteErrorKind::Missing`] without an owner. A directory may have
+    /// lost its mount, so that new objects would go to the local disk.
+    pub fn check_claimed(&self, cluster: &Owner) -> Result<(), RemoteError> {
+        let reason = "the store was emptied or is not mounted; bring its objects back, or restart the broker \
+                      to continue without them";
+        let missing = || RemoteError::new(RemoteErrorKind::Missing, &self.owner_key(), reason);
+        self.check_same(self.owner()?.ok_or_else(missing)?, cluster)
+    }
+
+    fn check_same(&self, owner: Owner, cluster: &Owner) -> Result<(), RemoteError> {
         let reason = match owner {
             owner if owner == *cluster => return Ok(()),
             Owner { cluster_id, .. } if cluster_id != cluster.cluster_id => {
@@ -134,14 +149,14 @@ impl RemoteStorage {
             }
         };
         let reason = format!("{reason}; use another prefix, or take this one over with `ottla restore`");
-        Err(RemoteError::new(RemoteErrorKind::Foreign, &key, reason))
+        Err(RemoteError::new(RemoteErrorKind::Foreign, &self.owner_key(), reason))
     }
 
     /// Like [`Self::claim`], but leaves a prefix without an owner unclaimed. It may hold the segments of
     /// Apache Kafka, and an owner deletes those whose topics a restore has yet to create.
     pub fn check_restored(&self, cluster: &Owner) -> Result<(), RemoteError> {
-        if self.owner()?.is_some() {
-            return self.claim(cluster);
+        if let Some(owner) = self.owner()? {
+            return self.check_same(owner, cluster);
         }
         let reason =
             "the prefix has no owner; run `ottla restore`, or remove ottla.remote.storage.restore.enable";
@@ -171,6 +186,23 @@ impl RemoteStorage {
     pub fn cluster_backup(&self, owner: &Owner) -> Result<Option<ClusterBackup>, RemoteError> {
         let objects = self.store.list(&self.series_dir(owner, Series::Cluster))?;
         objects.into_iter().max().map(|newest| self.get_json(&newest.key)).transpose()
+    }
+
+    /// Returns the cluster that has written the newest backup, without its `cluster_id`, for a prefix that
+    /// has lost its owner. The backups of a restore, which have the number 0, do not count.
+    pub fn last_backup_writer(&self) -> Result<Option<Owner>, RemoteError> {
+        let dir = format!("{}_ottla/", self.prefix);
+        let objects = self.store.list(&dir)?;
+        let ids = objects.iter().filter_map(|object| {
+            let (id, name) = object.key.strip_prefix(&dir)?.split_once("/cluster/")?;
+            (name.strip_suffix(".json")?.parse::<i64>().ok()? > 0).then_some(id)
+        });
+        let mut writers = BTreeMap::new();
+        for id in ids.collect::<BTreeSet<_>>() {
+            let writer = Owner { cluster_id: String::new(), metadata_topic_id: id.to_owned() };
+            writers.insert(self.cluster_backup(&writer)?.map(|backup| backup.timestamp_ms), writer);
+        }
+        Ok(writers.into_values().next_back())
     }
 
     /// Returns the newest backup of each of the owner's group coordinators, by partition.

@@ -113,6 +113,11 @@ impl RemoteStorage {
         Ok(listed.collect())
     }
 
+    /// Checks that the `.log` object of a segment exists, without downloading it.
+    pub fn check_exists(&self, segment: &RemoteSegment) -> Result<(), RemoteError> {
+        self.store.get(&segment.key(&self.prefix, LOG), Some(0..0)).map(drop)
+    }
+
     /// Deletes the objects of segments.
     pub fn delete_segments(&self, segments: &[Arc<RemoteSegment>]) -> Result<(), RemoteError> {
         self.delete_stems(&segments.iter().map(|segment| segment.key(&self.prefix, "")).collect::<Vec<_>>())

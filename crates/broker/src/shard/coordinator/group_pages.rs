@@ -31,21 +31,27 @@ pub struct GroupPageCursor {
 /// The collection of coordinators' committed offsets for their backups, one page at a time.
 #[derive(Default)]
 pub(crate) struct OffsetsCollector {
-    /// The partitions of `__consumer_offsets` with their high watermarks. The last is in progress.
-    pub queue: Vec<(i32, Offset)>,
+    /// The partitions of `__consumer_offsets`. The last is in progress.
+    pub queue: Vec<i32>,
+    /// The coordinator's committed offset at the first page. The high watermark is ahead of it during a flush.
+    end: Offset,
     cursor: Option<SnapshotCursor>,
     backup: OffsetsBackup,
 }
 
 impl CoordinatorRuntime {
-    /// Collects one page. Returns the backup of a coordinator once it is complete.
+    /// Collects one page. Returns the backup of a coordinator once it is complete, with the offset below
+    /// which it includes all records.
     pub(crate) fn collect_offsets(
         &self,
         collector: &mut OffsetsCollector,
     ) -> Option<((i32, Offset), OffsetsBackup)> {
-        let (partition, _) = collector.queue.last()?;
+        let partition = collector.queue.last()?;
         let slot = self.groups.slots.get(partition).filter(|it| matches!(it.state, CoordinatorState::Active));
         let (mut groups, mut work, cursor) = (Vec::new(), PAGE_WORK, collector.cursor.take());
+        if let (Some(slot), None) = (slot, &cursor) {
+            collector.end = slot.committed_offset;
+        }
         collector.cursor = slot.and_then(|slot| slot.coordinator.snapshot(cursor, &mut work, &mut groups));
         for group in groups.into_iter().filter(|group| !group.offsets.is_empty()) {
             let topics = collector.backup.groups.entry(group.id.to_string()).or_default();
@@ -57,7 +63,7 @@ impl CoordinatorRuntime {
             return None;
         }
         let backup = std::mem::take(&mut collector.backup);
-        collector.queue.pop().zip(slot.map(|_| backup))
+        collector.queue.pop().map(|partition| (partition, collector.end)).zip(slot.map(|_| backup))
     }
 
     pub(crate) fn group_page(&self, mut cursor: GroupPageCursor) -> GroupPage {

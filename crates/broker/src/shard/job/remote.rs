@@ -35,6 +35,8 @@ pub(crate) enum RemoteWork {
     WriteSnapshot(Arc<dyn Disk>, PathBuf, MetadataSnapshot),
     /// Download the state with which a replica continues after a segment.
     Start(Arc<RemoteStorage>, Arc<RemoteSegment>),
+    /// Check that the store has a segment.
+    Audit(Arc<RemoteStorage>, Arc<RemoteSegment>),
     /// Check that the prefix belongs to the owner, and only then change it.
     Write(Arc<RemoteStorage>, Owner, Write),
 }
@@ -89,6 +91,7 @@ pub(crate) enum RemoteOutcome {
     SnapshotLoaded(Option<MetadataSnapshot>),
     SnapshotWritten,
     Start(Arc<RemoteSegment>, Result<LocalStart, RemoteError>),
+    Audited(Arc<RemoteSegment>, Result<(), RemoteError>),
     Claimed(Owner, Result<(), RemoteError>),
     Uploaded((PartitionId, Uuid), Result<(), UploadError>),
     /// The step, and the listing of a [`Cleanup::List`].
@@ -103,7 +106,7 @@ impl RemoteJob {
             RemoteWork::LoadSnapshot(_, path) | RemoteWork::WriteSnapshot(_, path, _) => JobQueue::Bulk(path),
             RemoteWork::Start(..) => JobQueue::RemoteRead,
             RemoteWork::Write(_, _, Write::Upload { .. }) => JobQueue::RemoteCopy,
-            RemoteWork::Write(..) => JobQueue::RemoteExpiration,
+            RemoteWork::Audit(..) | RemoteWork::Write(..) => JobQueue::RemoteExpiration,
         }
     }
 
@@ -120,6 +123,10 @@ impl RemoteJob {
                 let result = storage.start_after(&segment);
                 RemoteOutcome::Start(segment, result)
             }
+            RemoteWork::Audit(storage, segment) => {
+                let result = storage.check_exists(&segment);
+                RemoteOutcome::Audited(segment, result)
+            }
             RemoteWork::Write(storage, owner, write) => write.run(&storage, owner),
         })
     }
@@ -128,19 +135,20 @@ impl RemoteJob {
 impl Write {
     fn run(self, storage: &RemoteStorage, owner: Owner) -> RemoteOutcome {
         // A restore may take the prefix over while this cluster still runs.
-        let claim = || storage.claim(&owner);
+        let check = || storage.check_claimed(&owner);
         match self {
             Self::Claim { awaits_restore } => {
-                let result = if awaits_restore { storage.check_restored(&owner) } else { claim() };
+                let result =
+                    if awaits_restore { storage.check_restored(&owner) } else { storage.claim(&owner) };
                 RemoteOutcome::Claimed(owner, result)
             }
             Self::Upload { id, upload, broker, now } => {
                 let result =
-                    claim().map_err(UploadError::from).and_then(|()| upload.run(storage, broker, now));
+                    check().map_err(UploadError::from).and_then(|()| upload.run(storage, broker, now));
                 RemoteOutcome::Uploaded(id, result)
             }
             Self::Cleanup(partition, step) => {
-                let result = claim().and_then(|()| step.run(storage, &partition));
+                let result = check().and_then(|()| step.run(storage, &partition));
                 RemoteOutcome::Cleaned(partition.id, step, result)
             }
             Self::ClusterBackup { image, defaults, previous, now } => {
@@ -150,13 +158,13 @@ impl Write {
                 } else {
                     let name = (Series::Cluster, image.provenance.last_contained_offset.0);
                     let dated = ClusterBackup { timestamp_ms: now.0, ..backup.clone() };
-                    claim().and_then(|()| storage.put_backup(&owner, name, &dated))
+                    check().and_then(|()| storage.put_backup(&owner, name, &dated))
                 };
                 RemoteOutcome::ClusterBackedUp(result.map(|()| Arc::new(backup)))
             }
             Self::OffsetsBackup { partition, end, backup } => {
                 let name = (Series::Offsets(partition), end.0);
-                let result = claim().and_then(|()| storage.put_backup(&owner, name, &backup));
+                let result = check().and_then(|()| storage.put_backup(&owner, name, &backup));
                 RemoteOutcome::OffsetsBackedUp(partition, end, result)
             }
         }

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::time::{Monotonic, Now};
@@ -17,6 +18,9 @@ use crate::shard::context::ShardContext;
 use crate::shard::job::remote::Write;
 use crate::shard::replica::ReplicaManager;
 
+/// Maximum time between a change of the tiered topics, configs or ACLs and the next backup.
+const CHANGE_DELAY: Duration = Duration::from_secs(5);
+
 pub(super) struct Backups {
     next_run: Monotonic,
     /// The last backup of the cluster that this shard wrote. An equal one is skipped.
@@ -24,7 +28,7 @@ pub(super) struct Backups {
     is_cluster_in_flight: bool,
     /// `true` if the coordinators' offsets should be collected.
     are_offsets_due: bool,
-    /// The high watermark of each partition of `__consumer_offsets` at its last backup.
+    /// The end of the last backup of each partition of `__consumer_offsets`.
     offsets: BTreeMap<i32, Offset>,
     offsets_in_flight: BTreeSet<i32>,
 }
@@ -40,6 +44,12 @@ impl Backups {
             offsets,
             offsets_in_flight,
         }
+    }
+
+    /// Advances the next backup. Until it is written, a restore omits a new tiered topic, and expects the
+    /// objects of a deleted one.
+    pub fn on_metadata_changed(&mut self, now: Now) {
+        self.next_run = self.next_run.min(now.mono + CHANGE_DELAY);
     }
 
     pub fn deadline(&self) -> Monotonic {
@@ -72,8 +82,8 @@ impl RemoteLogManager {
             result.inspect_err(|it| self.on_write_failed("back up the metadata", it, now)).ok();
     }
 
-    /// Returns the partitions of `__consumer_offsets` whose backup is due, with their high watermarks.
-    pub fn take_due_offsets(&mut self, cx: &ShardContext, replicas: &ReplicaManager) -> Vec<(i32, Offset)> {
+    /// Returns the partitions of `__consumer_offsets` whose backup is due.
+    pub fn take_due_offsets(&mut self, cx: &ShardContext, replicas: &ReplicaManager) -> Vec<i32> {
         let backups = &mut self.backups;
         if !std::mem::take(&mut backups.are_offsets_due) {
             return Vec::new();
@@ -88,7 +98,10 @@ impl RemoteLogManager {
             *end > backups.offsets.get(index).copied().unwrap_or(Offset::ZERO)
                 && !backups.offsets_in_flight.contains(index)
         };
-        led.map(|partition| (partition.id.partition, partition.high_watermark)).filter(is_due).collect()
+        led.map(|partition| (partition.id.partition, partition.high_watermark))
+            .filter(is_due)
+            .map(|it| it.0)
+            .collect()
     }
 
     /// Writes the offsets of the coordinator of `partition`, which include all records below `end`.

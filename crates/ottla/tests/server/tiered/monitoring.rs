@@ -8,6 +8,7 @@ use ottla_client::{Offset, Producer, Record, Timestamp, TopicPartition};
 use ottla_console::Cluster;
 use ottla_console::diagnosis::diagnose;
 use ottla_console::report::{Finding, Severity};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::fixture::{RECORDS_PER_MIB, Store, Topic, broker_at};
@@ -157,6 +158,28 @@ async fn failing_uploads_foreign_prefix_and_missing_object_are_diagnosed() {
     let missing = wait_for_problems(&server, &["corrupt_remote_log"]).await.remove(0);
     assert!(missing.evidence[0].starts_with("A read of orders-0 at offset 0 failed"), "{missing:?}");
     wait_for_series(&server, &of_orders("remotefetcherrors_total"), |it| it > 0.0).await;
+}
+
+#[tokio::test]
+async fn directory_that_has_lost_its_mount_is_diagnosed_without_a_consumer() {
+    let (store, mut server, mut topic) = start(1).await;
+    topic.produce(&server, RECORDS_PER_MIB).await;
+    topic.wait_until_only_remote(&server, 0).await;
+    let (Store::Directory(dir), hidden) = (&store, tempfile::tempdir().unwrap()) else { unreachable!() };
+    fs::rename(dir, hidden.path().join("mount")).unwrap();
+    fs::create_dir(dir).unwrap();
+    wait_for_problems(&server, &["corrupt_remote_log"]).await;
+    topic.produce(&server, RECORDS_PER_MIB).await;
+    wait_for_series(&server, &of_orders("remotecopyerrors_total"), |it| it > 0.0).await;
+    assert_eq!(objects(&store, ".log"), [] as [PathBuf; 0]);
+
+    server.stop(Signal::TERM).await;
+    fs::remove_dir_all(dir).unwrap();
+    fs::rename(hidden.path().join("mount"), dir).unwrap();
+    server.start().await;
+    topic.wait_until_only_remote(&server, RECORDS_PER_MIB).await;
+    topic.verify_from(&server, 0).await;
+    wait_for_problems(&server, &[]).await;
 }
 
 #[tokio::test]

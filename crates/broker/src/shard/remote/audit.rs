@@ -1,0 +1,101 @@
+//! A shard's check that its broker's store has the segments that `__remote_log_metadata` names.
+//!
+//! A broker with another URL, or with a directory that is not shared or not mounted, would otherwise work
+//! without an error until a consumer reads old records from it. Each run checks the newest segment of one
+//! partition.
+
+use std::sync::Arc;
+
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::PartitionId;
+use ottla_storage::remote::record::SegmentState;
+use ottla_storage::remote::{RemoteError, RemoteErrorKind, RemoteSegment};
+
+use super::consumer::Barrier;
+use super::{RemoteLogManager, start_job};
+use crate::log_throttle::LogThrottle;
+use crate::shard::context::ShardContext;
+use crate::shard::job::remote::RemoteWork;
+
+pub(super) struct Audit {
+    next_run: Monotonic,
+    /// The partition of the previous run.
+    previous: Option<PartitionId>,
+    step: Step,
+    failure_log: LogThrottle,
+}
+
+enum Step {
+    Idle,
+    InFlight,
+    /// The object is missing. The barrier reveals whether its deletion was announced.
+    Confirming(Arc<RemoteSegment>, RemoteError, Barrier),
+}
+
+impl Audit {
+    pub fn new(next_run: Monotonic) -> Self {
+        Self { next_run, previous: None, step: Step::Idle, failure_log: LogThrottle::default() }
+    }
+
+    pub fn deadline(&self) -> Monotonic {
+        self.next_run
+    }
+}
+
+impl RemoteLogManager {
+    pub(super) fn run_audit(&mut self, cx: &mut ShardContext, now: Now) {
+        if self.audit.next_run > now.mono {
+            return;
+        }
+        self.audit.next_run = now.mono + cx.config.remote_storage.task_interval;
+        match &self.audit.step {
+            Step::Idle => {}
+            Step::Confirming(segment, error, barrier)
+                if self.consumer.is_passed(*barrier, segment.partition.id) =>
+            {
+                let RemoteSegment { partition, id, start_offset: offset, .. } = &**segment;
+                if self.segments.state(partition.id, *id) == Some(SegmentState::CopyFinished)
+                    && cx.image.topics.by_id(partition.id.topic_id).is_some()
+                    && let Some(suppressed) = self.audit.failure_log.allow(now.mono)
+                {
+                    // The finding `corrupt_remote_log` reads this line.
+                    tracing::error!(
+                        partition = format!("{}-{}", partition.topic, partition.id.partition),
+                        %offset,
+                        %error,
+                        suppressed,
+                        "remote segment is missing; check that all brokers use the same bucket or directory"
+                    );
+                }
+                self.audit.step = Step::Idle;
+            }
+            Step::InFlight | Step::Confirming(..) => return,
+        }
+        // Another owner may delete any object.
+        let Some(storage) = cx.remote_storage.clone().filter(|_| self.owner(cx, now).is_some()) else {
+            return;
+        };
+        let newest = |id: PartitionId| {
+            let finished = self.segments.of(id).filter(|(_, state)| *state == SegmentState::CopyFinished);
+            finished.map(|(segment, _)| segment).max_by_key(|segment| segment.end_offset)
+        };
+        let ids = || self.segments.partitions().map(|partition| partition.id);
+        let later = ids().filter(|id| Some(*id) > self.audit.previous);
+        let next = later.chain(ids()).find_map(newest).cloned();
+        if let Some(segment) = next {
+            (self.audit.previous, self.audit.step) = (Some(segment.partition.id), Step::InFlight);
+            start_job(cx, RemoteWork::Audit(storage, segment));
+        }
+    }
+
+    pub(super) fn on_audited(&mut self, segment: Arc<RemoteSegment>, result: Result<(), RemoteError>) {
+        self.audit.step = match result {
+            Err(error) if error.kind == RemoteErrorKind::Missing => {
+                let barrier = self.consumer.barrier(segment.partition.id);
+                Step::Confirming(segment, error, barrier)
+            }
+            // Uploads and reads report an outage.
+            _ => Step::Idle,
+        };
+    }
+}
