@@ -41,7 +41,7 @@ pub struct RestoreOptions {
     /// segments before the last gap
     #[arg(long)]
     pub accept_data_loss: bool,
-    /// Restore no ACLs
+    /// Restore no ACLs; a later restore from this storage then lacks them too
     #[arg(long)]
     pub skip_acls: bool,
     /// The mode. A dry run needs no cluster.

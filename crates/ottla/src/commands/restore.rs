@@ -21,6 +21,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail, ensure};
 use ottla_client::Client;
+use ottla_console::view::format::duration;
 use ottla_protocol::time::Timestamp;
 use ottla_server::remote_storage::{self, Cancellation};
 use ottla_server::{Configuration, Environment, Options};
@@ -39,6 +40,7 @@ pub fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
     if options.confirmation.mode.is_dry_run {
         let plan = read_plan(&storage, options)?;
         report::print(&plan, options.confirmation.mode, options.output)?;
+        report::print_problems(&plan);
         options.confirmation.mode.finish();
         return Ok(ExitCode::SUCCESS);
     }
@@ -54,10 +56,13 @@ pub fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
 fn open_storage(options: &RestoreOptions, cancellation: &Cancellation) -> anyhow::Result<Arc<RemoteStorage>> {
     let environment = Environment::of_process();
     if let Some(url) = &options.url {
+        remote_storage::check_url_readable(url, &environment)?;
         return remote_storage::open_url(url, &environment, options.cluster.timeout.0);
     }
     let node = Options { config: options.config.clone(), environment, ..Options::default() };
-    let storage = remote_storage::open(&Configuration::load(&node)?, cancellation)?;
+    let configuration = Configuration::load(&node)?;
+    remote_storage::check_readable(&configuration)?;
+    let storage = remote_storage::open(&configuration, cancellation)?;
     storage.context("the configuration has no remote storage; give a broker's file, or the URL")
 }
 
@@ -73,6 +78,7 @@ fn read_plan(storage: &RemoteStorage, options: &RestoreOptions) -> anyhow::Resul
     let corrupt_count = plan.partitions().filter(|(_, lineage)| !lineage.errors.is_empty()).count();
     if corrupt_count > 0 && !options.accept_data_loss {
         report::print(&plan, Mode { is_dry_run: true }, options.output)?;
+        report::print_problems(&plan);
         bail!(
             "objects of {} are missing or corrupt; nothing was changed\n  Put them back, for example from the \
              bucket's versions, or add --accept-data-loss to restore the offsets above.",
@@ -96,9 +102,17 @@ fn restore(
     );
     let mut plan = read_plan(storage, options)?;
     let missing = runtime.block_on(target.check(&plan))?;
+    runtime.block_on(target.adapt_topics(&mut plan))?;
+    if options.confirmation.is_needed() && !options.output.json {
+        report::print(&plan, Mode { is_dry_run: true }, options.output)?;
+    }
+    // After the last step it is too late for an option that a warning names.
+    report::print_problems(&plan);
+    let age = plan.backed_up_at.map(|at| duration((now().0 - at.0).max(0) as f64 / 1000.0));
     eprintln!(
         "warning: the old cluster must be stopped for good. It loses the remote storage, and this cluster \
-         deletes the segments that it copies from now on."
+         deletes the segments that it copies from now on.{}",
+        age.map(|age| format!(" It wrote its last backup {age} ago.")).unwrap_or_default()
     );
     options.confirmation.confirm(&format!("Restore {}?", counted(plan.topics.len(), "topic")))?;
     let mut steps = || {

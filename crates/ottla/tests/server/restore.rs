@@ -282,7 +282,7 @@ async fn restore_changes_nothing_if_it_is_rejected_and_continues_after_interrupt
     shell(&restricted).fails(&line, "Only a super user");
     drop((open, restricted));
 
-    let node = start(with_authorizer(lost.new_node())).await;
+    let node = start(with_authorizer(lost.new_node()).set("log.retention.bytes", "1000000000")).await;
     let (client, shell) = (node.client().await, shell(&node));
     shell.run("topic create orders", "").unwrap();
     shell.fails(&line, "other topics with the names `orders`");
@@ -309,6 +309,7 @@ async fn restore_changes_nothing_if_it_is_rejected_and_continues_after_interrupt
         delay = delay.mul_f64(1.25);
     };
     assert!(output.contains("can be run again"), "{output}");
+    assert!(output.contains("retention.bytes=-1 is set on"), "warnings precede the takeover: {output}");
     assert!(files(lost.dir.path()) == before, "the store has changed before the takeover");
     std::fs::remove_file(obstacle).unwrap();
 

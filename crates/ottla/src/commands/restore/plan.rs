@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_broker::config::validate::is_true;
 use ottla_broker::partitioner::partition_for;
@@ -13,7 +13,9 @@ use ottla_client::TopicPartition;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, Uuid};
 use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner, Series, TopicBackup};
-use ottla_storage::remote::{ListedPartition, ListedSegment, RemoteError, RemotePartition, RemoteStorage};
+use ottla_storage::remote::{
+    ListedPartition, ListedSegment, RemoteError, RemoteErrorKind, RemotePartition, RemoteStorage,
+};
 
 use super::lineage::{Found, Lineage};
 use crate::commands::storage::random_uuid;
@@ -49,7 +51,9 @@ pub struct Plan {
     pub groups: BTreeMap<String, Vec<(TopicPartition, Offset)>>,
     /// Descriptions of what is left out or changed.
     pub warnings: Vec<String>,
-    /// The owner of the prefix; `None` if only Apache Kafka has written to it.
+    /// The time of the newest backup of any kind.
+    pub backed_up_at: Option<Timestamp>,
+    /// The owner of the prefix; `None` if only Apache Kafka has written to it, or the object is lost.
     owner: Option<Owner>,
     /// The ids of all segments that have a manifest.
     segment_ids: BTreeSet<Uuid>,
@@ -114,12 +118,14 @@ impl Plan {
     ///
     /// Errors: the store fails, a backup is corrupt, or there is nothing to restore.
     pub fn read(storage: &RemoteStorage, selection: Selection, now: Timestamp) -> anyhow::Result<Self> {
-        let mut plan = Self { owner: storage.owner()?, ..Self::default() };
-        let mut offsets = BTreeMap::new();
-        if let Some(owner) = &plan.owner {
-            plan.backup = storage.cluster_backup(owner)?.unwrap_or_default();
-            offsets = storage.offsets_backups(owner)?;
-        }
+        let mut plan = Self::default();
+        let offsets = plan.read_backups(storage).map_err(|error| match error.kind {
+            RemoteErrorKind::Corrupt => anyhow!(
+                "{error}\n  Put it back from the bucket's versions. Or delete it, and the restore uses the \
+                 newest backup that is left."
+            ),
+            _ => error.into(),
+        })?;
         if selection.skips_acls {
             plan.backup.acls.clear();
         }
@@ -146,14 +152,31 @@ impl Plan {
             !plan.topics.is_empty(),
             "the remote storage has no backup with a topic\n  {}",
             if plan.warnings.is_empty() {
-                "Check the URL, including its path."
+                "Check the URL, including its path.".to_owned()
             } else {
-                "It has segments, perhaps of Apache Kafka; --include-unlisted restores their topics."
+                plan.warnings.join("\n  ")
             }
         );
         plan.check_retention(selection, now);
-        plan.select_offsets(offsets.into_values().collect());
+        plan.select_offsets(offsets);
         Ok(plan)
+    }
+
+    /// Reads the owner and its backup of the metadata, and returns its backups of the group offsets.
+    fn read_backups(&mut self, storage: &RemoteStorage) -> Result<Vec<OffsetsBackup>, RemoteError> {
+        self.owner = storage.owner()?;
+        let mut writer = self.owner.clone();
+        if writer.is_none() {
+            writer = storage.last_backup_writer()?;
+            let warning = "_ottla/owner.json is missing, so the newest backup of any cluster is used";
+            self.warnings.extend(writer.is_some().then(|| warning.to_owned()));
+        }
+        let Some(writer) = writer else { return Ok(Vec::new()) };
+        self.backup = storage.cluster_backup(&writer)?.unwrap_or_default();
+        let offsets: Vec<_> = storage.offsets_backups(&writer)?.into_values().collect();
+        let times = offsets.iter().map(|backup| backup.timestamp_ms).chain([self.backup.timestamp_ms]);
+        self.backed_up_at = times.max().filter(|ms| *ms > 0).map(Timestamp);
+        Ok(offsets)
     }
 
     /// Returns the partitions of all topics.
@@ -176,16 +199,19 @@ impl Plan {
     /// Keeps the topics to restore in `listing`, and returns the ids of those that the backup does not have.
     fn select_topics(&mut self, listing: &mut Listing, selection: Selection) -> BTreeSet<TopicId> {
         let mut unlisted = BTreeSet::new();
+        let has_segments = |partitions: &[(RemotePartition, ListedPartition)]| {
+            partitions.iter().any(|it| it.1.segments.iter().any(ListedSegment::has_manifest))
+        };
         let mut id_counts = BTreeMap::<String, usize>::new();
-        listing.keys().for_each(|(name, _)| *id_counts.entry(name.clone()).or_default() += 1);
+        for ((name, _), partitions) in &*listing {
+            *id_counts.entry(name.clone()).or_default() += usize::from(has_segments(partitions));
+        }
         listing.retain(|(name, id), partitions| {
-            let has_segments =
-                partitions.iter().any(|it| it.1.segments.iter().any(ListedSegment::has_manifest));
-            let is_name_taken = id_counts[name] > 1 || self.topics.contains_key(name);
+            let is_name_taken = self.topics.contains_key(name);
             let (is_restored, warning) = match self.topics.get_mut(name).filter(|topic| topic.id == *id) {
                 Some(topic) if topic.is_tiered() => return true,
                 Some(topic) if topic.is_set("remote.log.delete.on.disable") => return false,
-                _ if !has_segments => return false,
+                _ if !has_segments(partitions) => return false,
                 Some(topic) => {
                     topic.disable_retention();
                     (true, "became a tiered topic after the last backup; its retention is disabled")
@@ -193,6 +219,11 @@ impl Plan {
                 None if is_name_taken => {
                     (false, "has segments, but is not restored, because another topic has the same name")
                 }
+                None if id_counts[name] > 1 => (
+                    false,
+                    "is in no backup, and another topic has the same name; move the objects of the unwanted \
+                     one out of the prefix, and add --include-unlisted",
+                ),
                 None if !selection.includes_unlisted => {
                     (false, "has segments, but is in no backup; --include-unlisted restores it")
                 }

@@ -11,14 +11,17 @@ use crate::cli::{Mode, OutputOptions};
 use crate::commands::output::{align_right, bytes, counted, print_json, print_table, table};
 use crate::commands::time::format_rfc3339;
 
-/// Prints the report. The warnings and the errors of partitions also go to standard error.
+/// Prints the report.
 pub fn print(plan: &Plan, mode: Mode, output: OutputOptions) -> io::Result<()> {
-    let printed = if output.json { print_json(&plan_json(plan)) } else { print_text(plan, mode) };
+    if output.json { print_json(&plan_json(plan)) } else { print_text(plan, mode) }
+}
+
+/// Prints the warnings and the errors of partitions to standard error.
+pub fn print_problems(plan: &Plan) {
     plan.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     for (partition, lineage) in plan.partitions() {
         lineage.errors.iter().for_each(|error| eprintln!("error: {partition}: {error}"));
     }
-    printed
 }
 
 fn print_text(plan: &Plan, mode: Mode) -> io::Result<()> {

@@ -90,7 +90,7 @@ impl Target {
         Ok(missing)
     }
 
-    /// Applies `plan`, and adds to its warnings and configs. `missing` is the result of [`Self::check`].
+    /// Applies `plan`, and prints and adds further warnings. `missing` is the result of [`Self::check`].
     pub async fn restore(
         &self,
         plan: &mut Plan,
@@ -105,9 +105,11 @@ impl Target {
         let groups = groups.map(|(group, configs)| (ConfigResource::Group(group.clone()), configs));
         let brokers = (ConfigResource::BrokerDefault, &plan.backup.broker_configs);
         for (resource, configs) in [brokers].into_iter().chain(groups) {
-            plan.warnings.extend(self.set_configs(&resource, configs).await?);
+            for warning in self.set_configs(&resource, configs).await? {
+                eprintln!("warning: {warning}");
+                plan.warnings.push(warning);
+            }
         }
-        self.adapt_topics(plan).await?;
         // A new leader looks for remote segments only once, so their records must be committed first.
         self.produce_segments(plan, missing, now).await?;
         for topics in self.creations(plan, missing) {
@@ -157,7 +159,7 @@ impl Target {
 
     /// Gives tiered topics the retention that they had from the old cluster's static configs, and reports the
     /// topics that get fewer replicas.
-    async fn adapt_topics(&self, plan: &mut Plan) -> anyhow::Result<()> {
+    pub async fn adapt_topics(&self, plan: &mut Plan) -> anyhow::Result<()> {
         let defaults = topic_defaults(self.admin.client()).await?;
         for (key, value) in &plan.backup.retention_defaults {
             let inherits =
@@ -174,7 +176,7 @@ impl Target {
         let reduced = plan.topics.values().filter(|it| it.replication_factor > self.broker_count).count();
         if reduced > 0 {
             plan.warnings.push(format!(
-                "the replication factor of {} is reduced to {}, the number of brokers",
+                "the replication factor of {} is reduced to {}, the number of running brokers",
                 counted(reduced, "topic"),
                 self.broker_count
             ));

@@ -258,3 +258,38 @@ fn prefix_is_not_taken_from_cluster_that_still_writes() {
     bucket.storage.take_over(&owner("other")).unwrap();
     assert!(plan.take_over(&bucket.storage, &owner("new"), 1, NOW).is_err());
 }
+
+#[test]
+fn newest_backup_is_used_if_owner_is_lost_or_later_backup_is_deleted() {
+    let bucket = Bucket::new();
+    let put = |name, number, timestamp_ms| {
+        let backup = ClusterBackup { timestamp_ms, ..Default::default() };
+        bucket.storage.put_backup(&owner(name), (Series::Cluster, number), &backup).unwrap();
+    };
+    put("previous", 50, 0);
+    put("unfinished-restore", 0, 2);
+    bucket.store.set("tiers/a-_ottla/owner.json", None);
+    let key = format!("tiers/a-_ottla/old/cluster/{:020}.json", 10);
+    bucket.store.set(&key, Some(Bytes::from_static(b"{")));
+    let error = Plan::read(&bucket.storage, Selection::default(), NOW).unwrap_err().to_string();
+    assert!(error.contains(&key) && error.contains("Or delete it"), "{error}");
+
+    bucket.store.set(&key, None);
+    let plan = bucket.plan(Selection::default());
+    assert_eq!(plan.topics.keys().collect::<Vec<_>>(), ["late", "local", "orders"]);
+    assert!(plan.warnings[0].contains("owner.json is missing"));
+    plan.take_over(&bucket.storage, &owner("new"), 1, NOW).unwrap();
+}
+
+#[test]
+fn unlisted_topic_is_restored_unless_another_with_its_name_has_segments() {
+    let bucket = Bucket::new();
+    let (selection, deleted) =
+        (Selection { includes_unlisted: true, ..Selection::default() }, partition("again", 103, 0));
+    bucket.put(&partition("again", 104, 0), 0, 10);
+    bucket.storage.put_log_start(&deleted, Offset(5), None).unwrap();
+    assert_eq!(bucket.plan(selection).topics["again"].id, TopicId(Uuid::from_u128(104)));
+    bucket.put(&deleted, 0, 10);
+    let plan = bucket.plan(selection);
+    assert!(!plan.topics.contains_key("again") && plan.warnings[0].contains("move the objects"));
+}
