@@ -126,12 +126,14 @@ impl Translator {
                 ConfigType::String => vec![value.to_uppercase(), value.to_lowercase()],
                 _ => Vec::new(),
             };
-            // For example, -1 used to select the default size of a thread pool.
             let is_unused_number = matches!(def.status, Status::NotApplicable(_) | Status::NotYet(_))
                 && value.trim().parse::<i64>().is_ok();
+            // In Kafka 3.9, -1 selects the default size.
+            let is_default_pool = key.ends_with(".thread.pool.size") && value.trim() == "-1";
+            let is_empty_list = def.value_type == ConfigType::List && items.is_empty();
             match candidates.into_iter().find(|candidate| def.parse(candidate).is_ok()) {
                 Some(valid) => self.set(&key, valid, &key),
-                None if is_unused_number || def.value_type == ConfigType::List && items.is_empty() => {
+                None if is_unused_number || is_default_pool || is_empty_list => {
                     self.take(&key);
                 }
                 None => {}
