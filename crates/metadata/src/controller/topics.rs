@@ -383,8 +383,8 @@ impl Creation<'_> {
         overrides: &ConfigMap,
         may_describe_configs: bool,
     ) -> CreatableTopicResult {
-        let result =
-            CreatableTopicResult { name: topic.name.clone(), topic_id: topic_id.0, ..Default::default() };
+        let (name, topic_id) = (topic.name.clone(), topic_id.0);
+        let result = CreatableTopicResult { name, topic_id, error_message: None, ..Default::default() };
         if !may_describe_configs {
             let topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.into();
             return CreatableTopicResult { topic_config_error_code, ..result };
