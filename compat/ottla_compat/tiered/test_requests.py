@@ -32,6 +32,19 @@ INVALID_CHANGES = {
         "local.retention.ms": "1000000",
     },
 }
+# The values in which Ottla differs from a recorded state, because Apache Kafka 4.3.1 is wrong.
+DIFFERENCES = {
+    # Kafka searches only the local tier.
+    "largest timestamp in the remote tier": {"ListOffsets -3": "error 0, offset 19, epoch 0"},
+    # Kafka deletes the local segment at 4080, whose earlier copy is gone, without copying it again.
+    "enabled again": {
+        "remote segments": [4080, 5100],
+        "ListOffsets -2": "error 0, offset 4080, epoch 0",
+        "ListOffsets of time 0": 4080,
+    },
+    # Kafka returns the end of a segment that it has deleted.
+    "after DeleteRecords in the local tier": {"ListOffsets -5": "error 0, offset -1, epoch -1"},
+}
 
 
 class Script:
@@ -41,7 +54,7 @@ class Script:
     def result(self, name, found):
         if self.is_recording:
             self.expected[name] = found
-        self.checks.expect(name, found == self.expected[name], f"{found}, but Kafka: {self.expected[name]}")
+        self.checks.expect(name, found == self.expected[name], f"{found}, but expected {self.expected[name]}")
 
     def state(self, name, topic):
         """Waits for the recorded state of a topic, and checks that it lasts."""
@@ -105,6 +118,8 @@ def test_responses_match_kafka(checks, options, work_dir):
         recording.expected_results(EXPECTED, options.record) as expected,
         broker.Broker(options.kind, work_dir, port, bucket.configs(options.kind)) as node,
     ):
+        if options.kind == "ottla":
+            expected = expected | {name: expected[name] | values for name, values in DIFFERENCES.items()}
         script = Script(checks, bucket, expected, options.record)
         for index, (name, configs) in enumerate(INVALID_TOPICS.items()):
             script.result(f"create: {name}", Topic(node.address, f"invalid{index}").create(TIERED | configs))
