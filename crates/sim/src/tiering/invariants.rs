@@ -180,7 +180,9 @@ impl TieringChecker {
     /// Checks that a replica's committed batches equal their remote copies.
     fn check_copies(&self, replica: &Replica, history: &mut History) {
         let Some(copied) = self.copied.get(&replica.partition.dir("")) else { return };
-        for batch in replica.batches().filter(|it| it.header.base_offset < replica.status.high_watermark) {
+        // A follower does not truncate diverging records below the leader's log start offset.
+        let committed = replica.status.log_start_offset..replica.status.high_watermark;
+        for batch in replica.batches().filter(|it| committed.contains(&it.header.last_offset())) {
             let offset = batch.header.base_offset;
             if copied.get(&offset).is_some_and(|copy| copy.checksum != batch.checksum) {
                 history
