@@ -123,6 +123,7 @@ fn is_routine(api: ApiKey, error: ErrorCode) -> bool {
     match error {
         ErrorCode::NONE
         | ErrorCode::NOT_LEADER_OR_FOLLOWER
+        | ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE
         | ErrorCode::CONCURRENT_TRANSACTIONS
         | ErrorCode::DUPLICATE_SEQUENCE_NUMBER
         | ErrorCode::REBALANCE_IN_PROGRESS
