@@ -107,7 +107,7 @@ fn record_seed(random: &mut Random) -> Vec<u8> {
 /// of the indexes.
 fn objects_seed(random: &mut Random) -> Vec<u8> {
     let (last, mut log, mut offsets, mut times) =
-        (random.below(4) as i64, Vec::new(), Vec::new(), Vec::new());
+        (1 + random.below(4) as i64, Vec::new(), Vec::new(), Vec::new());
     for offset in 0..=last {
         offsets.extend([offset as u32, log.len() as u32].map(u32::to_be_bytes).concat());
         times.extend([&offset.to_be_bytes()[..], &(offset as u32).to_be_bytes()].concat());
