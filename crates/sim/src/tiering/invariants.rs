@@ -59,7 +59,10 @@ impl TieringChecker {
             machine.process.iter().for_each(|process| self.observe(process, machine.wall_error));
         }
         let objects = view.tiering.store.objects();
-        self.read_new_segments(&objects, history);
+        // A segment may be copied and deleted between two checks.
+        let mut recent = view.tiering.store.take_deleted();
+        recent.extend(objects.clone());
+        self.read_new_segments(&recent, history);
         let mut replicas = view.replicas(|topic| !topic.starts_with("__"));
         replicas.retain(|replica| corrupt != Some((replica.machine, replica.partition.id)));
         self.record_archive(view, &replicas, history);
@@ -221,7 +224,7 @@ impl TieringChecker {
             );
         }
         for (producer_id, (epoch, last_offset, open)) in expected {
-            let entry = entries.iter().find(|entry| entry.producer_id == producer_id);
+            let entry = entries.iter().rfind(|entry| entry.producer_id == producer_id);
             let is_same = entry.map_or(last_offset.is_none(), |entry| {
                 (entry.epoch, entry.transaction_first_offset) == (epoch, open)
                     && last_offset.is_none_or(|last_offset| entry.last_offset == last_offset)

@@ -40,6 +40,8 @@ pub struct SimulatedStore(Arc<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     objects: BTreeMap<String, Bytes>,
+    /// The objects that were deleted since the last [`SimulatedStore::take_deleted`].
+    deleted: BTreeMap<String, Bytes>,
     unfinished_uploads: BTreeSet<String>,
     late_writes: Vec<(String, Bytes)>,
     /// The possible faults, and the probability of one in percent.
@@ -55,6 +57,7 @@ impl SimulatedStore {
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
             objects: BTreeMap::new(),
+            deleted: BTreeMap::new(),
             unfinished_uploads: BTreeSet::new(),
             late_writes: Vec::new(),
             faults: (Vec::new(), 0),
@@ -85,6 +88,12 @@ impl SimulatedStore {
     #[must_use]
     pub fn objects(&self) -> BTreeMap<String, Bytes> {
         self.lock().objects.clone()
+    }
+
+    /// Returns the objects that calls have deleted since the previous call of this method.
+    #[must_use]
+    pub fn take_deleted(&self) -> BTreeMap<String, Bytes> {
+        std::mem::take(&mut self.lock().deleted)
     }
 
     /// Replaces an object, or removes it for `None`, without faults.
@@ -193,6 +202,11 @@ impl ObjectStore for SimulatedStore {
     }
 
     fn delete(&self, keys: &[String]) -> Result<(), RemoteError> {
-        keys.iter().try_for_each(|key| self.call(key, None, |state| Ok(_ = state.objects.remove(key))))
+        keys.iter().try_for_each(|key| {
+            self.call(key, None, |state| {
+                state.deleted.extend(state.objects.remove_entry(key));
+                Ok(())
+            })
+        })
     }
 }
