@@ -27,7 +27,7 @@ use crate::compaction::LastRecord;
 use crate::index::transaction::AbortedTransactionEntry;
 
 /// Number of recent batches per producer that are retained for duplicate detection.
-const BATCHES_MAX: usize = 5;
+pub(crate) const BATCHES_MAX: usize = 5;
 /// Maximum number of producers of one log. A client can invent a producer id for every batch; the limit keeps
 /// the state, and its snapshot, small enough to load.
 const PRODUCERS_MAX: usize = 1_000_000;
@@ -367,6 +367,7 @@ impl ProducerStates {
         for (producer_id, entry) in &mut self.producers {
             if let Some(found) = scanned.get(producer_id)
                 && found.epoch == entry.epoch
+                && found.batch_count >= entry.batch_count
                 && found.last_batch().map(key) == entry.last_batch().map(key)
             {
                 (entry.batches, entry.batch_count) = (found.batches, found.batch_count);

@@ -224,28 +224,31 @@ fn copy_lag_delays_the_copy() {
 
 #[test]
 fn new_replica_copies_only_the_tail_and_knows_earlier_producers() {
-    for (skips, local_start) in [("true", 3), ("false", 1)] {
+    for (skips, local_start) in [("true", 7), ("false", 5)] {
         let cluster = &mut tiered_cluster(3, &[1], &[("follower.fetch.last.tiered.offset.enable", skips)]);
-        let records = idempotent(cluster.now, 7, 0, 0, &["a"]);
-        let send = |cluster: &mut Cluster, to| {
-            let mut request = ottla_broker::testkit::requests::produce(-1, records.clone());
-            request.topic_data[0].topic_id = cluster.id(0).topic_id.0;
-            let ticket = cluster.send(to, PRODUCE_VERSION, &request);
-            produced(cluster, ticket)
+        let batches = [0, 1, 2, 3, 4].map(|sequence| idempotent(cluster.now, 7, 0, sequence, &["a"]));
+        let send_all = |cluster: &mut Cluster, to| {
+            for (offset, records) in (0..).zip(&batches) {
+                let mut request = ottla_broker::testkit::requests::produce(-1, records.clone());
+                request.topic_data[0].topic_id = cluster.id(0).topic_id.0;
+                let ticket = cluster.send(to, PRODUCE_VERSION, &request);
+                assert_eq!(produced(cluster, ticket), Some((0, offset)));
+            }
         };
-        assert_eq!(send(cluster, 1), Some((0, 0)));
+        send_all(cluster, 1);
         cluster.advance(seconds(5));
         set_config(cluster, "local.retention.ms", "600000");
         write_segments(cluster, 1, &["b", "c"]);
         acknowledged(cluster, 1, &["d"]);
-        assert_eq!(starts(cluster, 1), (0, 1));
+        assert_eq!(starts(cluster, 1), (0, 5));
         change(cluster, 1, &[1, 2], &[1]);
         cluster.advance(seconds(1));
         assert_eq!((starts(cluster, 2), state(cluster)), ((0, local_start), "1 / 1,2".to_owned()));
         change(cluster, 2, &[2], &[2]);
         cluster.advance(seconds(1));
-        assert_eq!(send(cluster, 2), Some((0, 0)), "the batch is a duplicate");
-        assert_eq!(read_from(cluster, 2, 0), "abcd");
+        // All five batches that a producer may have in flight are duplicates.
+        send_all(cluster, 2);
+        assert_eq!(read_from(cluster, 2, 0), "aaaaabcd");
     }
 }
 

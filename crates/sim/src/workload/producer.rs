@@ -12,6 +12,7 @@ use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{ProducerEpoch, ProducerId, Uuid};
 
+use super::ARCHIVE;
 use crate::client::{Client, PendingResponse, TIMEOUT};
 use crate::history::{ClientContext, Guarantee, TopicPartition, Value};
 use crate::kernel::{Kernel, MS};
@@ -120,7 +121,9 @@ pub async fn run(context: ClientContext, guarantee: Guarantee, topic: &'static s
     let (producer_id, producer_epoch) =
         if is_idempotent { new_producer_id(&context, &mut client).await } else { (-1, -1) };
     let acks = if guarantee == Guarantee::None { 1 } else { -1 };
-    let in_flight_max = if is_idempotent { 1 + sim.index(IN_FLIGHT_MAX) } else { 1 };
+    // Without tiered storage, a log that is loaded knows only the last of a producer's deleted batches.
+    let may_forget = topic == ARCHIVE && sim.tiering.as_ref().is_some_and(|it| it.config.disables);
+    let in_flight_max = if is_idempotent && !may_forget { 1 + sim.index(IN_FLIGHT_MAX) } else { 1 };
     // A few producers are busy; most are not.
     let busy = if sim.nodes() > 1 { 150 * MS } else { 20 * MS };
     let pace = [busy, 400 * MS, 400 * MS, 2000 * MS][sim.index(4)];

@@ -119,7 +119,7 @@ impl Log {
             let bytes = read_file(&*self.disk, &path, snapshot::SNAPSHOT_SIZE_MAX)?.unwrap_or_default();
             match snapshot::decode(&bytes) {
                 Ok(entries) => {
-                    let entries = entries.into_iter().map(snapshot::SnapshotEntry::into_entry).collect();
+                    let entries = snapshot::producers(&entries);
                     self.producers.load(entries, now, self.config.producer_id_expiration_ms);
                     from = from.max(offset);
                     self.restore_producer_batches(offset)?;

@@ -10,7 +10,6 @@ use super::Log;
 use crate::error::StorageError;
 use crate::io::OpenMode;
 use crate::layout::{FileKind, FileName};
-use crate::producer_state::snapshot;
 use crate::segment::{Segment, is_in_range};
 
 impl Log {
@@ -82,7 +81,7 @@ impl Log {
             return;
         }
         let path = FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir);
-        let bytes = snapshot::encode(&self.producers);
+        let bytes = self.encode_snapshot(&self.producers);
         self.untrusted_snapshots.forget(offset);
         let written = self
             .disk

@@ -19,7 +19,7 @@ use crate::error::StorageError;
 use crate::io::{OpenMode, read_file, replace_file};
 use crate::layout::{FileKind, FileName};
 use crate::leader_epochs::{EpochEntry, LeaderEpochs};
-use crate::producer_state::{ProducerStates, snapshot};
+use crate::producer_state::{BATCHES_MAX, ProducerStates, snapshot};
 use crate::remote::{RemotePartition, RemoteSegment, SegmentUpload};
 use crate::segment::{Segment, is_in_range};
 
@@ -166,7 +166,13 @@ impl Log {
         let current = std::mem::take(&mut self.producers);
         let loaded = self.load_producers(offset, Timestamp(i64::MIN));
         let producers = std::mem::replace(&mut self.producers, current);
-        loaded.and_then(|()| self.replace_snapshot(offset, &snapshot::encode(&producers)))
+        loaded.and_then(|()| self.replace_snapshot(offset, &self.encode_snapshot(&producers)))
+    }
+
+    /// Encodes a producer snapshot. That of a tiered log has all batches that a producer may still retry,
+    /// because the segments before it may be only in remote storage when it is loaded.
+    pub(super) fn encode_snapshot(&self, producers: &ProducerStates) -> Vec<u8> {
+        snapshot::encode_batches(producers, if self.is_tiered() { BATCHES_MAX } else { 1 })
     }
 
     fn replace_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), StorageError> {

@@ -7,8 +7,10 @@
 //!   | i32 coordinator epoch | i64 first offset of the open transaction, or -1
 //! ```
 //!
-//! Only the last batch of a producer is kept. Source: Kafka `ProducerSnapshot.json`,
-//! `ProducerStateManager.writeSnapshot`.
+//! Kafka writes one entry per producer, with its last batch. A tiered log may not have the earlier batches on
+//! its disk, so their entries precede that one; Kafka keeps the last entry of a producer.
+//!
+//! Source: Kafka `ProducerSnapshot.json`, `ProducerStateManager.writeSnapshot`, `loadFromSnapshot`.
 
 use ottla_protocol::record::checksum::crc32c;
 use ottla_protocol::time::Timestamp;
@@ -21,7 +23,7 @@ const VERSION: i16 = 1;
 const ENTRIES_OFFSET: usize = 2 + 4;
 const ENTRY_SIZE: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
 
-/// Maximum size of a snapshot in bytes, enough for five million producers.
+/// Maximum size of a snapshot in bytes, enough for five million entries.
 pub(crate) const SNAPSHOT_SIZE_MAX: u64 = 256 << 20;
 
 /// A malformed producer snapshot.
@@ -51,7 +53,7 @@ pub enum SnapshotError {
     },
 }
 
-/// One producer's entry in a snapshot file.
+/// An entry in a snapshot file. If a producer has several, the last has its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotEntry {
     /// The producer.
@@ -72,30 +74,40 @@ pub struct SnapshotEntry {
     pub transaction_first_offset: Option<Offset>,
 }
 
-/// Encodes the content of a snapshot file.
+/// Encodes the content of a snapshot file, with the last batch of each producer.
 pub(crate) fn encode(states: &ProducerStates) -> Vec<u8> {
-    let count = i32::try_from(states.entries().count()).expect("fewer than 2^31 producers");
-    let mut bytes = Vec::with_capacity(ENTRIES_OFFSET + 4 + states.entries().count() * ENTRY_SIZE);
+    encode_batches(states, 1)
+}
+
+/// Encodes the content of a snapshot file, with up to `batch_count` batches of each producer.
+pub(crate) fn encode_batches(states: &ProducerStates, batch_count: usize) -> Vec<u8> {
+    const NO_BATCH: &[BatchMetadata] = &[BatchMetadata {
+        last_sequence: -1,
+        last_offset: Offset::UNKNOWN,
+        offset_delta: 0,
+        timestamp: Timestamp::NONE,
+    }];
+    let mut bytes = Vec::with_capacity(ENTRIES_OFFSET + 4 + states.len() * ENTRY_SIZE);
     bytes.extend_from_slice(&VERSION.to_be_bytes());
-    bytes.extend_from_slice(&[0; 4]);
-    bytes.extend_from_slice(&count.to_be_bytes());
+    bytes.extend_from_slice(&[0; 8]);
     for (producer_id, entry) in states.entries() {
-        let none = BatchMetadata {
-            last_sequence: -1,
-            last_offset: Offset::UNKNOWN,
-            offset_delta: 0,
-            timestamp: Timestamp::NONE,
-        };
-        let batch = entry.last_batch().unwrap_or(none);
-        bytes.extend_from_slice(&producer_id.0.to_be_bytes());
-        bytes.extend_from_slice(&entry.epoch.0.to_be_bytes());
-        bytes.extend_from_slice(&batch.last_sequence.to_be_bytes());
-        bytes.extend_from_slice(&batch.last_offset.0.to_be_bytes());
-        bytes.extend_from_slice(&batch.offset_delta.to_be_bytes());
-        bytes.extend_from_slice(&entry.last_timestamp.0.to_be_bytes());
-        bytes.extend_from_slice(&entry.coordinator_epoch.to_be_bytes());
-        bytes.extend_from_slice(&entry.transaction_first_offset.unwrap_or(Offset::UNKNOWN).0.to_be_bytes());
+        let batches = if entry.batches().is_empty() { NO_BATCH } else { entry.batches() };
+        for (index, batch) in batches.iter().enumerate().skip(batches.len().saturating_sub(batch_count)) {
+            let transaction = entry.transaction_first_offset.filter(|_| index + 1 == batches.len());
+            bytes.extend_from_slice(&producer_id.0.to_be_bytes());
+            bytes.extend_from_slice(&entry.epoch.0.to_be_bytes());
+            bytes.extend_from_slice(&batch.last_sequence.to_be_bytes());
+            bytes.extend_from_slice(&batch.last_offset.0.to_be_bytes());
+            bytes.extend_from_slice(&batch.offset_delta.to_be_bytes());
+            // Kafka expires each entry on its own, and must not keep an earlier one instead of the last.
+            bytes.extend_from_slice(&entry.last_timestamp.0.to_be_bytes());
+            bytes.extend_from_slice(&entry.coordinator_epoch.to_be_bytes());
+            bytes.extend_from_slice(&transaction.unwrap_or(Offset::UNKNOWN).0.to_be_bytes());
+        }
     }
+    let count = (bytes.len() - ENTRIES_OFFSET - 4) / ENTRY_SIZE;
+    let count = i32::try_from(count).expect("fewer than 2^31 entries");
+    bytes[ENTRIES_OFFSET..][..4].copy_from_slice(&count.to_be_bytes());
     let crc = crc32c(&bytes[ENTRIES_OFFSET..]);
     bytes[2..ENTRIES_OFFSET].copy_from_slice(&crc.to_be_bytes());
     bytes
@@ -145,20 +157,20 @@ fn decode_entry(bytes: &[u8; ENTRY_SIZE]) -> SnapshotEntry {
     }
 }
 
-impl SnapshotEntry {
-    pub(crate) fn into_entry(self) -> (ProducerId, ProducerEntry) {
-        let mut entry = ProducerEntry::new(self.epoch);
-        entry.coordinator_epoch = self.coordinator_epoch;
-        entry.last_timestamp = self.timestamp;
-        entry.transaction_first_offset = self.transaction_first_offset;
-        if self.last_offset >= Offset::ZERO {
-            entry.push(BatchMetadata {
-                last_sequence: self.last_sequence,
-                last_offset: self.last_offset,
-                offset_delta: self.offset_delta,
-                timestamp: self.timestamp,
-            });
+/// Returns the state of each producer that has entries.
+pub(crate) fn producers(entries: &[SnapshotEntry]) -> Vec<(ProducerId, ProducerEntry)> {
+    let producer = |entries: &[SnapshotEntry]| {
+        let last = entries[entries.len() - 1];
+        let mut entry = ProducerEntry::new(last.epoch);
+        entry.coordinator_epoch = last.coordinator_epoch;
+        entry.last_timestamp = last.timestamp;
+        entry.transaction_first_offset = last.transaction_first_offset;
+        for &SnapshotEntry { last_sequence, last_offset, offset_delta, timestamp, .. } in entries {
+            if last_offset >= Offset::ZERO {
+                entry.push(BatchMetadata { last_sequence, last_offset, offset_delta, timestamp });
+            }
         }
-        (self.producer_id, entry)
-    }
+        (last.producer_id, entry)
+    };
+    entries.chunk_by(|a, b| (a.producer_id, a.epoch) == (b.producer_id, b.epoch)).map(producer).collect()
 }

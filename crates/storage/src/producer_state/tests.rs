@@ -282,7 +282,7 @@ fn snapshot_keeps_last_batch_and_open_transaction() {
     let bytes = encode(&log.states);
     assert_eq!(bytes.len(), 2 + 4 + 4 + 3 * 46);
     let mut restored = Producers { end: log.end, ..Producers::default() };
-    let entries = decode(&bytes).unwrap().into_iter().map(snapshot::SnapshotEntry::into_entry).collect();
+    let entries = snapshot::producers(&decode(&bytes).unwrap());
     restored.states.load(entries, Timestamp(0), 1000);
     assert_eq!(restored.states.summaries(), log.states.summaries());
     assert_eq!(restored.unstable(), Some(5));
