@@ -19,6 +19,7 @@ use std::time::Duration;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::message::Request;
+use ottla_protocol::messages::alter_partition_request::{AlterPartitionRequest, TopicData};
 use ottla_protocol::time::{ClockWatch, Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 use ottla_storage::remote::backup::Owner;
@@ -37,6 +38,7 @@ use backups::Backups;
 use consumer::{Barrier, MetadataConsumer};
 use copy::CopyTask;
 use deleted_topics::DeletedTopics;
+use discard::Discards;
 use expiration::ExpirationTask;
 use restart::Restart;
 use segments::Segments;
@@ -48,6 +50,7 @@ mod backups;
 mod consumer;
 mod copy;
 mod deleted_topics;
+mod discard;
 mod expiration;
 mod restart;
 mod segments;
@@ -61,6 +64,8 @@ const SETUP_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of partitions that one run takes from the timers, and from each queue. Their tasks tend to
 /// be due together, and the shard serves requests between two runs.
 const RUN_PARTITIONS_MAX: usize = 32;
+/// Timeout of a confirmation by the controller.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which unused blocks leave the cache.
 const CACHE_IDLE_TIME: Duration = Duration::from_secs(60);
 
@@ -83,6 +88,7 @@ pub(crate) struct RemoteLogManager {
     /// Partitions to run when the barrier of a metadata partition is passed, by that partition.
     barrier_waiters: BTreeMap<i32, BTreeSet<PartitionId>>,
     deleted_topics: DeletedTopics,
+    discards: Discards,
     backups: Backups,
     audit: Audit,
     claim: Claim,
@@ -161,6 +167,7 @@ impl RemoteLogManager {
             timers: BTreeSet::new(),
             barrier_waiters: BTreeMap::new(),
             deleted_topics: DeletedTopics::new(start),
+            discards: Discards::default(),
             backups: Backups::new(start),
             audit: Audit::new(start),
             claim: Claim::Missing(None),
@@ -302,6 +309,7 @@ impl RemoteLogManager {
         }
         due.into_iter().for_each(|id| self.run_partition(cx, replicas, id, now));
         self.run_deleted_topics(cx, now);
+        self.run_discards(cx, now);
         self.run_cluster_backup(cx, now);
         self.run_audit(cx, now);
         self.consumer.run(cx, now);
@@ -449,6 +457,7 @@ impl RemoteLogManager {
                 self.on_restart_response(cx, replicas, (id, number), response, now)
             }
             RemoteRequest::ProbeTopics => self.on_topics_probed(response, now),
+            RemoteRequest::ProbeLeaders => self.on_leaders_probed(response),
         }
     }
 
@@ -562,4 +571,12 @@ where
     } else {
         cx.send_to_broker(broker, channel, PeerBody::new(request), kind);
     }
+}
+
+/// Sends an AlterPartition to the controller, and returns its sequence number. Returns `None` if there are no
+/// topics, or this broker is not registered.
+fn send_probe(cx: &mut ShardContext, topics: Vec<TopicData>, kind: RemoteRequest) -> Option<u64> {
+    let broker = cx.image.cluster.broker(cx.identity.node_id).filter(|_| !topics.is_empty())?;
+    let request = AlterPartitionRequest { broker_id: broker.id.0, broker_epoch: broker.epoch.0, topics };
+    Some(cx.rpc.send_to_controller(&request, OutboundRequestKind::Remote(kind)))
 }

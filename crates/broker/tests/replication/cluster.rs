@@ -314,6 +314,11 @@ impl Cluster {
         self.partitioned.insert((one.min(other), one.max(other)));
     }
 
+    /// Ends one network partition.
+    pub fn reconnect(&mut self, one: i32, other: i32) {
+        self.partitioned.remove(&(one.min(other), one.max(other)));
+    }
+
     /// Pauses a broker as other brokers see it: their requests to it time out, and its own are lost.
     pub fn pause(&mut self, id: i32) {
         self.unresponsive.insert(id);

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::error::ErrorCode;
@@ -15,14 +14,12 @@ use ottla_protocol::types::{PartitionId, TopicId};
 use ottla_storage::remote::RemotePartition;
 
 use super::expiration::DELETE_BATCH_MAX;
-use super::{RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL, start_write};
+use super::{PROBE_TIMEOUT, RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL, send_probe, start_write};
 use crate::peer::PeerResponseBody;
 use crate::shard::context::ShardContext;
 use crate::shard::job::remote::{Cleanup, Write};
-use crate::shard::rpc::outbound::{OutboundRequestKind, RemoteRequest, decode_response};
+use crate::shard::rpc::outbound::{RemoteRequest, decode_response};
 
-/// Timeout of the controller's confirmation.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of task intervals after which a partition's directory is emptied once more, because an upload may
 /// have been in flight.
 const FINAL_PURGE_INTERVALS: u32 = 20;
@@ -128,13 +125,9 @@ impl RemoteLogManager {
         let partition = PartitionData { leader_epoch: -1, partition_epoch: -1, ..PartitionData::default() };
         let topic = |id: &TopicId| TopicData { topic_id: id.0, partitions: vec![partition.clone()] };
         let topics: Vec<_> = topics.difference(&state.confirmed).map(topic).collect();
-        let broker = cx.image.cluster.broker(cx.identity.node_id);
-        if let Some(broker) = broker.filter(|_| state.probe.is_none() && !topics.is_empty()) {
-            let request =
-                AlterPartitionRequest { broker_id: broker.id.0, broker_epoch: broker.epoch.0, topics };
-            let sequence =
-                cx.rpc.send_to_controller(&request, OutboundRequestKind::Remote(RemoteRequest::ProbeTopics));
-            state.probe = Some((sequence, now.mono + PROBE_TIMEOUT));
+        if state.probe.is_none() {
+            let sequence = send_probe(cx, topics, RemoteRequest::ProbeTopics);
+            state.probe = sequence.map(|sequence| (sequence, now.mono + PROBE_TIMEOUT));
         }
     }
 

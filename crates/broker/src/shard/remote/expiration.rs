@@ -6,12 +6,13 @@
 //! ```
 //! Source: Kafka `RemoteLogManager.RLMExpirationTask`; KIP-950.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{Offset, PartitionId};
+use ottla_protocol::types::{Offset, PartitionId, Uuid};
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 use ottla_storage::remote::{ListedPartition, RemoteError, RemoteSegment};
 
@@ -43,6 +44,8 @@ pub(super) struct ExpirationTask {
     listed_start: Offset,
     /// The start offset of the first complete segment in the last listing that has no record.
     first_unknown: Offset,
+    /// The segments that are deleted because tiered storage is disabled.
+    pub discarded: BTreeSet<Uuid>,
 }
 
 /// The search for objects without a record, such as those that a timed-out call has written late.
@@ -55,8 +58,14 @@ enum Sweep {
 
 impl ExpirationTask {
     pub fn new() -> Self {
-        let (sweep, backoff) = (Sweep::DueAt(Monotonic(0)), Backoff::default());
-        Self { marked_start: None, sweep, backoff, listed_start: Offset::ZERO, first_unknown: Offset::ZERO }
+        Self {
+            marked_start: None,
+            sweep: Sweep::DueAt(Monotonic(0)),
+            backoff: Backoff::default(),
+            listed_start: Offset::ZERO,
+            first_unknown: Offset::ZERO,
+            discarded: BTreeSet::new(),
+        }
     }
 }
 
@@ -116,23 +125,27 @@ impl RemoteLogManager {
 
     /// Returns segments that no replica needs. Only finished copies count as needed (KAFKA-17062).
     fn obsolete_segments(
-        &self,
+        &mut self,
         partition: &mut Partition,
         task: &LeaderTask,
         start: Offset,
     ) -> Vec<Arc<RemoteSegment>> {
+        let (id, discarded) = (task.partition.id, &task.expiration.discarded);
         let is_disabled = !task.is_tiered && partition.topic_config.topic.remote_log_delete_on_disable;
+        if is_disabled && self.segments.of(id).any(|(segment, _)| !discarded.contains(&segment.id)) {
+            self.discards.waiting.insert(id);
+        }
         let remote = partition.remote_log();
         let is_obsolete = |(segment, state): &(&Arc<RemoteSegment>, SegmentState)| {
             let copied_end = || remote.as_ref().map(|it| it.copied_end(segment.start_offset.max(start)));
-            is_disabled
+            (is_disabled && discarded.contains(&segment.id))
                 || segment.end_offset <= start
                 || (has_bug(Bug::ExpireBeyondLogStart) && start > Offset::ZERO && segment.start_offset <= start)
                 || *state == SegmentState::DeleteStarted
                 // Its leader may still finish it, and replicas then rely on it, unless it is redundant.
                 || (*state == SegmentState::CopyStarted && copied_end() >= Some(segment.end_offset))
         };
-        let segments = self.segments.of(task.partition.id).filter(|(it, _)| !task.copy.is_copying(it.id));
+        let segments = self.segments.of(id).filter(|(it, _)| !task.copy.is_copying(it.id));
         segments.filter(is_obsolete).map(|(segment, _)| Arc::clone(segment)).take(DELETE_BATCH_MAX).collect()
     }
 

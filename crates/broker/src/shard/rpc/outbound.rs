@@ -66,6 +66,8 @@ pub(crate) enum RemoteRequest {
     Restart(PartitionId, u64),
     /// AlterPartition: the check whether topics exist.
     ProbeTopics,
+    /// AlterPartition: the check whether this broker still leads partitions.
+    ProbeLeaders,
 }
 
 /// An outbound request in flight.

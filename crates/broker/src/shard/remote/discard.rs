@@ -1,0 +1,79 @@
+//! The choice of the segments to delete after tiered storage is disabled (KIP-950).
+//!
+//! A leader's image may be outdated, and its successor may have copied segments after tiered storage was
+//! enabled again. So it deletes only the segments that it knew before the controller confirmed its
+//! leadership.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData, TopicData};
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{LeaderEpoch, PartitionId, TopicId, Uuid};
+
+use super::{PROBE_TIMEOUT, RemoteLogManager, send_probe};
+use crate::peer::PeerResponseBody;
+use crate::shard::context::ShardContext;
+use crate::shard::rpc::outbound::{RemoteRequest, decode_response};
+
+#[derive(Default)]
+pub(super) struct Discards {
+    /// The partitions of the next request. Their tasks add them again after a failure.
+    pub waiting: BTreeSet<PartitionId>,
+    /// The sequence number and the deadline of the request in flight.
+    probe: Option<(u64, Monotonic)>,
+    /// Its partitions, with their leader epochs and their segments.
+    probed: BTreeMap<PartitionId, (LeaderEpoch, BTreeSet<Uuid>)>,
+}
+
+impl RemoteLogManager {
+    /// Sends an AlterPartition that cannot succeed, and whose error shows whether this broker is the leader.
+    pub(super) fn run_discards(&mut self, cx: &mut ShardContext, now: Now) {
+        let state = &mut self.discards;
+        if let Some((sequence, _)) = state.probe.take_if(|(_, deadline)| *deadline <= now.mono) {
+            cx.rpc.cancel(sequence);
+        }
+        if state.probe.is_some() || state.waiting.is_empty() {
+            return;
+        }
+        state.probed.clear();
+        let mut topics = Vec::<TopicData>::new();
+        for id in std::mem::take(&mut state.waiting) {
+            let Some(task) = self.tasks.get(&id).filter(|task| !task.is_tiered) else { continue };
+            let segments = self.segments.of(id).map(|(segment, _)| segment.id).collect();
+            state.probed.insert(id, (task.leader_epoch, segments));
+            let partition = PartitionData {
+                partition_index: id.partition,
+                leader_epoch: task.leader_epoch.0,
+                partition_epoch: -1,
+                ..PartitionData::default()
+            };
+            match topics.last_mut().filter(|topic| topic.topic_id == id.topic_id.0) {
+                Some(topic) => topic.partitions.push(partition),
+                None => topics.push(TopicData { topic_id: id.topic_id.0, partitions: vec![partition] }),
+            }
+        }
+        let sequence = send_probe(cx, topics, RemoteRequest::ProbeLeaders);
+        state.probe = sequence.map(|sequence| (sequence, now.mono + PROBE_TIMEOUT));
+    }
+
+    pub(super) fn on_leaders_probed(&mut self, response: Option<&PeerResponseBody>) {
+        self.discards.probe = None;
+        let mut probed = std::mem::take(&mut self.discards.probed);
+        let topics = decode_response::<AlterPartitionRequest>(response).map(|it| it.topics);
+        for topic in topics.unwrap_or_default() {
+            for result in topic.partitions {
+                let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: result.partition_index };
+                // The controller checks the partition epoch after the leader and its epoch.
+                if ErrorCode::from(result.error_code) == ErrorCode::INVALID_UPDATE_VERSION
+                    && let (Some((epoch, segments)), Some(task)) =
+                        (probed.remove(&id), self.tasks.get_mut(&id))
+                    && task.leader_epoch == epoch
+                {
+                    task.expiration.discarded = segments;
+                    self.wake(id);
+                }
+            }
+        }
+    }
+}
