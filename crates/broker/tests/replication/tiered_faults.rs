@@ -240,3 +240,39 @@ fn cluster_that_awaits_a_restore_does_not_claim_a_prefix_without_owner() {
     write_segments(cluster, 1, &["a"]);
     assert!(cluster.store.objects().is_empty());
 }
+
+#[test]
+fn outdated_leader_that_still_sees_tiering_disabled_keeps_the_copies_of_its_successor() {
+    with_tiers(|cluster| {
+        write_segments(cluster, 1, &["a"]);
+        cluster.partition(1, 3);
+        set_config(cluster, "remote.log.delete.on.disable", "true");
+        set_config(cluster, "remote.storage.enable", "false");
+        cluster.partition(0, 1);
+        set_config(cluster, "remote.storage.enable", "true");
+        change(cluster, 2, &[1, 2], &[2]);
+        write_segments(cluster, 2, &["b"]);
+        cluster.reconnect(1, 3);
+        cluster.advance(seconds(10));
+        assert_eq!((starts(cluster, 2), read_from(cluster, 2, 1)), ((1, 2), "b".to_owned()));
+    });
+}
+
+#[test]
+fn follower_rebuilds_a_missing_producer_snapshot_before_it_deletes_a_segment() {
+    let cluster = &mut tiered_cluster(1, &[1, 2], &[]);
+    set_config(cluster, "local.retention.ms", "600000");
+    set_config(cluster, "segment.ms", "1000");
+    write_segments(cluster, 1, &["a", "b"]);
+    let snapshot = Path::new("/data/orders-0/00000000000000000001.snapshot");
+    // The recovery point must be checkpointed, because recovery would write the snapshot again.
+    cluster.advance(seconds(120));
+    cluster.kill(2, None);
+    cluster.disk(2).remove_file(snapshot).unwrap();
+    cluster.start_trusted(2);
+    cluster.advance(seconds(5));
+    assert!(!cluster.disk(2).exists(snapshot).unwrap());
+    set_config(cluster, "local.retention.bytes", "60");
+    cluster.advance(seconds(5));
+    assert_eq!((starts(cluster, 2), cluster.disk(2).exists(snapshot).unwrap()), ((0, 1), true));
+}

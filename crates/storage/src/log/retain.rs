@@ -98,6 +98,7 @@ impl Log {
             let is_active_expired = reasons.len() == self.segments.len();
             reasons
                 .truncate((0..reasons.len()).take_while(|it| self.is_replaceable(*it, copied_end)).count());
+            reasons.truncate(self.count_before_snapshot(reasons.len())?);
             if is_active_expired && reasons.len() + 1 == self.segments.len() {
                 self.roll(now)?;
             }
@@ -130,6 +131,20 @@ impl Log {
         is_closed
             && self.segments[index].is_synced
             && self.segment_end(index) <= copied_end.max(self.log_start_checkpoint())
+    }
+
+    /// Returns how many of the first `count` segments of a tiered log can be deleted without losing the state
+    /// of their producers. A snapshot may be missing after a crash or a full disk. It is rebuilt only if no
+    /// segment can be deleted otherwise, because that needs disk space.
+    fn count_before_snapshot(&mut self, count: usize) -> Result<usize, StorageError> {
+        let is_covered = |count: &usize| {
+            let start = self.segments[*count].base_offset;
+            start <= self.log_start_offset || self.snapshots.contains(&start)
+        };
+        match (1..=count).rfind(is_covered) {
+            None if count > 0 => self.rebuild_snapshot(self.segments[count].base_offset).map(|()| count),
+            covered => Ok(covered.unwrap_or(0)),
+        }
     }
 
     /// Returns one reason for each segment to delete, starting with the oldest. No segment after the first
