@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{History, Logs, TopicPartition, Value};
 
+/// The shortest `share.record.lock.duration.ms` of any run, in nanoseconds.
+const LOCK_MIN: u64 = 3 * crate::kernel::SECOND;
+
 /// The dynamic configs of the share group that the checks depend on.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShareGroupOverrides {
@@ -118,10 +121,17 @@ impl History {
                 format!("{topic_partition:?} {offset} is delivered {count} times"),
             );
         }
+        let count_max = self.sharing.group_config.delivery_count_max;
         let shared = self.shared(topic_partition);
         shared.deliveries.entry(offset).or_default().push((delivery, fetch.sent_at));
         let confirmed = shared.confirmed.get(&offset).copied();
-        if let Some(confirmed) = confirmed.filter(|confirmed| shared.must_know(fetch, *confirmed)) {
+        // The expiry of its last lock archives a record before that is written. As in Kafka, a later
+        // acknowledgement then succeeds without a write.
+        let may_be_archived = |confirmed: &Exchange| {
+            let mut earlier = shared.deliveries[&offset].iter().filter(|it| it.1 < confirmed.sent_at);
+            earlier.any(|(it, sent_at)| it.count == count_max && confirmed.received_at >= sent_at + LOCK_MIN)
+        };
+        if let Some(confirmed) = confirmed.filter(|it| shared.must_know(fetch, *it) && !may_be_archived(it)) {
             let (node, by) = (fetch.node + 1, confirmed.node + 1);
             let detail =
                 format!("node {node} delivers {topic_partition:?} {offset}, which node {by} has confirmed");

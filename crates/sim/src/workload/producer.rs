@@ -121,8 +121,8 @@ pub async fn run(context: ClientContext, guarantee: Guarantee, topic: &'static s
     let (producer_id, producer_epoch) =
         if is_idempotent { new_producer_id(&context, &mut client).await } else { (-1, -1) };
     let acks = if guarantee == Guarantee::None { 1 } else { -1 };
-    // Without tiered storage, a log that is loaded knows only the last of a producer's deleted batches.
-    let may_forget = topic == ARCHIVE && sim.tiering.as_ref().is_some_and(|it| it.config.disables);
+    // A new replica does not know a producer whose records have expired, and so accepts any sequence number.
+    let may_forget = topic == ARCHIVE;
     let in_flight_max = if is_idempotent && !may_forget { 1 + sim.index(IN_FLIGHT_MAX) } else { 1 };
     // A few producers are busy; most are not.
     let busy = if sim.nodes() > 1 { 150 * MS } else { 20 * MS };

@@ -117,10 +117,11 @@ impl SimulatedDisk {
     }
 
     /// Returns `true` if an operation has failed since the last restart, due to an injected fault or a full
-    /// disk. The code that issued it may notice the failure only later.
+    /// disk, or if lost writes are not reported yet. The process may notice the failure only later.
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        self.state().faults.has_failed()
+        let state = self.state();
+        state.faults.has_failed() || state.has_lost_writes
     }
 
     /// Clears the injected faults that have not triggered, and returns their number.
