@@ -140,6 +140,8 @@ impl Log {
         if !self.snapshots.contains(&end) || !disk.exists(&path)? {
             self.rebuild_snapshot(end)?;
         }
+        // The job may load corrupt records into the page cache, where other readers would trust them.
+        self.segments[index].invalidate_from(0);
         Ok(Some(SegmentUpload {
             segment: Arc::clone(segment),
             file: self.segments[index].file(&*disk, &dir)?,

@@ -3,6 +3,7 @@
 use ottla_protocol::record::header::LEADER_EPOCH_OFFSET;
 
 use super::*;
+use crate::log::CachedRead;
 
 /// Returns a log with two remote segments. The first has an aborted transaction and an offset index entry.
 fn small_log() -> Tiered {
@@ -103,6 +104,20 @@ fn local_batch_with_a_lowered_leader_epoch_is_not_copied() {
     log.copy(first).unwrap();
     let second = log.next_segment().unwrap();
     assert!(matches!(log.copy(second), Err(UploadError::Local(error)) if error.is_corruption()));
+}
+
+#[test]
+fn corrupt_records_that_a_copy_has_loaded_are_not_trusted() {
+    let mut log = Tiered::with_three_segments();
+    let path = log.local.path("00000000000000000000.log");
+    log.local.disk.corrupt(&path, |bytes| *bytes.last_mut().unwrap() ^= 1);
+    log.local.disk.evict();
+    let segment = log.next_segment().unwrap();
+    assert!(matches!(log.copy(segment), Err(UploadError::Local(_))));
+    let request =
+        ReadRequest { offset: Offset(2), upper_bound: Offset(4), max_bytes: 1 << 20, min_one_batch: true };
+    let read = log.local.log().read_cached(&request);
+    assert!(!matches!(read, Ok(CachedRead::Region(_))), "{read:?}");
 }
 
 /// The cache finds entries by the segment's id, which a forged record can repeat with another size.
