@@ -82,7 +82,7 @@ impl Segments {
 
     /// Closes the active segment, and adds a new one.
     pub(super) fn push_back(&mut self, segment: Segment) {
-        if let Some(closed) = self.list.back().filter(|closed| !closed.transactions.is_empty()) {
+        if let Some(closed) = self.list.back().filter(|closed| may_have_aborts(closed)) {
             self.with_aborts.insert(closed.base_offset);
         }
         if self.is_empty() {
@@ -100,7 +100,7 @@ impl Segments {
 
     /// Inserts a closed segment before the one at `index`. O(n).
     pub(super) fn insert(&mut self, index: usize, segment: Segment) {
-        if !segment.transactions.is_empty() {
+        if may_have_aborts(&segment) {
             self.with_aborts.insert(segment.base_offset);
         }
         self.starts.insert(index, self.starts[index]);
@@ -199,6 +199,11 @@ impl IndexMut<usize> for Segments {
         self.count_visits(1);
         &mut self.list[index]
     }
+}
+
+/// A file that a truncation has emptied counts too: it is no longer known to be empty once it is released.
+fn may_have_aborts(segment: &Segment) -> bool {
+    segment.transactions.has_file() || !segment.transactions.is_empty()
 }
 
 /// Returns the largest timestamp of a segment, or `None` if it has not been read.
