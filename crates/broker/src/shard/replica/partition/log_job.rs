@@ -202,7 +202,8 @@ impl Partition {
     fn install_log(&mut self, mut log: Box<Log>, now: Monotonic) {
         log.set_nonblocking(true);
         log.set_config(Arc::clone(&self.topic_config.log));
-        self.high_watermark = self.high_watermark.clamp(log.local_log_start_offset(), log.log_end_offset());
+        // After a failed truncation, the first segment may begin beyond the log's end.
+        self.high_watermark = self.high_watermark.max(log.local_log_start_offset()).min(log.log_end_offset());
         self.log = LogState::Open(log);
         self.restore_leadership(now);
     }
