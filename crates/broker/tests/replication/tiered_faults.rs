@@ -205,6 +205,25 @@ fn objects_of_a_deleted_topic_are_deleted_even_if_its_replicas_are_down() {
 }
 
 #[test]
+fn object_that_arrives_after_the_deletion_of_its_topic_is_deleted_despite_a_restart() {
+    with_tiers(|cluster| {
+        // Enough records for a snapshot, which omits the deleted segments.
+        write_segments(cluster, 1, &["a"; 50]);
+        let (key, bytes) = cluster.store.objects().into_iter().find(|it| it.0.ends_with(".log")).unwrap();
+        let topic_id = cluster.id(0).topic_id.0;
+        cluster.controller().append(&[RemoveTopicRecord { topic_id }.into()]);
+        cluster.publish();
+        cluster.advance(seconds(5));
+        assert_eq!(objects(cluster, ""), [0; 0]);
+        cluster.store.set(&key, Some(bytes));
+        cluster.kill(3, None);
+        cluster.start_trusted(3);
+        cluster.advance(seconds(30));
+        assert_eq!(objects(cluster, ""), [0; 0]);
+    });
+}
+
+#[test]
 fn cluster_changes_nothing_below_a_prefix_that_another_has_taken_over() {
     with_tiers(|cluster| {
         write_segments(cluster, 1, &["a"]);

@@ -92,20 +92,23 @@ impl RemoteLogManager {
             if !state.confirmed.contains(&id.topic_id) || self.cleaning.contains(&id) {
                 continue;
             }
-            let segments: Vec<_> =
-                self.segments.of(id).map(|(it, _)| Arc::clone(it)).take(DELETE_BATCH_MAX).collect();
+            let mut segments: Vec<_> =
+                self.segments.of(id).map(|(it, _)| Arc::clone(it)).take(DELETE_BATCH_MAX + 1).collect();
+            // The record of one segment stays until the final purge, so that a new leader knows of that too.
+            let last = segments.pop();
             busy_count += usize::from(!segments.is_empty());
-            let segments = match state.purged.get(&id) {
+            let segments = match (state.purged.get(&id), last) {
                 _ if !segments.is_empty() => self.begin_deletion(id, segments),
-                None => Some(segments),
-                Some((_, true)) => {
+                (None, _) => Some(segments),
+                (Some((_, true)), None) => {
                     self.segments.remove_if_empty(id);
                     None
                 }
-                Some((at, false)) if *at + interval.saturating_mul(FINAL_PURGE_INTERVALS) > now.mono => None,
-                Some(_) => {
+                (Some((at, _)), _) if *at + interval.saturating_mul(FINAL_PURGE_INTERVALS) > now.mono => None,
+                (Some(_), last) => {
                     state.finishing.insert(id);
-                    Some(segments)
+                    busy_count += 1;
+                    last.map_or(Some(segments), |last| self.begin_deletion(id, vec![last]))
                 }
             };
             if let Some(segments) = segments {
