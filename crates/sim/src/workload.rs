@@ -49,6 +49,8 @@ pub const ORDERS: &str = "orders";
 pub const INVOICES: &str = "invoices";
 /// Loses old records, in a run with tiered storage. It has as many partitions as [`TRANSFERS`].
 pub const ARCHIVE: &str = "archive";
+/// Is created and deleted repeatedly.
+pub const CHURNED: &str = churn::NAME;
 const ARCHIVE_PARTITIONS: i32 = 3;
 /// Written after the audit, while the object store is down.
 const TAIL: &str = "tail";

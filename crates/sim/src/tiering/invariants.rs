@@ -13,7 +13,7 @@ use crate::history::History;
 use crate::kernel::MS;
 use crate::machine::EPOCH;
 use crate::process::Process;
-use crate::workload::ARCHIVE;
+use crate::workload::{ARCHIVE, CHURNED};
 
 /// Checker of the invariants of tiered storage, with the states that it has observed.
 #[derive(Default)]
@@ -68,7 +68,10 @@ impl TieringChecker {
         self.record_archive(view, &replicas, history);
         self.check_log_starts(view, history);
         for replica in &replicas {
-            self.check_coverage(replica, &objects, history);
+            // The only nodes that know of that topic's deletion may be down.
+            if &*replica.partition.topic != CHURNED {
+                self.check_coverage(replica, &objects, history);
+            }
             self.check_copies(replica, history);
             self.check_producers(replica, history);
         }
