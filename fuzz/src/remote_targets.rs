@@ -103,8 +103,8 @@ fn record_seed(random: &mut Random) -> Vec<u8> {
     SegmentEvent::new(&Arc::new(segment), state).encode(BrokerId(1), Timestamp(0))
 }
 
-/// Generates the objects as Aiven's plug-in writes them: without the checksum that would reject every mutation
-/// of the indexes.
+/// Generates the objects as Aiven's plug-in writes them: without the checksum that would reject every
+/// mutation of the indexes.
 fn objects_seed(random: &mut Random) -> Vec<u8> {
     let (last, mut log, mut offsets, mut times) =
         (1 + random.below(4) as i64, Vec::new(), Vec::new(), Vec::new());

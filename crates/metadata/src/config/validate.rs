@@ -72,7 +72,8 @@ pub fn topic_configs(configs: &Configs, existing: &ConfigMap, layers: &ConfigLay
     remote_storage(&values, existing)
 }
 
-/// Checks that the proposed configs of `__remote_log_metadata` delete no more records than the `existing` ones.
+/// Checks that the proposed configs of `__remote_log_metadata` delete no more records than the `existing`
+/// ones.
 ///
 /// Errors: `INVALID_CONFIG`.
 pub fn remote_log_metadata_change(configs: &Configs, existing: &ConfigMap) -> Result<(), ApiError> {

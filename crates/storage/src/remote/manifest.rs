@@ -259,7 +259,8 @@ impl RemoteStorage {
         }
     }
 
-    /// Returns the error for a cache entry that has the segment's id, but belongs to a segment of another size.
+    /// Returns the error for a cache entry that has the segment's id, but belongs to a segment of another
+    /// size.
     pub(super) fn duplicate_id_error(&self, segment: &RemoteSegment) -> RemoteError {
         RemoteError::corrupt(&segment.key(&self.prefix, LOG), "another segment has the same id")
     }

@@ -75,8 +75,8 @@ pub struct RemoteSearch {
 }
 
 impl RemoteRead {
-    /// Runs the read, which ends at the local log. Also returns the blocks to read ahead; dropping one cancels
-    /// it.
+    /// Runs the read, which ends at the local log. Also returns the blocks to read ahead; dropping one
+    /// cancels it.
     ///
     /// Errors: the store fails, or the first batch or an index that the read needs is missing or corrupt.
     pub fn run(mut self) -> Result<(RemoteRecords, Vec<ReadAhead>), RemoteError> {

@@ -76,8 +76,8 @@ impl RemoteSegment {
         self.epochs.iter().zip(ends).map(range).filter(|(_, range)| !range.is_empty())
     }
 
-    /// Returns `true` if a batch has no leader epoch, or the one that the segment has at its offset. Below the
-    /// log start offset at the time of the copy, only an upper bound is known.
+    /// Returns `true` if a batch has no leader epoch, or the one that the segment has at its offset. Below
+    /// the log start offset at the time of the copy, only an upper bound is known.
     pub(super) fn allows_epoch_of(&self, header: &AnyHeader) -> bool {
         let AnyHeader::Current(header) = header else { return true };
         let count = self.epochs.partition_point(|entry| entry.start_offset <= header.base_offset);

@@ -33,7 +33,8 @@ pub struct GroupPageCursor {
 pub(crate) struct OffsetsCollector {
     /// The partitions of `__consumer_offsets`. The last is in progress.
     pub queue: Vec<i32>,
-    /// The coordinator's committed offset at the first page. The high watermark is ahead of it during a flush.
+    /// The coordinator's committed offset at the first page. The high watermark is ahead of it during a
+    /// flush.
     end: Offset,
     cursor: Option<SnapshotCursor>,
     backup: OffsetsBackup,
