@@ -196,8 +196,9 @@ impl ReplicaManager {
     /// Returns the time of the next call to [`Self::tick`].
     pub fn next_deadline(&self, cx: &ShardContext) -> Monotonic {
         let opening = if self.may_open_unused_log() { Monotonic(0) } else { Monotonic::NEVER };
-        let replication =
-            self.isr_changes.deadline().min(self.next_fetch(cx)).min(self.moves.next_deadline());
+        // A stopping shard continues no move, so a due one would stay due.
+        let moves = if cx.is_stopping { Monotonic::NEVER } else { self.moves.next_deadline() };
+        let replication = self.isr_changes.deadline().min(self.next_fetch(cx)).min(moves);
         opening
             .min(replication)
             .min(self.next_checkpoint)
