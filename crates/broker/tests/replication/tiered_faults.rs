@@ -218,7 +218,7 @@ fn object_that_arrives_after_the_deletion_of_its_topic_is_deleted_despite_a_rest
         cluster.store.set(&key, Some(bytes));
         cluster.kill(3, None);
         cluster.start_trusted(3);
-        cluster.advance(seconds(30));
+        cluster.advance(seconds(70));
         assert_eq!(objects(cluster, ""), [0; 0]);
     });
 }

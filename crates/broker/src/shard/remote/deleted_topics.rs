@@ -21,7 +21,7 @@ use crate::shard::job::remote::{Cleanup, Write};
 use crate::shard::rpc::outbound::{RemoteRequest, decode_response};
 
 /// Number of task intervals after which a partition's directory is emptied once more, because an upload may
-/// have been in flight.
+/// have been in flight. The delay is at least the deadline of a call to the store.
 const FINAL_PURGE_INTERVALS: u32 = 20;
 /// Maximum number of purges in flight.
 const PURGES_MAX: usize = 8;
@@ -83,6 +83,8 @@ impl RemoteLogManager {
         // During a restore the records precede their topics, but the prefix is claimed only afterwards.
         let Some(owner) = self.owner(cx, now) else { return };
         self.probe(cx, &topics, now);
+        let final_delay =
+            interval.saturating_mul(FINAL_PURGE_INTERVALS).max(cx.config.remote_storage.call_timeout);
         let mut busy_count = 0;
         for partition in own {
             let (id, state) = (partition.id, &mut self.deleted_topics);
@@ -104,7 +106,7 @@ impl RemoteLogManager {
                     self.segments.remove_if_empty(id);
                     None
                 }
-                (Some((at, _)), _) if *at + interval.saturating_mul(FINAL_PURGE_INTERVALS) > now.mono => None,
+                (Some((at, _)), _) if *at + final_delay > now.mono => None,
                 (Some(_), last) => {
                     state.finishing.insert(id);
                     busy_count += 1;
