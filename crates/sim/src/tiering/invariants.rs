@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use ottla_broker::image::ConfigResource;
 use ottla_protocol::types::{Offset, PartitionId, ProducerId};
 use ottla_storage::producer_state::snapshot;
+use ottla_storage::remote::RemotePartition;
 
 use super::Retention;
 use super::view::{Batch, Replica, View, parse};
@@ -65,7 +67,7 @@ impl TieringChecker {
         self.read_new_segments(&recent, history);
         let mut replicas = view.replicas(|topic| !topic.starts_with("__"));
         replicas.retain(|replica| corrupt != Some((replica.machine, replica.partition.id)));
-        self.record_archive(view, &replicas, history);
+        self.record_archive(view, &replicas, &objects, history);
         self.check_log_starts(view, history);
         for replica in &replicas {
             // The only nodes that know of that topic's deletion may be down.
@@ -100,19 +102,36 @@ impl TieringChecker {
         }
     }
 
-    /// Records the batches of the topic `archive`, and the records that disabling its tiered storage
-    /// discards.
-    fn record_archive(&mut self, view: &View<'_>, replicas: &[Replica], history: &mut History) {
+    /// Records the batches of the topic `archive`, its log start offsets in the store, and the records that
+    /// disabling its tiered storage discards.
+    fn record_archive(
+        &mut self,
+        view: &View<'_>,
+        replicas: &[Replica],
+        objects: &BTreeMap<String, Bytes>,
+        history: &mut History,
+    ) {
         for replica in replicas.iter().filter(|replica| &*replica.partition.topic == ARCHIVE) {
             let written = self.written.entry(replica.partition.id).or_default();
             written
                 .extend(replica.batches().map(|batch| ((batch.header.base_offset, batch.checksum), batch)));
         }
-        let is_disabled = history.take_tiering_disabled();
+        // A request that has timed out may take effect much later.
+        let is_disabled_on = |process: &Process| {
+            let configs = process.image().configs.get_or_empty(&ConfigResource::topic(ARCHIVE));
+            configs.get("remote.storage.enable").is_some_and(|value| &**value == "false")
+        };
+        let mut processes = view.machines.iter().flat_map(|machine| &machine.process);
+        let is_disabled = history.take_tiering_disabled() || processes.any(is_disabled_on);
         for (id, written) in &mut self.written {
-            let Some(copied) = view.partition(*id).and_then(|it| self.copied.get(&it.dir(""))) else {
-                continue;
-            };
+            let dir = RemotePartition { topic: ARCHIVE.into(), id: *id }.dir("");
+            // A leader may fail right after it has raised its log start offset.
+            let keys = objects.range(dir.clone()..).map_while(|(key, _)| key.strip_prefix(&dir));
+            for offset in keys.filter_map(|key| key.strip_suffix(".log-start")?.parse().ok()) {
+                let highest = self.log_starts.entry(*id).or_default();
+                *highest = Offset(offset).max(*highest);
+            }
+            let Some(copied) = self.copied.get(&dir) else { continue };
             written.extend(copied.iter().map(|(offset, batch)| ((*offset, batch.checksum), *batch)));
             if let Some(last) = copied.values().next_back().filter(|_| is_disabled) {
                 self.discarded_ends.insert(*id, last.header.next_offset());
