@@ -37,7 +37,7 @@ pub use read::{ReadAhead, RemoteRead, RemoteRecords, RemoteSearch};
 pub use remote_log::{RemoteLog, RemoteRange};
 pub use segment::{RemotePartition, RemoteSegment};
 pub use store::{ObjectInfo, ObjectStore, RemoteError, RemoteErrorKind};
-pub use upload::{SegmentUpload, UploadError};
+pub use upload::{SegmentUpload, UploadAttempts, UploadError};
 
 /// Size in bytes of the ranges in which segments are downloaded and cached.
 const BLOCK_SIZE: usize = 4 << 20;

@@ -126,7 +126,7 @@ fn offsets<const N: usize>(cluster: &mut Cluster, timestamps: [i64; N]) -> [i64;
     })
 }
 
-fn delete_records(cluster: &mut Cluster, offset: i64) {
+pub fn delete_records(cluster: &mut Cluster, offset: i64) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
     let ticket = cluster.send(1, 2, &DeleteRecordsRequest { topics, timeout_ms: 5000 });

@@ -11,7 +11,7 @@ use ottla_storage::io::simulated::CrashMode;
 use ottla_storage::remote::simulated::StoreFault;
 
 use super::tiered::{
-    METADATA, change, crash, objects, read_from, set_config, starts, tiered_cluster, with_tiers,
+    METADATA, change, crash, delete_records, objects, read_from, set_config, starts, tiered_cluster, with_tiers,
     write_segments,
 };
 use super::*;
@@ -48,6 +48,25 @@ fn outage_keeps_local_segments_and_copying_resumes_after_it() {
             (status.copy_failure, status.copy_pending_since, status.remote_segment_count),
             (None, None, 3)
         );
+    }
+}
+
+/// A higher log start offset changes the leader epochs in the `.indexes` object, and so the manifest.
+#[test]
+fn late_write_of_a_failed_copy_does_not_corrupt_its_repetition() {
+    for suffix in [".log", ".indexes", ".rsm-manifest"] {
+        let cluster = &mut tiered_cluster(1, &[1], &[]);
+        write_segments(cluster, 1, &["a"]);
+        change(cluster, 1, &[1], &[1]);
+        cluster.store.restrict_faults(suffix);
+        cluster.store.set_faults(&[StoreFault::ApplyLate], 100);
+        write_segments(cluster, 1, &["b"]);
+        cluster.store.set_faults(&[StoreFault::Fail], 100);
+        delete_records(cluster, 1);
+        cluster.store.set_faults(&[], 0);
+        cluster.advance(seconds(30));
+        cluster.store.apply_late_writes();
+        assert_eq!((starts(cluster, 1), read_from(cluster, 1, 1)), ((1, 2), "b".to_owned()), "{suffix}");
     }
 }
 

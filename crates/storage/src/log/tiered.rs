@@ -20,7 +20,7 @@ use crate::io::{OpenMode, read_file, replace_file};
 use crate::layout::{FileKind, FileName};
 use crate::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::producer_state::{BATCHES_MAX, ProducerStates, snapshot};
-use crate::remote::{RemotePartition, RemoteSegment, SegmentUpload};
+use crate::remote::{RemotePartition, RemoteSegment, SegmentUpload, UploadAttempts};
 use crate::segment::{Segment, is_in_range};
 
 /// The state of a log at the first offset that a new local log stores.
@@ -149,6 +149,7 @@ impl Log {
             leader_epochs: format_epochs(&self.epochs_below(end)).into_bytes(),
             transactions,
             generation: (self.sync.generation(), self.sync.shared_generation()),
+            attempts: UploadAttempts::default(),
         }))
     }
 

@@ -46,6 +46,8 @@ struct State {
     late_writes: Vec<(String, Bytes)>,
     /// The possible faults, and the probability of one in percent.
     faults: (Vec<StoreFault>, usize),
+    /// Only calls whose key ends with this suffix have faults.
+    faulty_suffix: &'static str,
     random: Random,
     elapsed: Duration,
     read_count: u64,
@@ -61,6 +63,7 @@ impl SimulatedStore {
             unfinished_uploads: BTreeSet::new(),
             late_writes: Vec::new(),
             faults: (Vec::new(), 0),
+            faulty_suffix: "",
             random: Random::new(seed),
             elapsed: Duration::ZERO,
             read_count: 0,
@@ -70,6 +73,11 @@ impl SimulatedStore {
     /// Makes `percent` of all further calls have one of `faults`.
     pub fn set_faults(&self, faults: &[StoreFault], percent: usize) {
         self.lock().faults = (faults.to_vec(), percent);
+    }
+
+    /// Restricts the faults to the keys that end with `suffix`.
+    pub fn restrict_faults(&self, suffix: &'static str) {
+        self.lock().faulty_suffix = suffix;
     }
 
     /// Applies the writes that have failed with [`StoreFault::ApplyLate`].
@@ -125,7 +133,7 @@ impl SimulatedStore {
     ) -> Result<T, RemoteError> {
         let state = &mut *self.lock();
         let (faults, percent) = &state.faults;
-        if faults.is_empty() || state.random.below(100) >= *percent {
+        if faults.is_empty() || !key.ends_with(state.faulty_suffix) || state.random.below(100) >= *percent {
             return run(state);
         }
         let fault = faults[state.random.below(faults.len())];

@@ -2,9 +2,10 @@
 //!
 //! Source: Kafka `RemoteLogManager.RLMCopyTask`, `LogSegmentData`.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use ottla_protocol::record::checksum::crc32c_append;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::BrokerId;
 
@@ -34,7 +35,15 @@ pub struct SegmentUpload {
     pub(crate) transactions: Vec<u8>,
     /// The log's generation when the job was created, and its current one.
     pub(crate) generation: (u32, Arc<AtomicU32>),
+    pub(crate) attempts: UploadAttempts,
 }
+
+/// The state that all attempts to upload under one segment id share: the checksum of the first one's indexes.
+///
+/// A write that has timed out can still take effect, after that of a later attempt. All attempts must
+/// therefore write the same indexes, or the manifest of one would describe the indexes of another.
+#[derive(Clone, Debug, Default)]
+pub struct UploadAttempts(Arc<OnceLock<u32>>);
 
 /// Failure of a [`SegmentUpload`].
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +54,8 @@ pub enum UploadError {
     /// The producer snapshot is corrupt, and must be rebuilt.
     #[error("the producer snapshot is corrupt")]
     Snapshot,
-    /// The log was truncated or moved during the copy.
+    /// The log was truncated or moved during the copy, or the indexes differ from those of an earlier attempt.
+    /// The next attempt needs a new segment id.
     #[error("the log has changed during the copy")]
     Changed,
     /// The store failed.
@@ -54,6 +64,12 @@ pub enum UploadError {
 }
 
 impl SegmentUpload {
+    /// Makes this job one of `attempts`.
+    #[must_use]
+    pub fn attempt_of(self, attempts: &UploadAttempts) -> Self {
+        Self { attempts: attempts.clone(), ..self }
+    }
+
     /// Writes the segment's objects. The manifest is the last, so a segment that has one is complete. Blocks
     /// on the disk and on the store.
     pub fn run(self, storage: &RemoteStorage, broker: BrokerId, now: Timestamp) -> Result<(), UploadError> {
@@ -68,11 +84,16 @@ impl SegmentUpload {
 
     /// Writes the `.log` object, and returns the contents of the `.indexes` object.
     fn copy_batches(self, storage: &RemoteStorage) -> Result<IndexFiles, UploadError> {
-        let Self { segment, file, snapshot, leader_epochs, transactions, .. } = self;
+        let Self { segment, file, snapshot, leader_epochs, transactions, attempts, .. } = self;
         let mut producer_snapshot = vec![0; snapshot.len()?.min(snapshot::SNAPSHOT_SIZE_MAX) as usize];
         read_exact_at(&*snapshot, &mut producer_snapshot, 0)?;
         snapshot::decode(&producer_snapshot).map_err(|_| UploadError::Snapshot)?;
         let (offsets, times) = verify_and_index(&segment, &file)?;
+        let files = [&offsets, &times, &producer_snapshot, &leader_epochs, &transactions];
+        let checksum = files.into_iter().fold(0, |checksum, file| crc32c_append(checksum, file));
+        if *attempts.0.get_or_init(|| checksum) != checksum {
+            return Err(UploadError::Changed);
+        }
         let key = segment.key(&storage.prefix, LOG);
         storage.store.upload(&key, segment.size.into(), &|range| {
             let mut part = vec![0; (range.end - range.start) as usize];

@@ -3,7 +3,8 @@
 //! ```text
 //!  choose ─► COPY_SEGMENT_STARTED is committed ─► upload ─► COPY_SEGMENT_FINISHED is committed
 //! ```
-//! A failed upload is repeated under the same id, so that an outage adds no records.
+//! A failed upload is repeated under the same id, so that an outage adds no records, unless the segment's
+//! indexes have changed.
 //! Source: Kafka `RemoteLogManager.RLMCopyTask`; KIP-956, KIP-1241.
 
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, Uuid};
 use ottla_storage::StorageError;
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
-use ottla_storage::remote::{RemoteSegment, UploadError};
+use ottla_storage::remote::{RemoteSegment, UploadAttempts, UploadError};
 
 use super::slots::JobKind;
 use super::{Backoff, LeaderTask, RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL, start_write};
@@ -26,6 +27,7 @@ use crate::shard::replica::partition::Partition;
 #[derive(Default)]
 pub(super) struct CopyTask {
     current: Option<(Arc<RemoteSegment>, Stage)>,
+    attempts: UploadAttempts,
     backoff: Backoff,
     /// The time of the previous run.
     checked_at: Option<Monotonic>,
@@ -130,6 +132,7 @@ impl RemoteLogManager {
         let rate = cx.config.remote_storage.copy_bytes_per_second_max;
         cx.budgets.remote_copy_io.record(segment.size.into(), rate, now.mono);
         *stage = Stage::Uploading;
+        let upload = upload.attempt_of(&copy.attempts);
         self.slots(JobKind::Upload).in_flight += 1;
         let write =
             Write::Upload { id: (id, segment.id), upload, broker: cx.identity.node_id, now: now.wall };
@@ -167,6 +170,7 @@ impl RemoteLogManager {
         }
         self.writer.write(SegmentEvent::Add(Arc::clone(&segment)));
         task.copy.current = Some((segment, Stage::Starting));
+        task.copy.attempts = UploadAttempts::default();
         Ok(Monotonic::NEVER)
     }
 
