@@ -93,7 +93,7 @@ class Node(broker.Broker):
     def _kafka_command(self):
         properties, libs = self._write_properties(), paths.kafka_libs(self.version)
         tools = f"-Dlog4j2.configurationFile={broker.log_configuration('tools')}"
-        java = [paths.java(), "-Xmx256m", tools, "-cp", f"{libs}/*"]
+        java = [paths.java(), "-Xmx256m", *broker.KAFKA_JVM, tools, "-cp", f"{libs}/*"]
         self._format([*java, "kafka.tools.StorageTool", "format", "-t", broker.CLUSTER_ID, "-c"], properties)
         heap = os.environ.get("KAFKA_HEAP_OPTS", "-Xmx512m -Xms128m").split()
         return [

@@ -36,10 +36,8 @@ CONFIGS = {
     "metadata.log.max.record.bytes.between.snapshots": "8000",
     "log.cleaner.dedupe.buffer.size": str(4 << 20),
 }
-# The JVMs run only for seconds, so their startup dominates.
-KAFKA_OPTS = "-XX:TieredStopAtLevel=1 -XX:-UseG1GC -XX:+UseSerialGC"
 # Kafka 3 logs through log4j 1.
-KAFKA_OPTS += f" -Dlog4j.configuration=file:{paths.COMPAT}/kafka/log4j-zookeeper.properties"
+KAFKA_OPTS = f"-Dlog4j.configuration=file:{paths.COMPAT}/kafka/log4j-zookeeper.properties"
 STOP_SCRIPT = """
 pid=$(cat pid)
 kill $pid
