@@ -21,6 +21,11 @@ pub const SUITES: &[Suite] = &[
         ],
     ),
     long(
+        "sim-tiering",
+        "simulator: 3,000 seeds of three nodes with tiered storage",
+        &["cargo xtask sim --nodes 3 --tiering --think-time-factor 50 --seeds 0..3000"],
+    ),
+    long(
         "sim-load",
         "simulator: 1,500 seeds of three nodes under full load",
         &["cargo xtask sim --nodes 3 --seeds 0..1500"],
