@@ -3,9 +3,6 @@
 //! The storage crate's crash tests define the guarantees and check them. This task runs those tests with
 //! optimization and overflow checks, for the given number of crashes.
 
-use std::env;
-use std::process::Command;
-
 use anyhow::ensure;
 
 /// Options of `cargo xtask crashes`.
@@ -21,13 +18,11 @@ pub struct Options {
 
 /// Runs the workloads. Errors: a crash lost flushed data or left an unusable log.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let status = Command::new(cargo)
+    let status = crate::optimized::cargo()
         .args(["test", "--quiet", "--profile", "checked", "--package", "ottla-storage", "--lib"])
         .args(["random_workloads_survive_every_crash", "--", "--nocapture"])
         .env("OTTLA_CRASHES", options.count.to_string())
         .env("OTTLA_CRASH_SEED", options.seed.to_string())
-        .current_dir(crate::root())
         .status()?;
     ensure!(status.success(), "a crash lost flushed data or left an unusable log");
     Ok(())

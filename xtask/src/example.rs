@@ -108,7 +108,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     let mut command = match example.language {
         Language::Java => build_java(name, &dir)?,
         Language::Python => build_python(name, &dir)?,
-        Language::Rust => build_rust(name, &dir)?,
+        Language::Rust => Command::new(optimized::build_debug(name)?),
         Language::Tests => return run_tests(&dir, options),
     };
 
@@ -152,12 +152,6 @@ fn build_python(name: &str, dir: &Path) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-fn build_rust(name: &str, dir: &Path) -> anyhow::Result<Command> {
-    let status = cargo().args(["build", "--quiet"]).current_dir(dir).status()?;
-    ensure!(status.success(), "cannot build {}", dir.display());
-    Ok(Command::new(optimized::target_dir().join("debug").join(name)))
-}
-
 /// Runs the tests of [`Language::Tests`].
 fn run_tests(dir: &Path, options: &Options) -> anyhow::Result<()> {
     ensure!(
@@ -171,7 +165,7 @@ fn run_tests(dir: &Path, options: &Options) -> anyhow::Result<()> {
     ensure!(pytest.current_dir(dir.join("python")).status()?.success(), "the pytest example failed");
     find_java()?;
     maven(Command::new("mvn").arg("test").env("OTTLA_BIN", &binary), &dir.join("java"))?;
-    let status = cargo().args(["test", "--quiet"]).current_dir(dir.join("rust")).status()?;
+    let status = optimized::cargo().args(["test", "--quiet"]).current_dir(dir.join("rust")).status()?;
     ensure!(status.success(), "the Rust example failed");
     println!("The pytest, JUnit and Rust examples passed");
     Ok(())
@@ -190,10 +184,6 @@ fn maven(command: &mut Command, dir: &Path) -> anyhow::Result<()> {
     let log = String::from_utf8_lossy(&log);
     ensure!(output.status.success(), "Maven failed in {}:\n{}", dir.display(), log.trim_end());
     Ok(())
-}
-
-fn cargo() -> Command {
-    Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
 /// Returns the absolute path of `binary`, or by default builds the release binary.

@@ -1,8 +1,8 @@
-//! Builds and runs the long-running test programs, with optimization and overflow checks.
+//! Builds and runs the test programs. The long-running ones have optimization and overflow checks.
 
 use std::env;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 use anyhow::ensure;
 
@@ -11,15 +11,40 @@ pub const BROKERS: &[&str] = &["ottla", "ottla-sim"];
 
 /// Builds `packages` with `features`, and returns the directory of their binaries. Errors: the build failed.
 pub fn build(packages: &[&str], features: &[&str]) -> anyhow::Result<PathBuf> {
-    let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let status = Command::new(cargo)
-        .args(["build", "--quiet", "--profile", "checked"])
-        .args(packages.iter().flat_map(|package| ["--package", *package]))
-        .args(features.iter().flat_map(|feature| ["--features", *feature]))
-        .current_dir(crate::root())
-        .status()?;
+    let status = cargo().args(build_arguments(packages, features)).status()?;
     ensure!(status.success(), "failed to build {}", packages.join(" and "));
     Ok(target_dir().join("checked"))
+}
+
+/// Starts to build [`BROKERS`] at the lowest priority, on the CPU time that other work leaves unused. A later
+/// [`build`] waits for it, and reports its errors. Returns `None` if `nice` is missing.
+pub fn build_in_background() -> Option<Child> {
+    let mut command = Command::new("nice");
+    command.args(["-n", "19"]).arg(cargo().get_program()).args(build_arguments(BROKERS, &[]));
+    command.current_dir(crate::root()).stderr(Stdio::null()).spawn().ok()
+}
+
+fn build_arguments<'a>(packages: &[&'a str], features: &[&'a str]) -> Vec<&'a str> {
+    let mut arguments = vec!["build", "--quiet", "--profile", "checked"];
+    arguments.extend(packages.iter().flat_map(|package| ["--package", package]));
+    arguments.extend(features.iter().flat_map(|feature| ["--features", feature]));
+    arguments
+}
+
+/// Builds the binary `name` without optimization, and returns its path. Errors: the build failed.
+pub fn build_debug(name: &str) -> anyhow::Result<PathBuf> {
+    // The workspace and any example select the features of `cargo test --workspace`. With other features,
+    // most dependencies would be compiled a second time.
+    let arguments = ["build", "--quiet", "--workspace", "--example", "exactly_once", "--bin", name];
+    ensure!(cargo().args(arguments).status()?.success(), "failed to build {name}");
+    Ok(target_dir().join("debug").join(name))
+}
+
+/// Returns the command that runs Cargo in the root of the checkout.
+pub fn cargo() -> Command {
+    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.current_dir(crate::root());
+    command
 }
 
 /// Returns Cargo's target directory.
@@ -38,9 +63,7 @@ pub fn run(packages: &[&str], features: &[&str], arguments: &[String]) -> anyhow
 
 /// Builds the broker as users run it, into `target/release`. Errors: the build failed.
 pub fn build_release() -> anyhow::Result<()> {
-    let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let arguments = ["build", "--release", "--locked", "--package", "ottla"];
-    let status = Command::new(cargo).args(arguments).current_dir(crate::root()).status()?;
+    let status = cargo().args(["build", "--release", "--locked", "--package", "ottla"]).status()?;
     ensure!(status.success(), "the release build failed");
     Ok(())
 }

@@ -127,12 +127,8 @@ impl Kafka {
 
 /// Runs Ottla's side, the `ottla-oracle` program.
 fn ours(arguments: &[&str]) -> anyhow::Result<()> {
-    let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let status = Command::new(cargo)
-        .args(["run", "--quiet", "--package", "ottla-oracle", "--"])
-        .args(arguments)
-        .current_dir(crate::root())
-        .status()?;
+    let program = crate::optimized::build_debug("ottla-oracle")?;
+    let status = Command::new(program).args(arguments).current_dir(crate::root()).status()?;
     ensure!(status.success(), "Ottla's side found a difference or failed");
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! `cargo xtask test`: the first test tier. It needs Rust, a C compiler and curl.
 
+use crate::optimized;
 use crate::suite::{self, Selection, Suite};
 
 /// Ordered so that the cheapest checks fail first. The timeouts include building from a clean checkout on two
@@ -42,5 +43,13 @@ const SUITES: &[Suite] = &[
 
 /// Runs the selected suites. Errors: one of them failed.
 pub fn run(selection: &Selection) -> anyhow::Result<()> {
-    selection.of(SUITES)?.map_or(Ok(()), |suites| suite::run(&suites, 1, &|_, _| {}))
+    let Some(suites) = selection.of(SUITES)? else { return Ok(()) };
+    // The earlier suites often leave a CPU idle, and the simulator's build takes minutes.
+    let has_late_build = suites.iter().skip(1).any(|suite| suite.name == "sim");
+    let build = has_late_build.then(optimized::build_in_background).flatten();
+    let result = suite::run(&suites, 1, &|_, _| {});
+    if let Some(mut build) = build {
+        build.wait()?;
+    }
+    result
 }

@@ -81,8 +81,7 @@ class Suite:
     def __init__(self, directory, port, checks):
         self.directory, self.port, self.checks = directory, port, checks
         self.oracle = Oracle()
-        target = os.environ.get("CARGO_TARGET_DIR") or os.path.join(paths.ROOT, "target")
-        self.program = os.path.join(target, "debug", "examples", "compaction")
+        self.program = paths.rust_example("compaction")
 
     def path(self, *names):
         return os.path.join(self.directory, *names)
@@ -259,9 +258,6 @@ def first_difference(left, right):
 
 @pytest.mark.parametrize("quick", [compat_tier(True, id="quick"), full_tier(False, id="full")])
 def test_compacted_logs_match_kafka(quick, options, checks, work_dir):
-    subprocess.run(
-        [paths.need("cargo"), "build", "-q", "-p", "ottla-storage", "--examples"], cwd=paths.ROOT, check=True
-    )
     suite = Suite(work_dir, options.port, checks)
     try:
         suite.rounds(15 if quick else 60, 4)

@@ -11,6 +11,7 @@ LIB = os.path.dirname(os.path.abspath(__file__))
 COMPAT = os.path.dirname(os.path.dirname(LIB))
 ROOT = os.path.dirname(COMPAT)
 CACHE = os.path.abspath(os.environ.get("OTTLA_CACHE") or os.path.join(COMPAT, ".cache"))
+TARGET = os.environ.get("CARGO_TARGET_DIR") or os.path.join(ROOT, "target")
 
 HINTS = {
     "java": "a Java runtime, 17 or newer (Debian: apt-get install openjdk-17-jdk-headless)",
@@ -83,12 +84,19 @@ def kafka_libs(version=None):
 
 def ottla_binary():
     """Returns the binary under test: `$OTTLA_BIN`, or the release build of this checkout."""
-    path = os.environ.get("OTTLA_BIN") or os.path.join(
-        os.environ.get("CARGO_TARGET_DIR") or os.path.join(ROOT, "target"), "release", "ottla"
-    )
+    path = os.environ.get("OTTLA_BIN") or os.path.join(TARGET, "release", "ottla")
     if not os.access(path, os.X_OK):
         raise MissingDependency(f"no program at {path}: run `cargo build --release`, or set OTTLA_BIN")
     return path
+
+
+def rust_example(name):
+    """Builds an example program of one of the crates, and returns its path."""
+    # With the whole workspace selected, the dependencies are those that `cargo xtask test` has compiled.
+    subprocess.run(
+        [need("cargo"), "build", "--quiet", "--workspace", "--example", name], check=True, cwd=ROOT
+    )
+    return os.path.join(TARGET, "debug", "examples", name)
 
 
 def main(function):

@@ -24,24 +24,13 @@ BROKER_CONFIGS = {
 }
 
 
-def ottla_client():
-    """Builds the `exactly_once` example of Ottla's client library. Returns its path."""
-    subprocess.run(
-        [paths.need("cargo"), "build", "--quiet", "-p", "ottla-client", "--example", "exactly_once"],
-        check=True,
-        cwd=paths.ROOT,
-    )
-    target = os.environ.get("CARGO_TARGET_DIR") or os.path.join(paths.ROOT, "target")
-    return os.path.join(target, "debug", "examples", "exactly_once")
-
-
 class Client:
     """The client, in a child process."""
 
     def __init__(self, kind, address, count, directory):
         arguments = [SOURCE, TARGET, "doubling", "doubler", str(count)]
         if kind == "ottla":
-            self.line = [ottla_client(), address, *arguments]
+            self.line = [paths.rust_example("exactly_once"), address, *arguments]
         else:
             self.line = [*javatools.jvm(), "TransactionClient", address, "transform", *arguments]
         self.log = os.path.join(directory, "client.log")

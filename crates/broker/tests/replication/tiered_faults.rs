@@ -11,8 +11,8 @@ use ottla_storage::io::simulated::CrashMode;
 use ottla_storage::remote::simulated::StoreFault;
 
 use super::tiered::{
-    METADATA, change, crash, delete_records, objects, read_from, set_config, starts, tiered_cluster, with_tiers,
-    write_segments,
+    METADATA, change, crash, delete_records, objects, read_from, set_config, starts, tiered_cluster,
+    with_tiers, write_segments,
 };
 use super::*;
 
