@@ -31,9 +31,19 @@ pub const SUITES: &[Suite] = &[
         &["cargo xtask sim --nodes 3 --seeds 0..1500"],
     ),
     long(
-        "sim-long",
-        "simulator: 15,000 seeds of three nodes",
-        &["cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 2000000..2015000"],
+        "sim-long-1",
+        "simulator: the first third of 15,000 seeds of three nodes",
+        &["cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 2000000..2005000"],
+    ),
+    long(
+        "sim-long-2",
+        "simulator: the second third of 15,000 seeds of three nodes",
+        &["cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 2005000..2010000"],
+    ),
+    long(
+        "sim-long-3",
+        "simulator: the last third of 15,000 seeds of three nodes",
+        &["cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 2010000..2015000"],
     ),
     long(
         "planted-bugs",
