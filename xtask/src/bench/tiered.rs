@@ -135,6 +135,7 @@ fn start_nodes(bench: &Bench<'_>, count: usize, store: &SeaweedFs) -> anyhow::Re
     let mut nodes = bench.nodes(Kind::Ottla, count, &CONFIGS)?;
     for node in &mut nodes {
         node.configs.push(format!("ottla.remote.storage.url={}", store.url("")));
+        node.configs.push(format!("rlmm.config.remote.log.metadata.topic.replication.factor={count}"));
         // The developer's own account must not be used. An empty variable counts as unset.
         let inherited = env::vars().filter(|(name, _)| name.starts_with("AWS_"));
         node.environment.extend(inherited.map(|(name, _)| (name, String::new())));

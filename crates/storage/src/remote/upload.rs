@@ -54,8 +54,8 @@ pub enum UploadError {
     /// The producer snapshot is corrupt, and must be rebuilt.
     #[error("the producer snapshot is corrupt")]
     Snapshot,
-    /// The log was truncated or moved during the copy, or the indexes differ from those of an earlier attempt.
-    /// The next attempt needs a new segment id.
+    /// The log was truncated or moved during the copy, or the indexes differ from those of an earlier
+    /// attempt. The next attempt needs a new segment id.
     #[error("the log has changed during the copy")]
     Changed,
     /// The store failed.
