@@ -22,6 +22,8 @@ async fn start(partition_count: usize) -> (Store, Server, Topic) {
     let store = Store::directory();
     let mut server = broker_at(&store.url())
         .set("ottla.monitor.interval.ms", "200")
+        // The last segments of a deleted topic are counted only after this time.
+        .set("ottla.remote.storage.timeout.ms", "10000")
         .set("offsets.topic.num.partitions", "1");
     server.start().await;
     let topic = Topic::create(&server, partition_count, 1).await;
