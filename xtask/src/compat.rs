@@ -10,8 +10,9 @@ use std::process::Command;
 
 use anyhow::Context;
 
+use crate::optimized::Build;
+use crate::python;
 use crate::suite::{self, Selection, Suite};
-use crate::{optimized, python};
 
 /// The longest suites come first, so that the jobs end at about the same time.
 const SUITES: &[Suite] = &[
@@ -220,10 +221,10 @@ impl BrokerOptions {
     /// Builds the broker unless `--binary` names one, and runs `suites` against it.
     ///
     /// Errors: the build, the installation of the Python tools, or a suite failed.
-    pub fn run(&self, suites: &[&Suite], jobs: usize) -> anyhow::Result<()> {
+    pub fn run(&self, build: Build, suites: &[&Suite], jobs: usize) -> anyhow::Result<()> {
         let binary = match &self.binary {
             Some(path) => path::absolute(path).context("invalid --binary")?,
-            None => optimized::build(optimized::BROKERS, &[])?.join("ottla"),
+            None => build.build()?.join("ottla"),
         };
         let venv_bin = python::install("pytest", &crate::root().join("compat/requirements.txt"))?;
         let inherited = env::var_os("PATH").unwrap_or_default();
@@ -244,5 +245,8 @@ impl BrokerOptions {
 
 /// Runs the selected suites. Errors: one of them failed.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    options.selection.of(SUITES)?.map_or(Ok(()), |suites| options.broker.run(&suites, options.jobs))
+    options
+        .selection
+        .of(SUITES)?
+        .map_or(Ok(()), |suites| options.broker.run(Build::BROKERS, &suites, options.jobs))
 }

@@ -1,6 +1,7 @@
 //! `cargo xtask full`: the third test tier, with everything that is too long for CI. Run its suites by name.
 
 use crate::compat::BrokerOptions;
+use crate::optimized::Build;
 use crate::suite::{Selection, Suite};
 
 /// Timeout of every suite. Split a suite that needs longer on two cores.
@@ -209,5 +210,5 @@ pub struct Options {
 
 /// Runs the selected suites, one at a time. Errors: one of them failed.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    options.selection.of(SUITES)?.map_or(Ok(()), |suites| options.broker.run(&suites, 1))
+    options.selection.of(SUITES)?.map_or(Ok(()), |suites| options.broker.run(Build::FULL_BROKER, &suites, 1))
 }

@@ -13,5 +13,5 @@ pub struct Options {
 
 /// Runs the targets. Errors: one of them violated a rule.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    crate::optimized::run(&["ottla-fuzz"], &[], &options.arguments)
+    crate::optimized::Build::FUZZ.run(&options.arguments)
 }

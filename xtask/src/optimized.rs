@@ -6,29 +6,57 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::ensure;
 
-/// The broker and the simulator. They are built together, so that their dependencies are built once.
-pub const BROKERS: &[&str] = &["ottla", "ottla-sim"];
-
-/// Builds `packages` with `features`, and returns the directory of their binaries. Errors: the build failed.
-pub fn build(packages: &[&str], features: &[&str]) -> anyhow::Result<PathBuf> {
-    let status = cargo().args(build_arguments(packages, features)).status()?;
-    ensure!(status.success(), "failed to build {}", packages.join(" and "));
-    Ok(target_dir().join("checked"))
+/// A build with optimization, overflow checks and debug assertions.
+#[derive(Clone, Copy)]
+pub struct Build {
+    /// The profile in `Cargo.toml`.
+    profile: &'static str,
+    /// The packages. The last one has the binary that [`Self::run`] starts.
+    packages: &'static [&'static str],
+    features: &'static str,
 }
 
-/// Starts to build [`BROKERS`] at the lowest priority, on the CPU time that other work leaves unused. A later
-/// [`build`] waits for it, and reports its errors. Returns `None` if `nice` is missing.
-pub fn build_in_background() -> Option<Child> {
-    let mut command = Command::new("nice");
-    command.args(["-n", "19"]).arg(cargo().get_program()).args(build_arguments(BROKERS, &[]));
-    command.current_dir(crate::root()).stderr(Stdio::null()).spawn().ok()
-}
+impl Build {
+    /// The broker and the simulator of the first two test tiers. They share most of their dependencies.
+    pub const BROKERS: Self =
+        Self { profile: "checked-core", packages: &["ottla", "ottla-sim"], features: "" };
+    /// The simulator with the planted bugs.
+    pub const PLANTED_BUGS: Self =
+        Self { packages: &["ottla-sim"], features: "ottla-sim/planted-bugs", ..Self::BROKERS };
+    /// The broker of the third test tier.
+    pub const FULL_BROKER: Self = Self { profile: "checked", packages: &["ottla"], features: "" };
+    /// The fuzz targets.
+    pub const FUZZ: Self = Self { packages: &["ottla-fuzz"], ..Self::FULL_BROKER };
 
-fn build_arguments<'a>(packages: &[&'a str], features: &[&'a str]) -> Vec<&'a str> {
-    let mut arguments = vec!["build", "--quiet", "--profile", "checked"];
-    arguments.extend(packages.iter().flat_map(|package| ["--package", package]));
-    arguments.extend(features.iter().flat_map(|feature| ["--features", feature]));
-    arguments
+    /// Builds the packages, and returns the directory of their binaries. Errors: the build failed.
+    pub fn build(self) -> anyhow::Result<PathBuf> {
+        let status = cargo().args(self.arguments()).status()?;
+        ensure!(status.success(), "failed to build {}", self.packages.join(" and "));
+        Ok(target_dir().join(self.profile))
+    }
+
+    /// Starts the build at the lowest priority, on the CPU time that other work leaves unused. A later
+    /// [`Self::build`] waits for it, and reports its errors. Returns `None` if `nice` is missing.
+    pub fn start_in_background(self) -> Option<Child> {
+        let mut command = Command::new("nice");
+        command.args(["-n", "19"]).arg(cargo().get_program()).args(self.arguments());
+        command.current_dir(crate::root()).stderr(Stdio::null()).spawn().ok()
+    }
+
+    /// Builds the packages and runs the binary of the last one. Errors: the build or the program failed.
+    pub fn run(self, arguments: &[String]) -> anyhow::Result<()> {
+        let program = self.packages.last().copied().unwrap_or_default();
+        let path = self.build()?.join(program);
+        let status = Command::new(path).args(arguments).current_dir(crate::root()).status()?;
+        ensure!(status.success(), "{program} failed");
+        Ok(())
+    }
+
+    fn arguments(self) -> Vec<&'static str> {
+        let mut arguments = vec!["build", "--quiet", "--profile", self.profile, "--features", self.features];
+        arguments.extend(self.packages.iter().flat_map(|package| ["--package", package]));
+        arguments
+    }
 }
 
 /// Builds the binary `name` without optimization, and returns its path. Errors: the build failed.
@@ -50,15 +78,6 @@ pub fn cargo() -> Command {
 /// Returns Cargo's target directory.
 pub fn target_dir() -> PathBuf {
     env::var_os("CARGO_TARGET_DIR").map_or_else(|| crate::root().join("target"), PathBuf::from)
-}
-
-/// Builds `packages` and runs the binary of the last one. Errors: the build or the program failed.
-pub fn run(packages: &[&str], features: &[&str], arguments: &[String]) -> anyhow::Result<()> {
-    let program = packages.last().copied().unwrap_or_default();
-    let path = build(packages, features)?.join(program);
-    let status = Command::new(path).args(arguments).current_dir(crate::root()).status()?;
-    ensure!(status.success(), "{program} failed");
-    Ok(())
 }
 
 /// Builds the broker as users run it, into `target/release`. Errors: the build failed.

@@ -3,7 +3,7 @@
 //! The `ottla-sim` crate defines the simulation and its invariants. This task builds it with optimization and
 //! overflow checks, and forwards the arguments.
 
-use crate::optimized;
+use crate::optimized::Build;
 
 /// Options of `cargo xtask sim`.
 #[derive(clap::Args)]
@@ -16,6 +16,6 @@ pub struct Options {
 /// Runs the seeds; `--plant` compiles the planted bugs in. Errors: a seed violated an invariant.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let has_bugs = options.arguments.iter().any(|argument| argument.starts_with("--plant"));
-    let features: &[&str] = if has_bugs { &["ottla-sim/planted-bugs"] } else { &[] };
-    optimized::run(optimized::BROKERS, features, &options.arguments)
+    let build = if has_bugs { Build::PLANTED_BUGS } else { Build::BROKERS };
+    build.run(&options.arguments)
 }

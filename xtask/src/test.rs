@@ -1,6 +1,6 @@
 //! `cargo xtask test`: the first test tier. It needs Rust, a C compiler and curl.
 
-use crate::optimized;
+use crate::optimized::Build;
 use crate::suite::{self, Selection, Suite};
 
 /// Ordered so that the cheapest checks fail first. The timeouts include building from a clean checkout on two
@@ -46,7 +46,7 @@ pub fn run(selection: &Selection) -> anyhow::Result<()> {
     let Some(suites) = selection.of(SUITES)? else { return Ok(()) };
     // The earlier suites often leave a CPU idle, and the simulator's build takes minutes.
     let has_late_build = suites.iter().skip(1).any(|suite| suite.name == "sim");
-    let build = has_late_build.then(optimized::build_in_background).flatten();
+    let build = has_late_build.then(|| Build::BROKERS.start_in_background()).flatten();
     let result = suite::run(&suites, 1, &|_, _| {});
     if let Some(mut build) = build {
         build.wait()?;
