@@ -163,14 +163,15 @@ impl TieringChecker {
                 }
                 Retention::Ms(limit) if is_archive => {
                     let now = EPOCH + (view.sim.now() / MS) as i64 + self.wall_error_max;
-                    let gone = batches.map(|batch| batch.header).filter(|header| {
-                        (allowed..*start).contains(&header.base_offset) && !header.attributes.is_control()
-                    });
-                    // Of the batches that have been at one offset, the oldest may be the committed one.
+                    let headers = batches.map(|batch| batch.header);
+                    // Of the batches that have been at one offset, the oldest may be the committed one. So may
+                    // a marker, which has a broker's timestamp and no record to retain.
                     let mut ages = BTreeMap::new();
-                    for header in gone {
-                        let age = ages.entry(header.base_offset).or_insert(i64::MIN);
-                        *age = (now - header.max_timestamp.0).max(*age);
+                    for header in headers.filter(|header| (allowed..*start).contains(&header.base_offset)) {
+                        let is_marker = header.attributes.is_control();
+                        let age = if is_marker { i64::MAX } else { now - header.max_timestamp.0 };
+                        let highest = ages.entry(header.base_offset).or_insert(age);
+                        *highest = age.max(*highest);
                     }
                     let young = ages.into_iter().find(|(_, age)| *age < limit as i64);
                     young.map(|(offset, age)| format!("the batch at {offset} is {age} of {limit} ms old"))
