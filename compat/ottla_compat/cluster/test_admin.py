@@ -65,9 +65,10 @@ class Admin:
     def leaders(self, excluding=()):
         return [leader for leader, *_ in partitions(self.address(excluding), TOPIC).values()]
 
-    def is_in_sync(self, excluding=()):
-        found = partitions(self.address(excluding), TOPIC).values()
-        return bool(found) and all(sorted(isr) == sorted(replicas) for _, replicas, isr in found)
+    def is_in_sync(self):
+        """Whether all nodes report full ISRs. One that has just resumed still has its earlier metadata."""
+        views = [partitions(node.address, TOPIC).values() for node in self.nodes.values()]
+        return all(views) and all(set(isr) == set(replicas) for view in views for _, replicas, isr in view)
 
 
 def normalize(text, nodes):
