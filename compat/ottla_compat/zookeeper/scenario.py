@@ -12,11 +12,12 @@ from ottla_compat.zookeeper.client import TIMEOUT_S, Client
 UNSUPPORTED_VERSION = 35
 # Kafka logs these at any start of a cluster: a follower fetches before its leader has the assignment, or the
 # controller is elected before the brokers of an ISR have registered, or a producer's earlier batch was
-# rejected just before the broker became the leader, or a preferred leader is not in sync yet.
+# rejected just before the broker became the leader, or a preferred leader is not in sync yet, or a client
+# looks for its coordinator before all brokers have registered.
 HARMLESS_KAFKA_ERROR = re.compile(
     r"\[ReplicaFetcher .*Error for partition|failed to change state .* from OfflinePartition"
     r"|the new leader -?\d+ is unavailable|append operation on partition live.*OutOfOrderSequenceException"
-    r"|under strategy PreferredReplicaPartitionLeaderElectionStrategy"
+    r"|under strategy PreferredReplicaPartitionLeaderElectionStrategy|can be ignored if the cluster is starting"
 )
 
 
