@@ -11,9 +11,9 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /**
  * An idempotent producer and a group consumer that keep running while their brokers are replaced.
  *
- * <p>Usage: SurvivingClients BROKERS TOPIC PARTITIONS. The producer sends five numbers per second until
- * standard input is closed, and then prints "sent COUNT". The other lines are "acked PARTITION OFFSET
- * NUMBER", "consumed PARTITION OFFSET NUMBER" and "failed ERROR".
+ * <p>Usage: SurvivingClients BROKERS TOPIC PARTITIONS METADATA_RECOVERY_STRATEGY. The producer sends five
+ * numbers per second until standard input is closed, and then prints "sent COUNT". The other lines are
+ * "acked PARTITION OFFSET NUMBER", "consumed PARTITION OFFSET NUMBER" and "failed ERROR".
  */
 public final class SurvivingClients {
     private static volatile boolean isEnding;
@@ -21,14 +21,17 @@ public final class SurvivingClients {
     public static void main(String[] args) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> System.out.println("failed " + error));
         new Thread(() -> consume(args[0], args[1])).start();
-        new Thread(() -> produce(args[0], args[1], Integer.parseInt(args[2]))).start();
+        new Thread(() -> produce(args[0], args[1], Integer.parseInt(args[2]), args[3])).start();
         System.in.readAllBytes();
         isEnding = true;
     }
 
-    private static void produce(String brokers, String topic, int partitions) {
-        Map<String, Object> configs =
-            Map.of("bootstrap.servers", brokers, "delivery.timeout.ms", 1_800_000, "max.block.ms", 1_800_000);
+    private static void produce(String brokers, String topic, int partitions, String recovery) {
+        Map<String, Object> configs = Map.of(
+            "bootstrap.servers", brokers,
+            "delivery.timeout.ms", 1_800_000,
+            "max.block.ms", 1_800_000,
+            "metadata.recovery.strategy", recovery);
         int count = 0;
         try (var producer = new KafkaProducer<>(configs, new StringSerializer(), new StringSerializer())) {
             for (; !isEnding; count++) {

@@ -11,7 +11,7 @@ PARTITIONS = 3
 
 
 class Clients:
-    def __init__(self, addresses, directory):
+    def __init__(self, addresses, directory, recovery_strategy="rebootstrap"):
         source, libs = os.path.join(os.path.dirname(__file__), "SurvivingClients.java"), paths.kafka_libs()
         classes = clients.once(
             "surviving-clients",
@@ -20,6 +20,7 @@ class Clients:
         )
         *jvm, class_path = javatools.jvm("-Xmx128m")
         command = [*jvm, f"{classes}:{class_path}", "SurvivingClients", addresses, LIVE, str(PARTITIONS)]
+        command.append(recovery_strategy)
         self.path = os.path.join(directory, "surviving-clients")
         with open(self.path, "wb") as output, open(f"{self.path}.log", "wb") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=log)
@@ -39,7 +40,9 @@ class Clients:
             return len({record[0] for record in set(self._records("consumed")) - earlier}) == PARTITIONS
 
         seconds = cluster.wait(has_progress, TIMEOUT_S)
-        checks.expect(f"{stage}: the producer and the consumer continue", seconds, self._events("failed"))
+        with open(f"{self.path}.log") as log:
+            errors = self._events("failed") + [line for line in log if line.startswith("java.")][:3]
+        checks.expect(f"{stage}: the producer and the consumer continue", seconds, errors)
 
     def finish(self, checks):
         """Stops the producer, and checks that the consumer has received exactly what was sent."""

@@ -11,7 +11,7 @@ import random
 import pytest
 
 from ottla_compat.lib import zookeeper
-from ottla_compat.zookeeper import contents, scenario, surviving
+from ottla_compat.zookeeper import client, contents, scenario, surviving, topics
 
 pytestmark = pytest.mark.ottla_only
 
@@ -27,9 +27,11 @@ class Run:
     is_killed: bool = False
 
 
+# Kafka loses a DeleteRecords if it is killed before its next checkpoint.
+FREQUENT_CHECKPOINTS = {"log.flush.start.offset.checkpoint.interval.ms": 100, "log.initial.task.delay.ms": 0}
 RUNS = {
     "3.9.1-lagging-replica": Run("3.9.1", has_lagging_replica=True),
-    "3.9.1-killed-secured": Run("3.9.1", is_secured=True, is_killed=True),
+    "3.9.1-killed-secured": Run("3.9.1", FREQUENT_CHECKPOINTS, is_secured=True, is_killed=True),
     "2.8.2-secured": Run("2.8.2", is_secured=True),
     "2.8.2-protocol-2.4": Run("2.8.2", {"inter.broker.protocol.version": "2.4"}),
     "2.4.1": Run("2.4.1"),
@@ -53,6 +55,20 @@ def test_cluster_is_taken_over_written_to_and_rolled_back(new_cluster, checks):
     steps.stop_ottla()
     steps.roll_back([2, 0, 1])
     steps.check_ottla_logs()
+
+
+@pytest.mark.full
+def test_producer_without_topic_ids_continues_after_the_takeover(sample_cluster, work_dir, checks):
+    """The producer keeps Kafka's metadata, and sends its batches before it receives Ottla's."""
+    cluster = sample_cluster("2.4.1")
+    cluster.start_as("kafka")
+    topics.Topics().create(client.Client(cluster), topics.LIVE, surviving.PARTITIONS, replicas=1)
+    with surviving.Clients(cluster.addresses, work_dir, recovery_strategy="none") as clients:
+        clients.check_progress(checks, "Kafka")
+        cluster.stop()
+        cluster.start_as("ottla")
+        clients.check_progress(checks, "taken over")
+        clients.finish(checks)
 
 
 @pytest.mark.full

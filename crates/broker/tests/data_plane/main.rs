@@ -37,8 +37,9 @@ mod transactions;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_broker::image::ZOOKEEPER_ROLLBACK_ENABLE;
 use ottla_broker::testkit::Outcome;
-use ottla_broker::testkit::metadata::feature;
+use ottla_broker::testkit::metadata::{broker_config, feature};
 use ottla_broker::testkit::requests::{TOPIC, batch, fetch, fetched, produce, produced};
 use ottla_broker::testkit::wire::newest;
 use ottla_protocol::api::ApiKey;
@@ -105,6 +106,17 @@ fn api_versions_reports_changed_feature_level_at_once() {
         let finalized = host.call(&request).finalized_features;
         let found = finalized.iter().find(|feature| feature.name == "share.version");
         assert_eq!(found.map_or(0, |feature| feature.max_version_level), level);
+    }
+}
+
+#[test]
+fn produce_with_topic_ids_is_not_advertised_until_takeover_from_zookeeper_is_final() {
+    let mut host = setup::broker();
+    for (value, expected) in [(Some("true"), 12), (None, 13)] {
+        host.publish(&[broker_config(ZOOKEEPER_ROLLBACK_ENABLE, value)]);
+        let apis = host.send(2, &ApiVersionsRequest::default()).response().api_keys;
+        let produce = apis.iter().find(|api| api.api_key == ApiKey::Produce as i16);
+        assert_eq!(produce.map(|api| api.max_version), Some(expected));
     }
 }
 

@@ -13,7 +13,7 @@ use ottla_protocol::messages::api_versions_response::{
 };
 use ottla_protocol::wire::Writer;
 
-use super::{Apis, listener_kind};
+use super::{Apis, listener_kind, produce};
 use crate::request::RequestContext;
 use crate::request::connection::ClientSoftware;
 use crate::request::response::{self, FrameWriter, ResponseSink};
@@ -106,7 +106,7 @@ fn describe(
     let apis = apis.filter(|api| has_extensions || !api.is_extension());
     let supported = supported_features().into_iter().filter(|(_, range)| version >= 4 || range.min > 0);
     ApiVersionsResponse {
-        api_keys: apis.map(|api| advertised(*api)).collect(),
+        api_keys: apis.map(|api| advertised_with(image, *api)).collect(),
         supported_features: supported
             .map(|(name, range)| SupportedFeatureKey {
                 name: name.to_owned(),
@@ -148,6 +148,17 @@ fn advertised(api: ApiKey) -> ApiVersion {
         api_key: api.into(),
         min_version: api.advertised_min_version(),
         max_version: api.max_stable_version(),
+    }
+}
+
+/// After a takeover from ZooKeeper, a producer may still have metadata without topic ids. Java's would send
+/// zero ids, fail to match the response, and leave the batches in flight until they time out.
+fn advertised_with(image: &MetadataImage, api: ApiKey) -> ApiVersion {
+    match api {
+        ApiKey::Produce if image.is_zookeeper_rollback_enabled() => {
+            ApiVersion { max_version: produce::TOPIC_IDS_FROM - 1, ..advertised(api) }
+        }
+        _ => advertised(api),
     }
 }
 

@@ -48,7 +48,7 @@ pub(crate) use validation::{ValidationQueue, resume_appends, start_validation, v
 /// The client that may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
 const ADMIN_CLIENT: &str = "__admin_client";
 /// First version that names topics by id.
-const TOPIC_IDS_FROM: i16 = 13;
+pub(super) const TOPIC_IDS_FROM: i16 = 13;
 
 /// Additional time that a Produce waits for other shards, which enforce the client's timeout themselves.
 const SHARD_ALLOWANCE: Duration = Duration::from_secs(5);
