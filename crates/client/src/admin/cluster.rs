@@ -2,14 +2,16 @@
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use ottla_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use ottla_protocol::messages::metadata_request::MetadataRequest;
 use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use ottla_protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use ottla_protocol::types::BrokerId;
 
 use super::Admin;
-use crate::error::{ApiError, Error};
+use crate::error::{ApiError, Error, RequestError};
 use crate::partition::TopicPartition;
 
 /// The result of [`Admin::describe_cluster`].
@@ -72,7 +74,12 @@ impl Admin {
     /// Returns the cluster id and the brokers, including fenced ones if the broker supports listing them.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, Error> {
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-        let response = self.client.send_to_any(&request).await?;
+        let response = match self.client.send_to_any(&request).await {
+            Err(Error::Request(RequestError::UnsupportedVersion { .. })) => {
+                self.describe_cluster_from_metadata().await?
+            }
+            result => result?,
+        };
         ApiError::check(response.error_code, response.error_message)
             .map_err(|error| Error::api("describe the cluster", error))?;
         let mut brokers: Vec<BrokerDescription> = response
@@ -91,6 +98,25 @@ impl Admin {
             cluster_id: response.cluster_id,
             controller: Some(BrokerId(response.controller_id)).filter(|&id| id != BrokerId::NONE),
             brokers,
+        })
+    }
+
+    /// Replaces DescribeCluster, which Kafka has since 2.8 (KIP-700).
+    async fn describe_cluster_from_metadata(&self) -> Result<DescribeClusterResponse, Error> {
+        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        let metadata = self.client.send_to_any(&request).await?;
+        let brokers = metadata.brokers.into_iter().map(|broker| DescribeClusterBroker {
+            broker_id: broker.node_id,
+            host: broker.host,
+            port: broker.port,
+            rack: broker.rack,
+            ..Default::default()
+        });
+        Ok(DescribeClusterResponse {
+            cluster_id: metadata.cluster_id.unwrap_or_default(),
+            controller_id: metadata.controller_id,
+            brokers: brokers.collect(),
+            ..Default::default()
         })
     }
 
