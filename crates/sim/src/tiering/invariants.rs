@@ -164,8 +164,8 @@ impl TieringChecker {
                 Retention::Ms(limit) if is_archive => {
                     let now = EPOCH + (view.sim.now() / MS) as i64 + self.wall_error_max;
                     let headers = batches.map(|batch| batch.header);
-                    // Of the batches that have been at one offset, the oldest may be the committed one. So may
-                    // a marker, which has a broker's timestamp and no record to retain.
+                    // Of the batches that have been at one offset, the oldest may be the committed one. So
+                    // may a marker, which has a broker's timestamp and no record to retain.
                     let mut ages = BTreeMap::new();
                     for header in headers.filter(|header| (allowed..*start).contains(&header.base_offset)) {
                         let is_marker = header.attributes.is_control();
