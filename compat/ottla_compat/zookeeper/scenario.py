@@ -17,7 +17,8 @@ UNSUPPORTED_VERSION = 35
 HARMLESS_KAFKA_ERROR = re.compile(
     r"\[ReplicaFetcher .*Error for partition|failed to change state .* from OfflinePartition"
     r"|the new leader -?\d+ is unavailable|append operation on partition live.*OutOfOrderSequenceException"
-    r"|under strategy PreferredReplicaPartitionLeaderElectionStrategy|can be ignored if the cluster is starting"
+    r"|under strategy PreferredReplicaPartitionLeaderElectionStrategy"
+    r"|can be ignored if the cluster is starting"
 )
 
 
