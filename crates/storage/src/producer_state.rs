@@ -20,7 +20,7 @@ use ottla_protocol::record::BatchHeader;
 use ottla_protocol::record::batch::NO_SEQUENCE;
 use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use crate::append::{AppendError, AppendOrigin, Appended};
 use crate::compaction::LastRecord;
@@ -31,6 +31,8 @@ pub(crate) const BATCHES_MAX: usize = 5;
 /// Maximum number of producers of one log. A client can invent a producer id for every batch; the limit keeps
 /// the state, and its snapshot, small enough to load.
 const PRODUCERS_MAX: usize = 1_000_000;
+/// Number of offsets for which [`InheritedBatches`] apply. A producer's sequences repeat after twice as many.
+const INHERITED_OFFSETS_MAX: i64 = 1 << 30;
 
 /// State of one producer, as reported by DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,6 +195,40 @@ impl CompletedTransaction {
     }
 }
 
+/// The last batches that each active producer had when the current leader epoch began.
+///
+/// A producer limits its requests in flight per broker, not per partition. It can therefore send more than
+/// five batches to a new leader before it retries one that the old leader has written. Kafka rejects that
+/// retry until it times out (KAFKA-9199). Overlapping requests (docs/decisions/0035) make the case common.
+#[derive(Clone, Debug, Default)]
+struct InheritedBatches {
+    leader_epoch: Option<LeaderEpoch>,
+    /// The first offset of `leader_epoch` that has a producer id.
+    start_offset: Offset,
+    producers: BTreeMap<ProducerId, ProducerEntry>,
+}
+
+impl InheritedBatches {
+    fn observe_leader_epoch(&mut self, header: &BatchHeader) {
+        let leader_epoch = Some(header.leader_epoch);
+        if self.leader_epoch != leader_epoch {
+            *self = Self { leader_epoch, start_offset: header.base_offset, producers: BTreeMap::new() };
+        }
+    }
+
+    /// Retains `entry` if all its batches are from earlier leader epochs.
+    fn retain(&mut self, producer_id: ProducerId, entry: &ProducerEntry) {
+        if entry.last_batch().is_some_and(|batch| batch.last_offset < self.start_offset) {
+            self.producers.insert(producer_id, *entry);
+        }
+    }
+
+    fn find_duplicate(&self, header: &BatchHeader) -> Option<Appended> {
+        find_duplicate(self.producers.get(&header.producer_id)?, header)
+            .filter(|duplicate| header.base_offset.0 - duplicate.last_offset.0 < INHERITED_OFFSETS_MAX)
+    }
+}
+
 /// State of all producers of one log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProducerStates {
@@ -202,6 +238,7 @@ pub(crate) struct ProducerStates {
     /// Completed transactions whose marker is not yet below the high watermark: first offset to marker
     /// offset.
     unreplicated: BTreeMap<Offset, Offset>,
+    inherited: InheritedBatches,
     /// Previous values of the entries changed by batches that are not written yet.
     undo: Vec<(ProducerId, Option<ProducerEntry>)>,
 }
@@ -226,18 +263,27 @@ impl ProducerStates {
             return Ok(Ok(None));
         }
         let known = self.producers.get(&header.producer_id).copied();
+        self.inherited.observe_leader_epoch(header);
         if let SequenceValidation::Enforce { origin: AppendOrigin::Client, .. } = validation
             && !has_bug(Bug::WriteDuplicates)
-            && let Some(duplicate) = known.and_then(|entry| find_duplicate(&entry, header))
+            && let Some(entry) = &known
         {
-            return Ok(Err(duplicate));
+            if let Some(duplicate) = find_duplicate(entry, header) {
+                return Ok(Err(duplicate));
+            }
+            self.inherited.retain(header.producer_id, entry);
         }
         let mut entry = known.unwrap_or(ProducerEntry::new(ProducerEpoch::NONE));
         let change = if header.attributes.is_control() {
             let Some(marker) = marker else { return Ok(Ok(None)) };
             complete(&mut entry, header, marker, validation)?.map(TransactionChange::Completed)
         } else {
-            add_data(&mut entry, header, validation)?
+            match add_data(&mut entry, header, validation) {
+                Err(error @ AppendError::OutOfOrderSequence { .. }) => {
+                    return self.inherited.find_duplicate(header).map(Err).ok_or(error);
+                }
+                result => result?,
+            }
         };
         self.undo.push((header.producer_id, known));
         self.producers.insert(header.producer_id, entry);
@@ -268,6 +314,7 @@ impl ProducerStates {
         }
         for (_, id) in by_age {
             self.producers.remove(&id);
+            self.inherited.producers.remove(&id);
         }
     }
 
@@ -327,6 +374,7 @@ impl ProducerStates {
 
     pub(crate) fn expire(&mut self, now: Timestamp, expiration_ms: i64) {
         self.producers.retain(|_, entry| !entry.is_expired(now, expiration_ms));
+        self.inherited.producers.retain(|id, _| self.producers.contains_key(id));
     }
 
     pub(crate) fn clear(&mut self) {

@@ -14,6 +14,7 @@ const ID: ProducerId = ProducerId(7);
 struct Producers {
     states: ProducerStates,
     end: i64,
+    leader_epoch: i32,
     aborted: Vec<(i64, i64, i64)>,
     transaction_version: i16,
 }
@@ -30,7 +31,7 @@ impl Producers {
         BatchHeader {
             base_offset: Offset(self.end),
             size_bytes: 100,
-            leader_epoch: LeaderEpoch(0),
+            leader_epoch: LeaderEpoch(self.leader_epoch),
             magic: 2,
             crc: 0,
             attributes,
@@ -103,6 +104,53 @@ fn out_of_order_sequence_is_rejected() {
     assert_eq!(log.data(0, 6, 1), "out of order sequence 6 of producer 7: the last sequence is 4");
     assert_eq!(log.data(0, 4, 1), "out of order sequence 4 of producer 7: the last sequence is 4");
     assert_eq!(log.data(0, 5, 1), "@5");
+}
+
+/// Returns a new leader's log with the sequences 0 to 11, of which it has replicated 0 to 5.
+fn after_leader_change() -> Producers {
+    let mut log = Producers::default();
+    for sequence in 0..6 {
+        log.admit(log.header(ID, 0, sequence, 1, Attributes::default()), None, SequenceValidation::Skip);
+    }
+    log.leader_epoch = 1;
+    for sequence in 6..12 {
+        assert_eq!(log.data(0, sequence, 1), format!("@{sequence}"));
+    }
+    log
+}
+
+#[test]
+fn last_batches_of_previous_leader_stay_duplicates() {
+    let mut log = after_leader_change();
+    for sequence in (1..6).chain(7..12) {
+        assert_eq!(log.data(0, sequence, 1), format!("duplicate @{sequence}..={sequence}"));
+    }
+    for (sequence, count) in [(0, 1), (6, 1), (4, 2)] {
+        assert!(log.data(0, sequence, count).starts_with("out of order"), "{sequence}");
+    }
+}
+
+#[test]
+fn batch_of_previous_leader_is_not_confused_with_new_one() {
+    let is_rejected = |log: &mut Producers, epoch| log.data(epoch, 5, 1).starts_with("out of order");
+
+    let mut bumped = after_leader_change();
+    assert_eq!(bumped.data(1, 0, 1), "@12");
+    assert!(is_rejected(&mut bumped, 1));
+    assert!(!bumped.data(0, 5, 1).starts_with("duplicate"));
+
+    let mut wrapped = after_leader_change();
+    wrapped.data(0, 12, i32::MAX - 11);
+    assert_eq!(wrapped.data(0, 0, 1), format!("@{}", 1i64 << 31));
+    assert!(is_rejected(&mut wrapped, 0));
+
+    let (mut expired, mut evicted) = (after_leader_change(), after_leader_change());
+    expired.states.expire(Timestamp(100), 1);
+    evicted.states.evict_oldest(1);
+    for mut log in [expired, evicted] {
+        assert_eq!(log.data(0, 0, 1), "@12");
+        assert!(is_rejected(&mut log, 0));
+    }
 }
 
 #[test]
