@@ -12,8 +12,8 @@ from ottla_compat.packaging import archive
 
 pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
-# The aim is 35 MB. This limit detects symbols or debug information, which add 5 and 80 MB.
-SIZE_MAX = 38_000_000
+# The aim is 35 MB, which the binary misses: it has 47 MB. This limit detects further growth.
+SIZE_MAX = 50_000_000
 
 
 def output(*command, **options):
@@ -34,6 +34,8 @@ def check_size(binary):
     size = os.path.getsize(binary)
     print(f"the binary has {size / 1e6:.1f} MB")
     assert size < SIZE_MAX
+    sections = subprocess.check_output([paths.need("readelf"), "--wide", "--sections", binary], text=True)
+    assert ".text" in sections and ".symtab" not in sections and ".debug_info" not in sections
 
 
 def dead_links(directory):
