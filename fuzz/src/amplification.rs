@@ -287,4 +287,10 @@ mod tests {
         assert!(violations.is_empty(), "{}", violations.join("\n"));
         assert!(responded > sent * 3 / 4, "only {responded} of {sent} requests got a response");
     }
+
+    #[test]
+    fn quotas_of_distinct_users_stay_within_their_estimate() {
+        let (api, message) = REQUESTS.iter().find(|(api, _)| *api == ApiKey::AlterClientQuotas).unwrap();
+        assert_eq!(check(*api, message, 9_688_547_793_518_428_748), Ok(true));
+    }
 }

@@ -264,6 +264,8 @@ pub(crate) fn estimate(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, 
         | ApiKey::ReadShareGroupStateSummary
         | ApiKey::WriteShareGroupState
         | ApiKey::DeleteShareGroupState => 2 * BYTES_PER_ELEMENT,
+        // Each entity is a map of its own, in the decision and in the images.
+        ApiKey::AlterClientQuotas => 3 * BYTES_PER_ELEMENT,
         _ => BYTES_PER_ELEMENT,
     };
     // A string is decoded, copied into the response and into its error message, and encoded twice.
