@@ -42,6 +42,7 @@ use ottla_broker::testkit::Outcome;
 use ottla_broker::testkit::metadata::{broker_config, feature};
 use ottla_broker::testkit::requests::{TOPIC, batch, fetch, fetched, produce, produced};
 use ottla_broker::testkit::wire::newest;
+use ottla_metadata::features::MetadataVersion;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Message;
@@ -112,6 +113,7 @@ fn api_versions_reports_changed_feature_level_at_once() {
 #[test]
 fn produce_with_topic_ids_is_not_advertised_until_takeover_from_zookeeper_is_final() {
     let mut host = setup::broker();
+    host.publish(&[feature("metadata.version", MetadataVersion::IBP_3_9_IV0.level())]);
     for (value, expected) in [(Some("true"), 12), (None, 13)] {
         host.publish(&[broker_config(ZOOKEEPER_ROLLBACK_ENABLE, value)]);
         let apis = host.send(2, &ApiVersionsRequest::default()).response().api_keys;
