@@ -5,7 +5,7 @@
 //!                                                                  take over ◄─ group offsets ◄─┘
 //! ```
 //!
-//! The new cluster writes and deletes no object until the last step makes it the owner of the prefix. Until
+//! The new cluster changes no segment or backup until the last step makes it the owner of the prefix. Until
 //! then every run derives the same [`Plan`], and every step can be repeated.
 
 mod lineage;
@@ -17,9 +17,10 @@ mod tests;
 
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail, ensure};
+use indicatif::ProgressBar;
 use ottla_client::Client;
 use ottla_console::view::format::duration;
 use ottla_protocol::time::Timestamp;
@@ -102,6 +103,7 @@ fn restore(
     );
     let mut plan = read_plan(storage, options)?;
     let missing = runtime.block_on(target.check(&plan))?;
+    check_same_store(storage, &target, options.cluster.timeout.0)?;
     runtime.block_on(target.adapt_topics(&mut plan))?;
     if options.confirmation.is_needed() && !options.output.json {
         report::print(&plan, Mode { is_dry_run: true }, options.output)?;
@@ -123,6 +125,27 @@ fn restore(
     };
     steps().context("the restore is incomplete, and can be run again")?;
     Ok(plan)
+}
+
+/// Checks that `target` uses `storage`. A rehearsal on a copy could otherwise take over the original.
+fn check_same_store(storage: &RemoteStorage, target: &Target, timeout: Duration) -> anyhow::Result<()> {
+    let spinner =
+        ProgressBar::new_spinner().with_message("checking that the cluster uses this remote storage");
+    storage.put_probe(&target.owner)?;
+    let start = Instant::now();
+    while storage.has_probe(&target.owner)? {
+        if start.elapsed() > timeout {
+            storage.delete_probe(&target.owner)?;
+            bail!(
+                "the cluster does not use this remote storage, or cannot delete objects in it; nothing was \
+                 changed\n  Give the store of the brokers' ottla.remote.storage.url. If it is this one, read \
+                 their logs, check that they have ottla.remote.storage.restore.enable=true, or raise --timeout."
+            );
+        }
+        spinner.tick();
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    Ok(())
 }
 
 fn now() -> Timestamp {

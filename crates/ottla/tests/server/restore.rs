@@ -3,6 +3,7 @@
 mod ledger;
 
 use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -299,9 +300,13 @@ async fn restore_changes_nothing_if_it_is_rejected_and_continues_after_interrupt
         let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
         command.env_clear().args(line.split(' ')).args(["-b", &node.address()]);
         let mut process = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        // The changes follow this warning.
+        let (mut stderr, mut output) = (BufReader::new(process.stderr.take().unwrap()), String::new());
+        while !output.contains("must be stopped for good") && stderr.read_line(&mut output).unwrap() > 0 {}
         tokio::time::sleep(delay).await;
         process.kill().unwrap();
-        let output = String::from_utf8(process.wait_with_output().unwrap().stderr).unwrap();
+        process.wait().unwrap();
+        stderr.read_to_string(&mut output).unwrap();
         if output.contains("/cluster/") {
             break output;
         }
@@ -328,6 +333,24 @@ async fn restore_changes_nothing_if_it_is_rejected_and_continues_after_interrupt
     assert_eq!(end.unwrap().offset, Some(Offset(lost.ends[2] + 1)), "exactly one marker");
     assert_eq!(group_offsets(&client).await, [5]);
     shell.fails(&line, "already owns the remote storage");
+}
+
+#[tokio::test]
+async fn rehearsal_on_a_copy_cannot_take_over_the_original() {
+    let (lost, dir) = (LostCluster::new().await, TempDir::new().unwrap());
+    let (copy, link) = (dir.path().join("copy"), dir.path().join("link"));
+    assert!(Command::new("cp").arg("-R").args([lost.dir.path(), &copy]).status().unwrap().success());
+    let node = tiered(Server::new(2), &format!("file://{}", copy.display())).set(RESTORE_ENABLE, "true");
+    let node = start(with_authorizer(node)).await;
+    let before = files(lost.dir.path());
+    shell(&node).fails(&format!("restore {} --timeout 10", lost.url), "does not use this remote storage");
+    assert!(!shell(&node).run("topic list", "").unwrap().contains("orders"));
+
+    // The operator's machine may have another URL for the cluster's store.
+    std::os::unix::fs::symlink(&copy, &link).unwrap();
+    let report = restore(&shell(&node), &format!("file://{}", link.display())).unwrap();
+    assert_eq!(ranges(&report, "orders"), [(0, lost.ends[2])]);
+    assert!(files(lost.dir.path()) == before, "the original has changed");
 }
 
 #[tokio::test]

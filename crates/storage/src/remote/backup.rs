@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! _ottla/owner.json                                              [`Owner`]
+//! _ottla/probe-<metadata topic id>                               [`RemoteStorage::put_probe`]
 //! _ottla/<metadata topic id>/cluster/<metadata offset>.json      [`ClusterBackup`]
 //! _ottla/<metadata topic id>/offsets/<partition>/<offset>.json   [`OffsetsBackup`]
 //! ```
@@ -153,14 +154,37 @@ impl RemoteStorage {
     }
 
     /// Like [`Self::claim`], but leaves a prefix without an owner unclaimed. It may hold the segments of
-    /// Apache Kafka, and an owner deletes those whose topics a restore has yet to create.
+    /// Apache Kafka, and an owner deletes those whose topics a restore has yet to create. Deletes the
+    /// cluster's [probe](Self::put_probe).
     pub fn check_restored(&self, cluster: &Owner) -> Result<(), RemoteError> {
+        if self.has_probe(cluster)? {
+            self.delete_probe(cluster)?;
+        }
         if let Some(owner) = self.owner()? {
             return self.check_same(owner, cluster);
         }
         let reason =
             "the prefix has no owner; run `ottla restore`, or remove ottla.remote.storage.restore.enable";
         Err(RemoteError::new(RemoteErrorKind::Foreign, &self.owner_key(), reason))
+    }
+
+    /// Writes a probe: an empty object that `cluster` deletes if it awaits a restore from this store. Equal
+    /// URLs do not prove that, and different ones do not exclude it: mounts and endpoints vary by machine.
+    pub fn put_probe(&self, cluster: &Owner) -> Result<(), RemoteError> {
+        self.store.put(&self.probe_key(cluster), Bytes::new())
+    }
+
+    /// Returns `true` if the [probe](Self::put_probe) for `cluster` exists.
+    pub fn has_probe(&self, cluster: &Owner) -> Result<bool, RemoteError> {
+        match self.store.get(&self.probe_key(cluster), None) {
+            Err(error) if error.kind == RemoteErrorKind::Missing => Ok(false),
+            probe => probe.map(|_| true),
+        }
+    }
+
+    /// Deletes the [probe](Self::put_probe) for `cluster`, if it exists.
+    pub fn delete_probe(&self, cluster: &Owner) -> Result<(), RemoteError> {
+        self.store.delete(&[self.probe_key(cluster)])
     }
 
     /// Makes `cluster` the owner, whatever cluster is now.
@@ -258,6 +282,10 @@ impl RemoteStorage {
 
     fn owner_key(&self) -> String {
         format!("{}_ottla/owner.json", self.prefix)
+    }
+
+    fn probe_key(&self, cluster: &Owner) -> String {
+        format!("{}_ottla/probe-{}", self.prefix, cluster.metadata_topic_id)
     }
 
     fn owner_dir(&self, owner: &Owner) -> String {
