@@ -210,15 +210,14 @@ fn disabled_copying_keeps_remote_records_readable() {
 }
 
 #[test]
-fn copy_lag_delays_the_copy() {
+fn copy_lag_delays_the_copy_but_not_the_roll() {
     with_tiers(|cluster| {
         set_config(cluster, "local.retention.ms", "60000");
-        set_config(cluster, "segment.ms", "1000");
         set_config(cluster, "remote.copy.lag.ms", "20000");
         write_segments(cluster, 1, &["a", "b"]);
         assert_eq!(objects(cluster, ".log"), [0; 0]);
-        cluster.advance(seconds(15));
-        assert_eq!(objects(cluster, ".log"), [0]);
+        cluster.advance(seconds(17));
+        assert_eq!(objects(cluster, ".log"), [0, 1]);
     });
 }
 

@@ -255,17 +255,16 @@ fn has_reached_lag(partition: &Partition, segment: &RemoteSegment, later_size: u
     reached == [None, None] || reached.contains(&Some(true))
 }
 
-/// Rolls the active segment once its first record has waited for `ottla.remote.upload.delay.max.ms`, unless
-/// the topic delays its copies on purpose. Returns the time of the next check.
+/// Rolls the active segment once its first record has waited for `ottla.remote.upload.delay.max.ms`. Returns
+/// the time of the next check.
 fn maybe_roll(
     cx: &ShardContext,
     partition: &mut Partition,
     copy: &mut CopyTask,
     now: Now,
 ) -> Result<Monotonic, StorageError> {
-    let (delay, topic) = (cx.config.remote_storage.upload_delay_max, &partition.topic_config.topic);
-    let has_lag = topic.remote_copy_lag_ms != 0 && topic.remote_copy_lag_bytes != 0;
-    let Some(log) = partition.log_if_open().filter(|_| !has_lag) else { return Ok(Monotonic::NEVER) };
+    let delay = cx.config.remote_storage.upload_delay_max;
+    let Some(log) = partition.log_if_open() else { return Ok(Monotonic::NEVER) };
     let (base, checked_at) = (log.active_segment_base_offset(), copy.checked_at.replace(now.mono));
     if log.log_end_offset() == base {
         return Ok(now.mono + delay.max(RETRY_BACKOFF));
