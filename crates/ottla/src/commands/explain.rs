@@ -33,9 +33,11 @@ pub fn cluster_error(error: &anyhow::Error) -> Option<&Error> {
 /// Returns the remedy for a partition that cannot be read.
 pub fn fetch_remedy(error: &ConsumeError) -> Option<String> {
     let remedy = match error {
-        ConsumeError::Batch { .. }
-        | ConsumeError::Partition { error: ApiError { code: ErrorCode::CORRUPT_MESSAGE, .. }, .. } => {
+        ConsumeError::Batch { .. } => {
             "The leader's log is corrupt. Stop that broker, and run `ottla doctor` on its data directory."
+        }
+        ConsumeError::Partition { error: ApiError { code: ErrorCode::CORRUPT_MESSAGE, .. }, .. } => {
+            "The leader's log, or an object in remote storage, is corrupt. `ottla diagnose` shows the remedy."
         }
         ConsumeError::Partition { error, .. } if error.code.is_retriable() => {
             "Check the leader with `ottla diagnose`, and read its log."

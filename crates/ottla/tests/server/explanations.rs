@@ -42,7 +42,7 @@ async fn corrupt_segment_is_reported_by_consume_and_diagnose() {
     node.start().await;
 
     let error = shell.run("consume t", "").unwrap_err();
-    for expected in ["t-0", "offset 0", "CORRUPT_MESSAGE", "`ottla doctor`"] {
+    for expected in ["t-0", "offset 0", "CORRUPT_MESSAGE", "`ottla diagnose`"] {
         assert!(error.contains(expected), "{error}");
     }
     shell.fails("diagnose", "[corrupt_log]\n  - A read of t-0 failed");
