@@ -28,6 +28,15 @@ fn delete(scenario: &mut Scenario) -> ErrorCode {
         .into()
 }
 
+fn set_config(scenario: &mut Scenario, topic: &str, name: &str, value: &str) -> ErrorCode {
+    let configs = vec![AlterableConfig { name: name.into(), config_operation: 0, value: Some(value.into()) }];
+    let resource = AlterConfigsResource { resource_type: 2, resource_name: topic.into(), configs };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let response =
+        scenario.run(|controller, context| controller.incremental_alter_configs(&request, context));
+    response.responses[0].error_code.into()
+}
+
 #[test]
 fn topic_can_be_deleted_only_without_remote_storage_and_tiered_topics() {
     assert_eq!(delete(&mut cluster(URL)), ErrorCode::INVALID_REQUEST);
@@ -59,13 +68,18 @@ fn no_config_change_may_delete_more_records() {
         ("retention.ms", "-1", ErrorCode::NONE),
         ("retention.ms", "3000", rejected),
     ] {
-        let configs =
-            vec![AlterableConfig { name: name.into(), config_operation: 0, value: Some(value.into()) }];
-        let resource =
-            AlterConfigsResource { resource_type: 2, resource_name: REMOTE_LOG_METADATA.into(), configs };
-        let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        let response =
-            scenario.run(|controller, context| controller.incremental_alter_configs(&request, context));
-        assert_eq!(response.responses[0].error_code, expected.0, "{name}={value}");
+        assert_eq!(set_config(&mut scenario, REMOTE_LOG_METADATA, name, value), expected, "{name}={value}");
+    }
+}
+
+#[test]
+fn internal_topics_cannot_be_tiered() {
+    let (key, mut scenario) = ("remote.storage.enable", cluster(URL));
+    scenario.create_ok(topic("__share_group_state", 1, 1));
+    for name in [REMOTE_LOG_METADATA, "__share_group_state"] {
+        assert_eq!(set_config(&mut scenario, name, key, "true"), ErrorCode::INVALID_CONFIG, "{name}");
+        // A Kafka controller may have stored the value.
+        scenario.store_config(&ConfigResource::topic(name), key, Some("true"));
+        assert_eq!(set_config(&mut scenario, name, "min.insync.replicas", "1"), ErrorCode::NONE, "{name}");
     }
 }

@@ -561,7 +561,7 @@ pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 24] = [
     key("ottla.metrics.per.partition.enable", Boolean, Text("true"), Any, ReadOnly, "include the series of each partition and replica in /metrics", Implemented),
     key("ottla.monitor.interval.ms", Int, Text("5000"), Between(100.0, 60000.0), ReadOnly, "interval between the samples for lag, charts and diagnosis", Implemented),
     key("ottla.remote.backup.interval.ms", Long, Text("60000"), AtLeast(100.0), ClusterWide, "interval between the copies of changed topics, configs, ACLs and group offsets to remote storage, for ottla restore", Implemented),
-    key("ottla.remote.cache.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "memory for downloaded records and indexes; 0 = an eighth of the memory, at most 512 MiB", Implemented),
+    key("ottla.remote.cache.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "memory for downloaded records and indexes, at least 1 MiB; 0 = an eighth of the memory, at most 512 MiB", Implemented),
     key("ottla.remote.storage.restore.enable", Boolean, Text("false"), Any, ReadOnly, "start although the remote storage belongs to another cluster, allow ottla restore, and write nothing to the store until that has finished", Implemented),
     key("ottla.remote.storage.timeout.ms", Long, Text("60000"), AtLeast(100.0), ReadOnly, "deadline of one call to the object store, including its retries", Implemented),
     key("ottla.remote.storage.url", String, Null, NotEmptyText, ReadOnly, "bucket and prefix of tiered storage: s3://, gs://, az:// or file://", Implemented),

@@ -96,6 +96,22 @@ pub fn remote_log_metadata_change(configs: &Configs, existing: &ConfigMap) -> Re
     )))
 }
 
+/// Checks that the proposed configs do not enable tiered storage for an internal topic. Kafka accepts and
+/// ignores that, so an `existing` value may stay.
+///
+/// Errors: `INVALID_CONFIG`.
+pub fn internal_topic_tiering(name: &str, configs: &Configs, existing: &ConfigMap) -> Result<(), ApiError> {
+    const KEY: &str = "remote.storage.enable";
+    let enables =
+        configs.get(KEY).is_some_and(|it| is_true(it)) && !existing.get(KEY).is_some_and(|it| is_true(it));
+    if enables && (topic_name::is_internal(name) || name == topic_name::REMOTE_LOG_METADATA) {
+        return Err(ApiError::invalid_config(format!(
+            "The internal topic {name} cannot use remote storage."
+        )));
+    }
+    Ok(())
+}
+
 /// The effective values that a topic would have with the proposed configs.
 struct TopicValues<'a> {
     configs: &'a Configs,

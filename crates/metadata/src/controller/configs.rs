@@ -255,7 +255,8 @@ impl Controller {
                 if name == REMOTE_LOG_METADATA && self.latest.topics.by_name(name).is_some() {
                     validate::remote_log_metadata_change(&all, existing)?;
                 }
-                validate::topic_configs(&all, existing, layers)
+                validate::topic_configs(&all, existing, layers)?;
+                validate::internal_topic_tiering(name, &all, existing)
             }
             ConfigResourceType::Broker => {
                 validate::broker_resource_name(name)?;

@@ -50,7 +50,7 @@ struct History {
 pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     let mut history = History::write(bench)?;
     let size = history.topic.history_size();
-    let [small, large] = HISTORY_PER_CACHE.map(|ratio| Reader::Consumer(size / ratio));
+    let [small, large] = HISTORY_PER_CACHE.map(|ratio| Reader::Consumer((size / ratio).max(1 << 20)));
     let readers = [Reader::Plain(1), Reader::Plain(8), small, large];
     let readers = readers.map(|reader| Contestant::new(&reader.label(), reader, Vec::new()));
     let medians = compare::measure(bench, report, "cold read", &readers, |reader, _| match reader.subject {

@@ -427,19 +427,38 @@ impl Keys<'_> {
         }
     }
 
+    fn remote_cache_bytes(&self) -> Result<Option<usize>, StaticConfigError> {
+        /// A smaller cache has tiny blocks, each of which costs a request to the store.
+        const MIN: i64 = 1 << 20;
+        match self.long("ottla.remote.cache.bytes") {
+            0 => Ok(None),
+            bytes @ MIN.. => Ok(usize::try_from(bytes).ok()),
+            bytes => Err(StaticConfigError::InvalidValue(format!(
+                "Invalid value {bytes} for configuration ottla.remote.cache.bytes: Value must be at least {MIN} \
+                 (1 MiB), or 0 for the default"
+            ))),
+        }
+    }
+
     fn remote_storage(&self) -> Result<RemoteStorageConfig, StaticConfigError> {
+        const ENABLE: &str = "remote.log.storage.system.enable";
         const SKIP: &str = "follower.fetch.last.tiered.offset.enable";
         let duration = |key| Duration::from_millis(self.long(key).unsigned_abs());
         let count = |key| self.int(key).unsigned_abs() as usize;
         // A dynamic config must not redirect the records.
         let url = self.0.static_config().get("ottla.remote.storage.url").map(|url| url.trim().to_owned());
+        if url.is_some() && self.is_set(ENABLE) && !self.boolean(ENABLE) {
+            return Err(StaticConfigError::Conflict(format!(
+                "ottla.remote.storage.url enables tiered storage, but {ENABLE} is false; remove one of them"
+            )));
+        }
         Ok(RemoteStorageConfig {
             is_enabled: RemoteStorageConfig::is_enabled_in(self.0),
             plugin_class: self.text("remote.log.storage.manager.class.name"),
             plugin_prefix: self.text("remote.log.storage.manager.impl.prefix").unwrap_or_default(),
             is_restore_enabled: self.boolean("ottla.remote.storage.restore.enable"),
             call_timeout: duration("ottla.remote.storage.timeout.ms"),
-            cache_bytes: usize::try_from(self.long("ottla.remote.cache.bytes")).ok().filter(|it| *it > 0),
+            cache_bytes: self.remote_cache_bytes()?,
             metadata_topic: RemoteMetadataTopicConfig {
                 partition_count: self.remote_topic_setting("num.partitions", 1)?.unwrap_or(50),
                 replication_factor: self.remote_topic_setting("replication.factor", 1)?,

@@ -87,3 +87,14 @@ fn config_check_reports_invalid_store_without_connecting() {
     );
     shell.fails(&check(&format!("{url} --set rsm.config.encryption.enabled=true")), "is not supported");
 }
+
+#[tokio::test]
+async fn tiny_cache_or_url_with_disabled_tiering_ends_the_start() {
+    let store = Store::directory();
+    for (key, value, expected) in [
+        ("ottla.remote.cache.bytes", "512", "at least 1048576"),
+        ("remote.log.storage.system.enable", "false", "remove one of them"),
+    ] {
+        check_start_fails(broker_at(&store.url()).set(key, value), &[], expected).await;
+    }
+}
