@@ -249,7 +249,11 @@ impl Leader {
             follower.caught_up_at = follower.caught_up_at.max(Some(last_at));
         }
         follower.last_fetch = (at, leader_end);
-        follower.log_end = fetch.offset.min(leader_end);
+        // A newer broker epoch than in this leader's metadata shows that its ISR is outdated. The follower
+        // has left it, and perhaps the ELR too, so its new records would not survive an election.
+        let has_left_isr = self.isr.may_contain(fetch.broker)
+            && follower.active_epoch.is_some_and(|epoch| epoch < fetch.broker_epoch);
+        follower.log_end = fetch.offset.min(if has_left_isr { follower.log_end } else { leader_end });
         follower.log_start = fetch.log_start;
         follower.fetch_broker_epoch = Some(fetch.broker_epoch);
         follower.disconnected_at = None;

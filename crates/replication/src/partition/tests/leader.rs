@@ -100,6 +100,19 @@ fn follower_joins_isr_at_high_watermark_and_epoch_start() {
 }
 
 #[test]
+fn restarted_follower_commits_nothing_through_an_outdated_isr() {
+    check(
+        r"
+        replicas 1,2,3 isr=1,2 min=2                => isr=1,2 high_watermark=0
+        append 2; fetch 2 @2 epoch=200              =>        # the leader has missed the registration
+        registered 2 epoch=200; assigned isr=1      => isr=1
+        fetch 2 @2 epoch=200                        => proposes isr=1,2@200
+        accepted                                    => isr=1,2 high_watermark=2
+    ",
+    );
+}
+
+#[test]
 fn fenced_follower_or_stale_broker_epoch_does_not_join_isr() {
     // KIP-903: after an unclean restart, a broker rejoined the ISR through a fetch from its previous
     // incarnation.
