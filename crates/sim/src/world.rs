@@ -514,7 +514,8 @@ impl World {
                 // After a failed sync the page cache cannot be trusted, so the machine is rebooted too.
                 let machine = &self.machines[index];
                 let is_disk = self.machines.len() == 1 || machine.has_disk_fault || machine.disk.has_failed();
-                if !is_disk && !reason.starts_with("no controller") {
+                // As in Kafka, a broker exits if it cannot reach a controller for a minute after its start.
+                if !is_disk && !reason.starts_with("broker registration timed out") {
                     self.context.history().fail("no fatal error without a disk fault", reason);
                 }
                 let survival = if is_disk { CrashMode::LoseUnsynced } else { CrashMode::ProcessKill };

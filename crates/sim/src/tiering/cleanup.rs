@@ -9,7 +9,7 @@ use ottla_storage::checkpoint::read_epochs;
 use ottla_storage::remote::RemoteSegment;
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 
-use super::invariants::{TieringChecker, is_complete};
+use super::invariants::{TieringChecker, is_complete, is_disabled_on};
 use super::view::{Replica, View};
 use crate::workload::is_tiered;
 
@@ -60,7 +60,10 @@ impl TieringChecker {
     fn unfinished_replica(&self, view: &View<'_>, replica: &Replica, segments: &Segments) -> Option<String> {
         let copied_end = copied_end(replica, segments);
         let (local_start, active) = (replica.local_start()?, *replica.segments.keys().next_back()?);
-        if replica.status.is_leader && copied_end < active {
+        // A request that has timed out may disable tiered storage after the last one has enabled it.
+        let process = view.machines[replica.machine].process.as_ref()?;
+        let must_copy = replica.status.is_leader && !is_disabled_on(process, &replica.partition.topic);
+        if must_copy && copied_end < active {
             return Some(format!("{replica} has closed segments up to {active}, copied up to {copied_end}"));
         }
         let later_size: usize = replica.segments.values().skip(1).map(Vec::len).sum();

@@ -117,12 +117,8 @@ impl TieringChecker {
                 .extend(replica.batches().map(|batch| ((batch.header.base_offset, batch.checksum), batch)));
         }
         // A request that has timed out may take effect much later.
-        let is_disabled_on = |process: &Process| {
-            let configs = process.image().configs.get_or_empty(&ConfigResource::topic(ARCHIVE));
-            configs.get("remote.storage.enable").is_some_and(|value| &**value == "false")
-        };
         let mut processes = view.machines.iter().flat_map(|machine| &machine.process);
-        let is_disabled = history.take_tiering_disabled() || processes.any(is_disabled_on);
+        let is_disabled = history.take_tiering_disabled() || processes.any(|it| is_disabled_on(it, ARCHIVE));
         for (id, written) in &mut self.written {
             let dir = RemotePartition { topic: ARCHIVE.into(), id: *id }.dir("");
             // A leader may fail right after it has raised its log start offset.
@@ -274,4 +270,10 @@ pub(super) fn is_complete(objects: &BTreeMap<String, Bytes>, stem: &str) -> bool
     [".log", ".indexes", ".rsm-manifest"]
         .iter()
         .all(|suffix| objects.contains_key(&format!("{stem}{suffix}")))
+}
+
+/// Returns `true` if the process's metadata disables the tiered storage of `topic`.
+pub(super) fn is_disabled_on(process: &Process, topic: &str) -> bool {
+    let configs = process.image().configs.get_or_empty(&ConfigResource::topic(topic));
+    configs.get("remote.storage.enable").is_some_and(|value| &**value == "false")
 }

@@ -271,10 +271,11 @@ impl Disk for SimulatedDisk {
         self.run(Operation::Sync, dir, |state| {
             state.sync_all();
             // As on Linux, the loss of any file's writes is reported once.
-            match std::mem::take(&mut state.has_lost_writes) {
-                true => Err(io::Error::other("an earlier write to the file system was lost")),
-                false => Ok(()),
+            if std::mem::take(&mut state.has_lost_writes) {
+                state.faults.set_failed(true);
+                return Err(io::Error::other("an earlier write to the file system was lost"));
             }
+            Ok(())
         })
     }
 
