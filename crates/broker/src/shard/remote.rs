@@ -31,6 +31,7 @@ use crate::shard::context::{ShardContext, millis};
 use crate::shard::job::Job;
 use crate::shard::job::remote::{RemoteJob, RemoteJobDone, RemoteOutcome, RemoteWork, Write, owner};
 use crate::shard::replica::ReplicaManager;
+use crate::shard::replica::partition::Partition;
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::outbound::{OutboundRequestKind, RemoteRequest};
 use audit::Audit;
@@ -119,7 +120,7 @@ enum Claim {
     Held(Owner),
 }
 
-/// The work of the leader of a partition that is tiered, or still has remote segments.
+/// The work of the leader of a partition that is tiered, or may still have objects.
 struct LeaderTask {
     partition: RemotePartition,
     leader_epoch: LeaderEpoch,
@@ -232,7 +233,7 @@ impl RemoteLogManager {
                 ids.collect()
             }
             _ => {
-                let tiered = replicas.partitions().filter(|it| it.remote.is_some()).map(|it| it.id);
+                let tiered = replicas.partitions().filter(|it| may_have_objects(it)).map(|it| it.id);
                 tiered.chain(self.tasks.keys().copied()).collect::<BTreeSet<_>>().into_iter().collect()
             }
         };
@@ -256,7 +257,7 @@ impl RemoteLogManager {
         if let Some(remote) = &mut replica.remote {
             remote.set_finished(self.segments.finished(&partition));
         }
-        if !replica.is_leader || !(is_tiered || self.segments.of(id).next().is_some()) {
+        if !replica.is_leader || !(may_have_objects(replica) || self.segments.of(id).next().is_some()) {
             self.tasks.remove(&id);
             return;
         }
@@ -543,6 +544,12 @@ impl RemoteLogManager {
             tracing::warn!(%error, suppressed, "tiered storage failed to {action}; retrying");
         }
     }
+}
+
+/// Returns `true` if the topic is tiered, or was. A write that has timed out can create an object after the
+/// deletion of the last segment.
+fn may_have_objects(partition: &Partition) -> bool {
+    partition.remote.is_some() || partition.topic_config.topic.remote_log_delete_on_disable
 }
 
 fn start_job(cx: &mut ShardContext, work: RemoteWork) {

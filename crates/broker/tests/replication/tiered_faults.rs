@@ -211,6 +211,22 @@ fn orphaned_objects_are_deleted_and_other_files_are_kept() {
 }
 
 #[test]
+fn object_that_arrives_after_tiering_is_disabled_is_deleted() {
+    with_tiers(|cluster| {
+        write_segments(cluster, 1, &["a"]);
+        let key = key_of(cluster, 0, ".log");
+        set_config(cluster, "remote.log.delete.on.disable", "true");
+        set_config(cluster, "remote.storage.enable", "false");
+        cluster.advance(seconds(5));
+        assert_eq!(objects(cluster, ".log"), [0; 0]);
+        cluster.store.set(&key, Some(Bytes::new()));
+        change(cluster, 2, &[1, 2], &[1, 2]);
+        cluster.advance(seconds(30));
+        assert_eq!(objects(cluster, ".log"), [0; 0]);
+    });
+}
+
+#[test]
 fn objects_of_a_deleted_topic_are_deleted_even_if_its_replicas_are_down() {
     with_tiers(|cluster| {
         write_segments(cluster, 1, &["a", "b"]);
