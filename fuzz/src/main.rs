@@ -23,6 +23,7 @@ use ottla_protocol::fuzzing::{Random, TARGETS, Target};
 
 /// Number of executions per valid input: the first uses it unchanged, and the others mutate it.
 const EXECUTIONS_PER_INPUT: u64 = 16;
+const EXECUTION_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Runs the fuzz targets on mutated inputs.
 #[derive(Parser)]
@@ -36,9 +37,6 @@ struct Arguments {
     /// Number of executions per target.
     #[arg(long, default_value_t = 100_000)]
     executions: u64,
-    /// Maximum duration of one execution, in seconds.
-    #[arg(long, default_value_t = 1)]
-    timeout: u64,
     /// Seed of the inputs. The same seed gives the same inputs.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -124,7 +122,7 @@ fn fuzz(target: &Target, arguments: &Arguments) -> anyhow::Result<bool> {
         let elapsed = start.elapsed();
         let violation = match outcome {
             Err(_) => Some("panicked".to_owned()),
-            Ok(_) if elapsed > Duration::from_secs(arguments.timeout) => Some(format!("took {elapsed:?}")),
+            Ok(_) if elapsed > EXECUTION_TIME_MAX => Some(format!("took {elapsed:?}")),
             Ok(_) if memory > (target.memory_max)(input.len()) => Some(format!("allocated {memory} bytes")),
             Ok(_) => None,
         };
