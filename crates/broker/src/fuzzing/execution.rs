@@ -1,6 +1,6 @@
 //! The broker that a fuzz script runs against, and the invariants that its responses must satisfy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem::take;
 use std::time::Duration;
 
@@ -37,8 +37,10 @@ const fn topic(name: &'static str, id: u128, partitions: i32) -> Topic {
 pub(super) struct Execution {
     pub host: BrokerHost,
     /// Open connections, by their index in the script.
-    connections: BTreeMap<usize, ConnectionId>,
-    closed: BTreeSet<ConnectionId>,
+    connections: [Option<ConnectionId>; 4],
+    /// Closed connections, oldest first. Not a set: a script can close 65,000, and the insertions would count
+    /// against its time limit.
+    closed: Vec<ConnectionId>,
     /// Requests without a response so far, with their correlation ids.
     pending: BTreeMap<RequestId, i32>,
     is_complete: bool,
@@ -63,7 +65,7 @@ impl Execution {
 
     /// Sends a frame on the connection with this index, and opens the connection if necessary.
     pub fn request(&mut self, index: usize, bytes: &[u8]) {
-        let connection = *self.connections.entry(index).or_insert_with(|| self.host.connect());
+        let connection = *self.connections[index].get_or_insert_with(|| self.host.connect());
         let (id, dispatch, sink) = self.host.dispatch(connection, bytes);
         let correlation_id = bytes.get(4..8).map_or(0, |id| i32::from_be_bytes([id[0], id[1], id[2], id[3]]));
         self.response_bytes += sink.bytes.len();
@@ -85,8 +87,8 @@ impl Execution {
 
     fn close(&mut self, index: usize) {
         self.is_complete = false;
-        if let Some(id) = self.connections.remove(&index) {
-            self.closed.insert(id);
+        if let Some(id) = self.connections[index].take() {
+            self.closed.push(id);
             self.pending.retain(|request, _| request.connection != id);
             self.host.disconnect(id);
         }
@@ -105,11 +107,14 @@ impl Execution {
                 // A Produce with `acks=0` that involved another shard.
                 Some(_) if response.is_empty() => {}
                 Some(correlation_id) => check_frame(&response, correlation_id),
-                None => assert!(self.closed.contains(&request.connection), "second response to {request:?}"),
+                None => {
+                    let is_closed = self.closed.iter().rev().any(|id| *id == request.connection);
+                    assert!(is_closed, "second response to {request:?}");
+                }
             }
         }
         for id in take(&mut self.host.closed) {
-            if let Some((&index, _)) = self.connections.iter().find(|(_, open)| **open == id) {
+            if let Some(index) = self.connections.iter().position(|open| *open == Some(id)) {
                 self.close(index);
                 self.end_round();
             }
