@@ -41,8 +41,8 @@ pub(crate) trait ManagedLog {
     fn log_dir(&self) -> usize;
     fn topic_config(&self) -> &EffectiveTopicConfig;
     fn high_watermark(&self) -> Offset;
-    /// Returns the offset below which remote storage has all records of the local log.
-    fn copied_end(&mut self) -> Offset;
+    /// Returns the offset below which local retention may rely on the copies in remote storage.
+    fn confirmed_copied_end(&mut self) -> Offset;
     /// Returns the log if it is open.
     fn log_if_open(&mut self) -> Option<&mut Log>;
     /// Returns `true` while a job opens the log or has it.

@@ -248,14 +248,21 @@ impl RemoteLogManager {
 
     /// Passes a partition's segments to its replica, and starts, ends or wakes its leader's task.
     fn reconcile(&mut self, replicas: &mut ReplicaManager, id: PartitionId) {
-        let Some(replica) = replicas.partition_mut(id) else {
-            self.tasks.remove(&id);
-            return;
-        };
+        let replica = replicas.partition_mut(id);
+        if !replica.as_ref().is_some_and(|it| it.is_leader) && self.tasks.remove(&id).is_some() {
+            // The next leader may rely on these segments, if tiered storage is enabled again.
+            self.segments.of(id).for_each(|(segment, _)| self.writer.cancel_deletion(segment.id));
+        }
+        let Some(replica) = replica else { return };
         let partition = RemotePartition { topic: Arc::clone(&replica.topic), id };
         let (leader_epoch, is_tiered) = (replica.leader_epoch, replica.remote.is_some());
         if let Some(remote) = &mut replica.remote {
-            remote.set_finished(self.segments.finished(&partition));
+            let mut finished = self.segments.finished(&partition);
+            // A deletion that began while tiered storage was disabled can commit after it is enabled again.
+            if finished.iter().any(|it| self.writer.is_deleting(it.id)) {
+                finished = finished.iter().filter(|it| !self.writer.is_deleting(it.id)).cloned().collect();
+            }
+            remote.set_finished(finished);
         }
         if !replica.is_leader || !(may_have_objects(replica) || self.segments.of(id).next().is_some()) {
             self.tasks.remove(&id);

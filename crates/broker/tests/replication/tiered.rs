@@ -47,9 +47,14 @@ pub fn with_tiers(scenario: impl Fn(&mut Cluster)) {
 
 /// Sets a config of the topic without validation.
 pub fn set_config(cluster: &mut Cluster, name: &str, value: &str) {
+    set_config_of(cluster, TOPIC, name, value);
+}
+
+/// Sets a config of any topic without validation.
+pub fn set_config_of(cluster: &mut Cluster, topic: &str, name: &str, value: &str) {
     let record = ConfigRecord {
         resource_type: 2,
-        resource_name: TOPIC.into(),
+        resource_name: topic.into(),
         name: name.into(),
         value: Some(value.into()),
     };

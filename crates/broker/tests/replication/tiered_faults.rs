@@ -11,8 +11,8 @@ use ottla_storage::io::simulated::CrashMode;
 use ottla_storage::remote::simulated::StoreFault;
 
 use super::tiered::{
-    METADATA, change, crash, delete_records, objects, read_from, set_config, starts, tiered_cluster,
-    with_tiers, write_segments,
+    METADATA, change, crash, delete_records, objects, read_from, set_config, set_config_of, starts,
+    tiered_cluster, with_tiers, write_segments,
 };
 use super::*;
 
@@ -310,6 +310,54 @@ fn outdated_leader_that_still_sees_tiering_disabled_keeps_the_copies_of_its_succ
         cluster.advance(seconds(10));
         assert_eq!((starts(cluster, 2), read_from(cluster, 2, 1)), ((1, 2), "b".to_owned()));
     });
+}
+
+/// Disables tiered storage during `fault`, with two segments in both tiers, and enables it again under
+/// `leader`. The local retention expires before the fault ends.
+fn assert_enabling_again_keeps_local_records(fault: fn(&mut Cluster), leader: i32) {
+    with_tiers(|cluster| {
+        set_config(cluster, "local.retention.ms", "600000");
+        set_config(cluster, "segment.ms", "1000");
+        write_segments(cluster, 1, &["a", "b"]);
+        assert_eq!((starts(cluster, leader), objects(cluster, ".log")), ((0, 0), vec![0, 1]));
+        fault(cluster);
+        set_config(cluster, "remote.log.delete.on.disable", "true");
+        set_config(cluster, "remote.storage.enable", "false");
+        cluster.advance(seconds(2));
+        change(cluster, leader, &[1, 2], &[1, 2]);
+        set_config(cluster, "remote.storage.enable", "true");
+        set_config(cluster, "local.retention.ms", "2000");
+        cluster.advance(seconds(3));
+        set_config_of(cluster, METADATA, "max.message.bytes", "1000000");
+        cluster.heal();
+        cluster.advance(seconds(40));
+        assert_eq!((starts(cluster, leader), objects(cluster, ".log")), ((0, 2), vec![0, 1]));
+        assert_eq!(read_from(cluster, leader, 0), "ab");
+    });
+}
+
+fn reject_metadata_writes(cluster: &mut Cluster) {
+    set_config_of(cluster, METADATA, "max.message.bytes", "1");
+}
+
+#[test]
+fn leader_does_not_rely_on_copies_whose_deletion_is_pending() {
+    assert_enabling_again_keeps_local_records(reject_metadata_writes, 1);
+}
+
+#[test]
+fn former_leader_does_not_retry_the_deletion_of_copies() {
+    assert_enabling_again_keeps_local_records(reject_metadata_writes, 2);
+}
+
+#[test]
+fn new_leader_does_not_rely_on_copies_that_its_predecessor_has_deleted() {
+    let stop_metadata_reads = |cluster: &mut Cluster| {
+        cluster.partition(2, 3);
+        // The long poll in flight would still return the next records.
+        cluster.advance(seconds(2));
+    };
+    assert_enabling_again_keeps_local_records(stop_metadata_reads, 2);
 }
 
 #[test]

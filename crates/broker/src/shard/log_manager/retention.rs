@@ -81,7 +81,7 @@ impl LogManager {
             return;
         }
         let Some(partition) = logs.get_mut(&id) else { return };
-        let (high_watermark, copied_end) = (partition.high_watermark(), partition.copied_end());
+        let (high_watermark, copied_end) = (partition.high_watermark(), partition.confirmed_copied_end());
         let copied_end = if has_bug(Bug::DeleteBeforeCopied) { high_watermark } else { copied_end };
         let delay = partition.topic_config().log.file_delete_delay;
 

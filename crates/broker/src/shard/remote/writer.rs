@@ -79,6 +79,18 @@ impl MetadataWriter {
         self.pending.get(&segment).map(|event| event.target().2)
     }
 
+    /// Returns `true` if the segment's `DELETE_SEGMENT_STARTED` is pending.
+    pub fn is_deleting(&self, segment: Uuid) -> bool {
+        self.pending_state(segment) == Some(SegmentState::DeleteStarted)
+    }
+
+    /// Stops sending the segment's `DELETE_SEGMENT_STARTED`. A request in flight may still commit it.
+    pub fn cancel_deletion(&mut self, segment: Uuid) {
+        if self.is_deleting(segment) {
+            self.pending.remove(&segment);
+        }
+    }
+
     pub fn on_consumed(&mut self, event: &SegmentEvent) {
         let (_, id, state) = event.target();
         if self.pending_state(id).is_some_and(|pending| pending <= state) {

@@ -641,8 +641,9 @@ impl ManagedLog for Partition {
         self.high_watermark
     }
 
-    fn copied_end(&mut self) -> Offset {
-        self.copied_end()
+    fn confirmed_copied_end(&mut self) -> Offset {
+        // Until its barrier, a leader may know copies that were deleted while tiered storage was disabled.
+        if self.is_leader && !self.is_remote_loaded() { Offset::ZERO } else { self.copied_end() }
     }
 
     fn log_if_open(&mut self) -> Option<&mut Log> {
