@@ -7,53 +7,27 @@ use serde_json::Value;
 
 use crate::root;
 
-/// Each crate of the architecture, and the crates that it may depend on. A listed crate need not exist.
-const ALLOWED: &[(&str, &[&str])] = &[
-    ("ottla-protocol", &[]),
-    ("ottla-storage", &["ottla-protocol"]),
-    ("ottla-replication", &["ottla-protocol"]),
-    ("ottla-metadata", &["ottla-protocol"]),
-    ("ottla-coordinator", &["ottla-protocol", "ottla-metadata"]),
-    (
-        "ottla-broker",
-        &["ottla-protocol", "ottla-storage", "ottla-replication", "ottla-metadata", "ottla-coordinator"],
-    ),
-    ("ottla-security", &[]),
-    (
-        "ottla-migration",
-        &["ottla-protocol", "ottla-storage", "ottla-metadata", "ottla-broker", "ottla-security"],
-    ),
-    ("ottla-client", &["ottla-protocol", "ottla-security"]),
-    ("ottla-console", &["ottla-protocol", "ottla-client"]),
-    (
-        "ottla-server",
-        &[
-            "ottla-protocol",
-            "ottla-storage",
-            "ottla-broker",
-            "ottla-security",
-            "ottla-migration",
-            "ottla-client",
-            "ottla-console",
-        ],
-    ),
-    (
-        "ottla",
-        &[
-            "ottla-protocol",
-            "ottla-storage",
-            "ottla-broker",
-            "ottla-security",
-            "ottla-migration",
-            "ottla-client",
-            "ottla-console",
-            "ottla-server",
-        ],
-    ),
-    ("ottla-sim", &["ottla-protocol", "ottla-storage", "ottla-broker"]),
-    ("event-sourcing", &["ottla-client"]),
-    ("testing-example", &[]),
+/// Each crate of the architecture, and the crates that it may depend on, without the prefix `ottla-`.
+const ALLOWED: &[(&str, &str)] = &[
+    ("protocol", ""),
+    ("storage", "protocol"),
+    ("replication", "protocol"),
+    ("metadata", "protocol"),
+    ("coordinator", "protocol metadata"),
+    ("broker", "CORE"),
+    ("security", ""),
+    ("migration", "protocol storage replication metadata broker security"),
+    ("client", "protocol security"),
+    ("console", "protocol client"),
+    ("server", "CORE broker security migration client console"),
+    ("ottla", "CORE broker security migration client console server"),
+    ("sim", "CORE broker"),
+    ("event-sourcing", "client"),
+    ("testing-example", ""),
 ];
+
+/// The crates for which `CORE` stands in [`ALLOWED`].
+const CORE: &str = "protocol storage replication metadata coordinator";
 
 /// Development tools, which may depend on any crate.
 const TOOLS: &[&str] = &["xtask", "ottla-fuzz", "ottla-oracle", "ottla-seaweedfs"];
@@ -64,17 +38,23 @@ pub fn check() -> anyhow::Result<Vec<String>> {
 }
 
 fn violations(package: &str, used: &[String]) -> Vec<String> {
-    match ALLOWED.iter().find(|(name, _)| *name == package) {
+    match ALLOWED.iter().find(|(name, _)| *name == short_name(package)) {
         None if TOOLS.contains(&package) => Vec::new(),
         None => {
             vec![format!("unknown crate {package}: add it to xtask/src/dependencies.rs and ARCHITECTURE.md")]
         }
         Some((_, allowed)) => used
             .iter()
-            .filter(|dependency| !allowed.contains(&dependency.as_str()))
+            .filter(|dependency| {
+                !allowed.replace("CORE", CORE).split(' ').any(|it| it == short_name(dependency))
+            })
             .map(|dependency| format!("{package} must not depend on {dependency}: move the shared code down"))
             .collect(),
     }
+}
+
+fn short_name(package: &str) -> &str {
+    package.strip_prefix("ottla-").unwrap_or(package)
 }
 
 /// Returns each workspace package with the project's crates that it depends on, without dev-dependencies.

@@ -5,13 +5,12 @@
 //! only briefly; on the simulator's single thread they are deterministic.
 
 use ottla_metadata::config::BrokerConfig;
+use ottla_protocol::budget::Budget;
 
 use crate::budget::cleaner_threads::CleanerThreads;
 use crate::quota::client::ClientQuotaUsage;
 use crate::quota::replication::{ReplicationQuota, ReplicationQuotas};
 use crate::telemetry::instances::ClientInstances;
-
-pub use ottla_protocol::budget::{Budget, Reservation};
 
 pub(crate) mod cleaner_threads;
 

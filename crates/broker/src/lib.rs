@@ -26,6 +26,4 @@ pub mod telemetry;
 #[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
 
-pub use ottla_coordinator::{group, partitioner, share_state};
-pub use ottla_metadata::{authorizer, image, restore, topic_name};
 pub use request::route::is_served;

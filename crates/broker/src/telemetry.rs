@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::record::Compression;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Uuid;
 
-use crate::budget::Reservation;
 use crate::request::{ConnectionId, RequestContext};
 
 pub(crate) mod instances;

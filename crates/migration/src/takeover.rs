@@ -17,8 +17,8 @@ mod observer;
 mod tests;
 mod writes;
 
-use ottla_broker::node::format::VoterEndpoint;
 use ottla_protocol::types::{BrokerId, DirectoryId};
+use ottla_replication::quorum::VoterEndpoint;
 use ottla_storage::layout::TopicPartition;
 
 pub use self::actor::{Actor, NewCluster};

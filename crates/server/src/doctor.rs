@@ -7,9 +7,9 @@ pub(crate) mod permissions;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
 use ottla_broker::doctor::{Diagnosis, Finding, Severity, examine};
 use ottla_broker::node::NodeSetup;
+use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
 use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::CLUSTER_METADATA_DIR;

@@ -50,7 +50,7 @@ mod zookeeper;
 
 use std::path::PathBuf;
 
-use ottla_broker::config::StaticConfig;
+use ottla_metadata::config::StaticConfig;
 
 pub use self::check::EffectiveValue;
 pub use self::configuration::Configuration;

@@ -18,14 +18,14 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use ottla_broker::authorizer::STANDARD_AUTHORIZER;
-use ottla_broker::config::{BrokerConfig, StaticConfig};
+use authority::{Authority, NODE_NAME};
+use ottla_metadata::authorizer::STANDARD_AUTHORIZER;
+use ottla_metadata::config::{BrokerConfig, StaticConfig};
 use ottla_security::jaas::SCRAM_MODULE;
 use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
 
 use crate::http::configured_hosts;
 use crate::network::endpoints::{advertised_host, host_name};
-use authority::{Authority, NODE_NAME};
 
 /// The CA's certificate, for trust stores.
 const CA_FILE: &str = "ottla-ca.pem";

@@ -8,9 +8,9 @@ mod tls_reload;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_broker::config::{BrokerConfig, ConfigLayers, support};
-use ottla_broker::image::SecurityProtocol;
 use ottla_client::{ConnectionOptions, Sasl};
+use ottla_metadata::config::{BrokerConfig, ConfigLayers, support};
+use ottla_metadata::image::SecurityProtocol;
 
 pub(crate) use sasl::{NodeSasl, jaas_section_property};
 pub(crate) use tls::NodeTls;

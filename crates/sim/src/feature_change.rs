@@ -5,7 +5,7 @@
 //! loss only after the replicas have synced them (docs/decisions/0029), so no further node loses data until
 //! then.
 
-use ottla_broker::image::MetadataImage;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 
 use crate::event::Event;

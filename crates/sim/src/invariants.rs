@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_broker::image::MetadataImage;
 use ottla_broker::shard::ReplicaStatus;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::record::batches;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use ottla_storage::io::Disk;

@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_broker::authorizer::STANDARD_AUTHORIZER;
 use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::log_levels::LogLevels;
 use ottla_broker::config::source::ConfigResolver;
-use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
-use ottla_broker::node::format::{self, FormatOptions, InitialQuorum, ReplicaKey, VoterEndpoint};
+use ottla_broker::node::format::{self, FormatOptions, InitialQuorum};
 use ottla_broker::node::{AutoFormat, BrokerStart, Node, NodeInput, NodeSetup};
 use ottla_broker::request::ShardId;
 use ottla_broker::shard::{Identity, LogDirs, Shard, ShardSetup};
+use ottla_metadata::authorizer::STANDARD_AUTHORIZER;
+use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
+use ottla_metadata::features::MetadataVersion;
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{BrokerId, Uuid};
+use ottla_replication::quorum::{ReplicaKey, VoterEndpoint};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::remote::RemoteStorage;
@@ -418,7 +420,7 @@ fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, cluster_config: Cl
         node_id: broker_id(index),
         log_dirs: log_dirs(sim).iter().map(Into::into).collect(),
         metadata_log_dir: "/data".into(),
-        metadata_version: format::MetadataVersion::DEFAULT,
+        metadata_version: MetadataVersion::DEFAULT,
         features: BTreeMap::from([
             (ELR_FEATURE.to_owned(), i16::from(cluster_config.has_elr)),
             ("share.version".to_owned(), 2),

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ottla_broker::image::MetadataImage;
 use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
 use ottla_broker::peer::{PeerError, PeerRequest};
 use ottla_broker::request::connection::ConnectionState;
@@ -15,6 +14,7 @@ use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
 use ottla_broker::security::Principal;
 use ottla_broker::shard::{ReplicaStatus, Shard, ShardEffect, ShardInput};
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::LeaderEpoch;

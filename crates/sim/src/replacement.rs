@@ -11,7 +11,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use ottla_broker::image::MetadataImage;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};

@@ -3,13 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use crate::request::RequestContext;
 use crate::security::Principal;
-
-pub use ottla_metadata::topic_name::{INTERNAL_TOPICS, REMOTE_LOG_METADATA, is_internal};
 
 /// Committed offsets and group metadata.
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";

@@ -15,15 +15,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_metadata::bootstrap::{BootstrapError, BootstrapMetadata};
-use ottla_metadata::features::{KRAFT_VERSION, KRAFT_VERSION_LATEST};
-pub use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
+use ottla_metadata::features::{KRAFT_VERSION, KRAFT_VERSION_LATEST, METADATA_VERSION, MetadataVersion};
 use ottla_metadata::record::MetadataRecord;
 use ottla_metadata::snapshot::{self, Snapshot};
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch};
-use ottla_replication::quorum::{KRaftVersion, Voter, VoterSet};
+use ottla_replication::quorum::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint, VoterSet};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, replace_file};
 use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR};
@@ -32,7 +31,6 @@ use ottla_storage::log_dir::{LogDir, LogDirError, MetaProperties, MetaProperties
 use crate::node::metadata_log::BOOTSTRAP_SNAPSHOT;
 
 pub use info::{StorageInfo, StoredIdentity, info, stored_identity};
-pub use ottla_replication::quorum::{ReplicaKey, VoterEndpoint};
 
 /// Lowest and highest kraft.version that this program supports, inclusive.
 pub(crate) const KRAFT_VERSIONS: (i16, i16) = (0, KRAFT_VERSION_LATEST);

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_metadata::config::ConfigLayers;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
@@ -13,7 +14,6 @@ use ottla_storage::StorageError;
 use super::boot::BootError;
 use super::controller::{ActivationError, ReplayFailure};
 use super::job::{NodeJob, NodeJobDone};
-use crate::config::ConfigLayers;
 use crate::message::{BootedLogDir, NodeMessage, NodeRequest, NodeResponse, ProducerIdBlock};
 use crate::node::metadata_log::{MetadataReadError, QuorumError};
 use crate::peer::{PeerRequest, PeerResponse};

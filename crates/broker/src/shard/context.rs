@@ -9,6 +9,7 @@ use ottla_coordinator::partitioner::partition_for;
 use ottla_coordinator::share_state::SharePartitionKey;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Response;
 use ottla_protocol::random::{Random, SecretRandom};
@@ -17,8 +18,9 @@ use ottla_protocol::types::{BrokerId, PartitionId};
 use ottla_storage::io::Disk;
 use ottla_storage::remote::RemoteStorage;
 use rustc_hash::FxBuildHasher;
+use topic_creation::TopicCreation;
 
-use crate::budget::{BrokerBudgets, Reservation};
+use crate::budget::BrokerBudgets;
 use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
@@ -33,7 +35,6 @@ use crate::shard::rpc::Rpc;
 use crate::shard::rpc::fan_out::{CoordinatorRequest, SubResponse};
 use crate::shard::rpc::fetch::TopicKey;
 use crate::shard::rpc::outbound::OutboundRequestKind;
-use topic_creation::TopicCreation;
 
 mod topic_creation;
 mod traffic;

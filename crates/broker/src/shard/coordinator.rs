@@ -13,12 +13,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use batch::CoordinatorBatch;
+use leadership_check::Confirmations;
+use loader::{Loader, ReplayError, Step};
 use ottla_coordinator::group::{
     AppendToken, BatchContents, GroupCoordinator, RebalanceEvent, RegexJob, RequestToken, ShareJob, TxnMarker,
 };
 use ottla_coordinator::share_state::ShareStateCoordinator;
 use ottla_coordinator::transaction::TransactionCoordinator;
 use ottla_metadata::delta::MetadataChanges;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::Compression;
 use ottla_protocol::record::control::TransactionResult;
@@ -26,8 +30,9 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId};
 use ottla_storage::append::{AppendContext, AppendOrigin, LeaderBatch};
 use ottla_storage::io::StorageError;
+use producer_ids::ProducerIds;
+use rebalance_log::RebalanceLog;
 
-use crate::budget::Reservation;
 use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::log_throttle::LogThrottle;
 use crate::message::{NodeMessage, ProducerIdBlock};
@@ -38,11 +43,6 @@ use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::{LogState, Partition};
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::fan_out::{CoordinatorRequest, SubResponse};
-use batch::CoordinatorBatch;
-use leadership_check::Confirmations;
-use loader::{Loader, ReplayError, Step};
-use producer_ids::ProducerIds;
-use rebalance_log::RebalanceLog;
 
 mod batch;
 mod consumer_groups;

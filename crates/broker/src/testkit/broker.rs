@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::config::StaticConfig;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::record::MetadataRecord;
@@ -17,15 +18,13 @@ use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::journal::Journal;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
+use ottla_storage::remote::RemoteStorage;
+use ottla_storage::remote::simulated::SimulatedStore;
 
 use super::metadata::{self, Topic};
 use super::wire::{self, newest};
 use super::{START, advanced};
-use ottla_storage::remote::RemoteStorage;
-use ottla_storage::remote::simulated::SimulatedStore;
-
 use crate::budget::BrokerBudgets;
-use crate::config::StaticConfig;
 use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
 use crate::message::{

@@ -1,11 +1,11 @@
 //! The requests of every API, with the rights that they need. Source: Kafka `KafkaApis`, `ControllerApis`.
 
-use ottla_broker::authorizer::AclOperation::{
+use ottla_broker::testkit::requests::transactional;
+use ottla_metadata::authorizer::AclOperation::{
     self, Alter, AlterConfigs, ClusterAction, Create, CreateTokens, Delete, Describe, DescribeConfigs,
     DescribeTokens, IdempotentWrite, Read, TwoPhaseCommit, Write,
 };
-use ottla_broker::authorizer::ResourceType::{Group, Topic, TransactionalId, User};
-use ottla_broker::testkit::requests::transactional;
+use ottla_metadata::authorizer::ResourceType::{Group, Topic, TransactionalId, User};
 use ottla_protocol::api::{ApiKey, Listener};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::request::RequestKind;

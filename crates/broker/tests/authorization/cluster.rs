@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::authorizer::{AclOperation, CLUSTER_NAME, ResourceType, STANDARD_AUTHORIZER};
 use ottla_broker::message::NodeMessage;
 use ottla_broker::node::{NodeEffect, NodeInput, NodeSetup};
 use ottla_broker::request::RequestId;
@@ -11,6 +10,7 @@ use ottla_broker::security::Principal;
 use ottla_broker::shard::ShardInput;
 use ottla_broker::testkit::node::{self, NodeHost};
 use ottla_broker::testkit::{BrokerHost, Options, Outcome, START, wire};
+use ottla_metadata::authorizer::{AclOperation, CLUSTER_NAME, ResourceType, STANDARD_AUTHORIZER};
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use ottla_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use ottla_broker::authorizer::AclOperation::{ClusterAction, Describe, Write};
-use ottla_broker::authorizer::ResourceType::Topic;
 use ottla_broker::testkit::requests::batch;
 use ottla_broker::testkit::{BrokerHost, Options, sasl};
+use ottla_metadata::authorizer::AclOperation::{ClusterAction, Describe, Write};
+use ottla_metadata::authorizer::ResourceType::Topic;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use ottla_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};

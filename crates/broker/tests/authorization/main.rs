@@ -9,17 +9,16 @@ mod impersonation;
 mod scenarios;
 mod secrets;
 
-use ottla_broker::authorizer::ResourceType;
+use cases::{Case, Need, cases};
+use cluster::{BROKER, Cluster, Right, error_codes};
 use ottla_broker::is_served;
 use ottla_broker::testkit::wire;
+use ottla_metadata::authorizer::ResourceType;
 use ottla_protocol::api::{ApiKey, Listener};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame::{self, FRAME_LENGTH_SIZE};
 use ottla_protocol::messages::response::ResponseKind;
 use ottla_protocol::wire::{Reader, Writer};
-
-use cases::{Case, Need, cases};
-use cluster::{BROKER, Cluster, Right, error_codes};
 use secrets::{CONSUMERS, GROUP, SHARE, STREAMS, TOKEN_OWNER, TOPIC, TXN};
 
 const DENIALS: [ErrorCode; 5] = [

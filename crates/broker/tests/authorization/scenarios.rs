@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use ottla_broker::authorizer::AclOperation::{self, Create, Delete, Describe, Read, Write};
-use ottla_broker::authorizer::ResourceType::{Group, Topic};
 use ottla_broker::testkit::Outcome;
 use ottla_broker::testkit::requests::transactional;
 use ottla_broker::testkit::wire::{self, newest};
+use ottla_metadata::authorizer::AclOperation::{self, Create, Delete, Describe, Read, Write};
+use ottla_metadata::authorizer::ResourceType::{Group, Topic};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
@@ -252,8 +252,8 @@ fn authorized_operations_list_granted_and_implied_operations() {
 
 #[test]
 fn write_permission_alone_cannot_forge_the_states_of_remote_segments() {
-    use ottla_broker::authorizer::ResourceType;
-    const METADATA: &str = ottla_broker::config::REMOTE_LOG_METADATA;
+    use ottla_metadata::authorizer::ResourceType;
+    const METADATA: &str = ottla_metadata::topic_name::REMOTE_LOG_METADATA;
     check(&[Right(Write, Topic, "*")], |cluster, user| {
         let mut request = cluster.produce(&[TOPIC]);
         request.topic_data[0].name = METADATA.into();

@@ -37,12 +37,12 @@ mod transactions;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::image::ZOOKEEPER_ROLLBACK_ENABLE;
 use ottla_broker::testkit::Outcome;
 use ottla_broker::testkit::metadata::{broker_config, feature};
 use ottla_broker::testkit::requests::{TOPIC, batch, fetch, fetched, produce, produced};
 use ottla_broker::testkit::wire::newest;
 use ottla_metadata::features::MetadataVersion;
+use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Message;

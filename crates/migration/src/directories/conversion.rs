@@ -2,16 +2,16 @@
 
 use std::io::IoSlice;
 
-use ottla_broker::node::format::{ReplicaKey, VoterEndpoint, write_standalone_bootstrap};
+use ottla_broker::node::format::write_standalone_bootstrap;
 use ottla_metadata::bootstrap::BootstrapMetadata;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, DirectoryId, TopicId};
-use ottla_storage::StorageError;
+use ottla_replication::quorum::{ReplicaKey, VoterEndpoint};
 use ottla_storage::io::{Disk, OpenMode, read_file, replace_file};
 use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES, PARTITION_METADATA};
 use ottla_storage::log_dir::MetaProperties;
-use ottla_storage::partition_metadata;
+use ottla_storage::{StorageError, partition_metadata};
 
 use super::{Directories, Directory, MetadataLogContent, Replica};
 use crate::node_state::{META_PROPERTIES_COPY, NodeState};

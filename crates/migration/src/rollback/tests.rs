@@ -1,13 +1,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ottla_broker::node::format::{ReplicaKey, VoterEndpoint, write_standalone_bootstrap};
+use ottla_broker::node::format::write_standalone_bootstrap;
 use ottla_metadata::bootstrap::BootstrapMetadata;
 use ottla_metadata::config::StaticConfig;
 use ottla_metadata::image::{ConfigResource, ZOOKEEPER_ROLLBACK_ENABLE};
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{DirectoryId, TopicId};
+use ottla_replication::quorum::{ReplicaKey, VoterEndpoint};
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::io::{Disk, EntryKind, replace_file};
 use ottla_storage::partition_metadata;

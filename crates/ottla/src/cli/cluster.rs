@@ -1,8 +1,8 @@
 //! The command-line definition of `ottla cluster`.
 
 use clap::{Args, Subcommand};
-use ottla_broker::node::format::MetadataVersion;
 use ottla_client::Address;
+use ottla_metadata::features::MetadataVersion;
 
 use super::{ByteCount, ClusterOptions, Confirmation, KeyValue, Mode, OutputOptions, TopicPartitions};
 

@@ -8,8 +8,8 @@ use std::process::ExitCode;
 
 use anyhow::{anyhow, ensure};
 use comfy_table::Table;
-use ottla_broker::authorizer;
 use ottla_client::{Acl, AclFilter, AclOperation, AclPermission, Admin, Error, PatternType, ResourceType};
+use ottla_metadata::authorizer;
 use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 

@@ -4,8 +4,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use ottla_broker::config::{group_defs, topic_defs};
 use ottla_client::{ApiError, ConnectError, ConnectFailure, ConsumeError, Error};
+use ottla_metadata::config::{group_defs, topic_defs};
 use ottla_protocol::error::ErrorCode;
 
 use super::lookup::suggestion;

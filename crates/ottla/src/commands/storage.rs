@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
-use ottla_broker::config::BrokerConfig;
 use ottla_broker::node::BootError;
-use ottla_broker::node::format::{self, InitialQuorum, MetadataVersion, StorageInfo};
+use ottla_broker::node::format::{self, InitialQuorum, StorageInfo};
 use ottla_broker::security::scram::{ScramArgumentError, credential_of_argument};
 use ottla_client::Timestamp;
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::features::MetadataVersion;
 use ottla_protocol::random::SecretRandom;
 use ottla_protocol::types::Uuid;
 use ottla_server::{Configuration, Environment, InitialController, Options};

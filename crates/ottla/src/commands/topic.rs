@@ -10,11 +10,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::bail;
-use ottla_broker::config::REMOTE_LOG_METADATA;
 use ottla_client::{
     Admin, ConfigEntry, ConfigResource, ConfigSource, EachResult, Error, NewTopic, OffsetSpec, Topic,
     TopicPartition,
 };
+use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};

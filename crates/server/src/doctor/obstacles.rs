@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::bail;
-use ottla_broker::config::BrokerConfig;
 use ottla_broker::doctor::examine;
+use ottla_metadata::config::BrokerConfig;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::CLUSTER_METADATA_DIR;
 use ottla_storage::log::ScanDepth;

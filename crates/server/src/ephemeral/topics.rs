@@ -1,7 +1,7 @@
 //! The topics of `--topic NAME:PARTITIONS`.
 
 use anyhow::{Context, anyhow, bail, ensure};
-use ottla_broker::topic_name;
+use ottla_metadata::topic_name;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 
 /// Maximum number of partitions of one topic, which is the controller's limit for one request.

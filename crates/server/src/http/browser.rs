@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
-use ottla_broker::config::BrokerConfig;
 use ottla_console::HttpError;
+use ottla_metadata::config::BrokerConfig;
 
 use super::login_pages::LOGIN_PATH;
 use crate::network::endpoints::host_name;

@@ -14,10 +14,10 @@ use axum::http::header::{LOCATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
-use ottla_broker::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
 use ottla_broker::security::Principal;
 use ottla_client::Impersonation;
 use ottla_console::{HttpError, Session, view};
+use ottla_metadata::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
 
 use super::browser::{self, AllowedHosts};
 use super::clusters::Clusters;

@@ -9,9 +9,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use ottla_broker::image::SecurityProtocol;
 use ottla_broker::node::status::NodeState;
 use ottla_console::report::{Health, Reason};
+use ottla_metadata::image::SecurityProtocol;
 use serde_json::json;
 use tokio::sync::watch;
 

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use anyhow::Context;
-use ottla_broker::config::BrokerConfig;
+use ottla_metadata::config::BrokerConfig;
 use tokio::sync::watch;
 
 use super::policy::{Access, Policies};

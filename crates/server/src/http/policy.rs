@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use ottla_broker::config::BrokerConfig;
-use ottla_broker::image::SecurityProtocol;
 use ottla_broker::security::sasl::SaslListener;
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::image::SecurityProtocol;
 use ottla_security::tls::{ClientAuth, ServerTls};
 
 use crate::security::{NodeSecurity, uses_sasl};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::response::{IntoResponse, Response};
-use ottla_broker::config::{BrokerConfig, ConfigLayers};
+use ottla_metadata::config::{BrokerConfig, ConfigLayers};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};

@@ -22,17 +22,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
-use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
-use ottla_broker::image::SecurityProtocol;
 use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::node::format::{self, FormatOptions, Formatted, InitialQuorum, StoredIdentity};
 use ottla_broker::node::{JoiningNode, claim};
 use ottla_client::{Address, Connection, ConnectionOptions, Timestamp};
+use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
+use ottla_metadata::features::MetadataVersion;
+use ottla_metadata::image::SecurityProtocol;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 use ottla_storage::io::Disk;
 use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, META_PROPERTIES};
+use responder::{JoinIdentity, Responder};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -41,7 +43,6 @@ use crate::network::listener::BoundListener;
 use crate::security::NodeSecurity;
 use crate::seed::random_seed;
 use crate::service_manager;
-use responder::{JoinIdentity, Responder};
 pub use seeds::is_joining;
 use seeds::{Decision, Prober, RunningCluster, SeedState};
 use takeover::Takeover;
@@ -473,7 +474,7 @@ fn format_options(config: &BrokerConfig, cluster_id: &str) -> FormatOptions {
         log_dirs: config.node.log_dirs.iter().map(PathBuf::from).collect(),
         metadata_log_dir: PathBuf::from(&config.node.metadata_log_dir),
         // A joining node gets the feature levels from its cluster.
-        metadata_version: format::MetadataVersion::DEFAULT,
+        metadata_version: MetadataVersion::DEFAULT,
         features: std::collections::BTreeMap::new(),
         quorum: InitialQuorum::Unknown,
         scram_credentials: Vec::new(),

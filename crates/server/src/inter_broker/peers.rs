@@ -20,12 +20,12 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::config::{BrokerConfig, InterNodeConfig};
 use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::peer::{PeerAddress, PeerChannel, PeerError, PeerRequest, PeerResponse, PeerResponseBody};
 use ottla_client::{
     Address, ConnectError, ConnectFailure, ConnectionOptions, Pipeline, RequestError, Resolver, connect_tcp,
 };
+use ottla_metadata::config::{BrokerConfig, InterNodeConfig};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::Monotonic;
 use tokio::task::JoinSet;

@@ -9,9 +9,10 @@ mod waiter;
 use std::collections::BTreeSet;
 
 use anyhow::{Context, anyhow, ensure};
-use ottla_broker::config::{BrokerConfig, StaticConfig};
-use ottla_broker::node::format::{self, MetadataVersion, VoterEndpoint};
+use ottla_broker::node::format;
 use ottla_client::Address;
+use ottla_metadata::config::{BrokerConfig, StaticConfig};
+use ottla_metadata::features::MetadataVersion;
 use ottla_migration::claim::{Claim, NodeRegistration, Origin};
 use ottla_migration::directories::{Directories, DirectoryPaths, Locks};
 use ottla_migration::ensemble::{Ensemble, EnsembleConfig, EnsembleError};
@@ -24,6 +25,7 @@ use ottla_migration::takeover::{self, Actor, Admission, Candidate, NewCluster, O
 use ottla_migration::tree::Tree;
 use ottla_protocol::random::Random;
 use ottla_protocol::types::BrokerId;
+use ottla_replication::quorum::VoterEndpoint;
 use ottla_storage::io::Disk;
 use tokio::runtime::Runtime;
 

@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_broker::authorizer::AclOperation;
 use ottla_broker::request::connection::ClientSoftware;
 use ottla_broker::telemetry::TelemetryQueue;
 use ottla_console::report::{ClientDetails, ClientQuery, ClientReport, ClientsQuery, Finding, Listing};
+use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::error::ErrorCode;
 use tokio::sync::oneshot;
 
@@ -107,7 +107,7 @@ impl Clients {
     }
 
     pub fn write_metrics(&self, _: &Monitor, out: &mut Writer) {
-        use ottla_broker::image::ClientQuotaType::{ControllerMutation, Fetch, Produce, Request};
+        use ottla_metadata::image::ClientQuotaType::{ControllerMutation, Fetch, Produce, Request};
         let state = self.lock();
         for (shard, counts) in &state.software {
             for ((listener, software), count) in counts {

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_broker::image::MetadataImage;
 use ottla_broker::metrics::{ShardMetrics, TopicCounters};
 use ottla_broker::shard::Shard;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::TopicId;
 

@@ -3,9 +3,9 @@
 //! Log lines name topics, groups, users and addresses in many forms. For a viewer that ACLs restrict, an
 //! allow-list selects the lines and their fields, so that a new log statement cannot reveal a hidden name.
 
-use ottla_broker::authorizer::AclOperation;
 use ottla_broker::node::CLUSTER_EVENT_TARGET;
 use ottla_console::report::{Event, EventsQuery};
+use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::error::ErrorCode;
 
 use super::viewer::Viewer;

@@ -19,8 +19,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use ottla_broker::config::CONSUMER_OFFSETS;
-use ottla_broker::image::MetadataImage;
-use ottla_broker::partitioner::partition_for;
+use ottla_coordinator::partitioner::partition_for;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::types::BrokerId;
 
 use self::group::Group;

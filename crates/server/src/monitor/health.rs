@@ -6,10 +6,10 @@ mod safe_to_stop;
 
 use std::sync::atomic::Ordering;
 
-use ottla_broker::authorizer::AclOperation;
 use ottla_broker::node::status::NodeState;
 use ottla_console::report::{Health, Reason, SafeToStopQuery};
 use ottla_console::view::format::plural;
+use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use tokio::sync::oneshot;

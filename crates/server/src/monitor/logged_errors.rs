@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use ottla_broker::authorizer::AclOperation;
 use ottla_client::Address;
 use ottla_console::report::{Finding, Severity, Subject};
 use ottla_console::view::format::{duration, plural};
+use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::types::BrokerId;
 use tracing::Level;
 

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use futures_util::future::join_all;
-use ottla_broker::image::MetadataImage;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::types::PartitionId;
 
 use self::disks::Disks;

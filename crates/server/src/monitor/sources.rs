@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ottla_broker::config::BrokerConfig;
 use ottla_broker::config::source::ConfigResolver;
-use ottla_broker::image::{BrokerRegistration, MetadataImage};
 use ottla_broker::message::NodeResponse;
 use ottla_broker::node::status::NodeStatus;
 use ottla_broker::shard::{Shard, ShardInput};
 use ottla_client::{Address, Client, ClientOptions};
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::image::{BrokerRegistration, MetadataImage};
 use ottla_protocol::time::Now;
 use tokio::sync::{mpsc, oneshot, watch};
 

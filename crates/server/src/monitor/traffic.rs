@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ottla_broker::authorizer::AclOperation;
 use ottla_broker::metrics::{ApiMetrics, Histogram, RequestKind};
 use ottla_console::report::{HistoryQuery, Latency, NodeReport, Sample};
+use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Timestamp;

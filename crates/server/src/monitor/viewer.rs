@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_broker::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
-use ottla_broker::config::AuthorizerConfig;
-use ottla_broker::image::MetadataImage;
 use ottla_broker::request::RequestContext;
+use ottla_metadata::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
+use ottla_metadata::config::AuthorizerConfig;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 
 use super::sources::Sources;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::image::SecurityProtocol;
 use ottla_broker::quota::connection_rate::ConnectionThrottle;
+use ottla_metadata::image::SecurityProtocol;
 use tokio::task::JoinSet;
 
 use super::admission::{Admission, Admitted};

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ottla_broker::config::{BrokerConfig, ConfigLayers};
-use ottla_broker::image::ClientQuotasImage;
 use ottla_broker::quota::connection::{ConnectionLimits, ConnectionQuota, ConnectionRejection};
 use ottla_broker::quota::connection_rate::{ConnectionRates, ConnectionThrottle};
+use ottla_metadata::config::{BrokerConfig, ConfigLayers};
+use ottla_metadata::image::ClientQuotasImage;
 use tokio::sync::Notify;
 
 use super::descriptor_pool::{Descriptor, DescriptorPool};
@@ -229,7 +229,7 @@ mod tests {
     use std::future::Future;
     use std::task::{Context, Poll, Waker};
 
-    use ottla_broker::config::StaticConfig;
+    use ottla_metadata::config::StaticConfig;
 
     use super::*;
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use ottla_broker::config::{BrokerConfig, Listener, NetworkConfig};
-use ottla_broker::image::SecurityProtocol;
+use ottla_metadata::config::{BrokerConfig, Listener, NetworkConfig};
+use ottla_metadata::image::SecurityProtocol;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};

@@ -18,12 +18,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use ottla_broker::budget::{Budget, Reservation};
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::ordering::RequestClass;
 use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId};
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::budget::{Budget, Reservation};
 use ottla_protocol::frame::FRAME_LENGTH_SIZE;
 use ottla_protocol::time::Monotonic;
 use rustls::ServerConnection;

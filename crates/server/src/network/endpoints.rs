@@ -4,7 +4,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
-use ottla_broker::config::{BrokerConfig, Listener};
+use ottla_metadata::config::{BrokerConfig, Listener};
 use ottla_security::tls::ClientAuth;
 
 use super::listener::{self, BoundListener};

@@ -6,8 +6,8 @@ use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
-use ottla_broker::config::{Listener, NetworkConfig};
-use ottla_broker::image::SecurityProtocol;
+use ottla_metadata::config::{Listener, NetworkConfig};
+use ottla_metadata::image::SecurityProtocol;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 /// A bound listener. `address` has the actual port, also if the configured port was 0.
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn connections_inherit_configured_buffer_sizes() {
-        use ottla_broker::config::{BrokerConfig, ConfigLayers, StaticConfig};
+        use ottla_metadata::config::{BrokerConfig, ConfigLayers, StaticConfig};
         let buffer_sizes = |extra: &str| {
             let text = format!(
                 "node.id=1\nprocess.roles=broker\ncontroller.listener.names=C\ncontroller.quorum.voters=2@h:1\n\

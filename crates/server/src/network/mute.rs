@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::task::Context;
 use std::time::Duration;
 
-use ottla_broker::image::ClientQuotaType;
+use ottla_metadata::image::ClientQuotaType;
 use ottla_protocol::time::Monotonic;
 use tokio::time::{Instant, Sleep, sleep_until};
 

@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::image::ClientQuotaType;
 use ottla_broker::request::ConnectionId;
 use ottla_broker::request::connection::ClientSoftware;
 use ottla_broker::security::Principal;
 use ottla_broker::shard::Shard;
 use ottla_broker::telemetry::TelemetryQueue;
+use ottla_metadata::image::ClientQuotaType;
 use ottla_protocol::time::Monotonic;
 
 use super::connection::Mailbox;

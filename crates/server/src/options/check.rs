@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail, ensure};
-use ottla_broker::config::{BrokerConfig, ConfigDef, ConfigLayers, broker_defs, check_startup};
 use ottla_broker::node::{BootError, format};
+use ottla_metadata::config::{BrokerConfig, ConfigDef, ConfigLayers, broker_defs, check_startup};
 use ottla_migration::ensemble::{EnsembleConfig, EnsembleError};
 use ottla_migration::settings::{OldKey, old_key};
 use ottla_security::kerberos::EnvironmentError;
@@ -15,11 +15,11 @@ use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
 use super::formatting::{directories, has_logs, is_local, is_writable};
 use super::settings::Source;
 use super::{Configuration, review};
-use crate::doctor;
 use crate::http::HttpListener;
 use crate::logging::hide_passwords;
-use crate::remote_storage::{self, plugin::PluginKeys};
+use crate::remote_storage::plugin::PluginKeys;
 use crate::security::NodeSecurity;
+use crate::{doctor, remote_storage};
 
 /// The value that a key has at startup. A dynamic config of the cluster may override it.
 #[derive(Clone, Debug, PartialEq, Eq)]

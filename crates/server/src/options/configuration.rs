@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use ottla_broker::config::{BrokerConfig, ConfigLayers, StaticConfig};
-use ottla_broker::node::format::MetadataVersion;
 use ottla_client::Address;
+use ottla_metadata::config::{BrokerConfig, ConfigLayers, StaticConfig};
+use ottla_metadata::features::MetadataVersion;
 use ottla_migration::ensemble::EnsembleConfig;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::scram::ScramMechanism;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use anyhow::{Context, ensure};
-use ottla_broker::node::format::MetadataVersion;
 use ottla_client::{Address, BootstrapList};
+use ottla_metadata::features::MetadataVersion;
 
 use super::environment::parse_boolean;
 use super::listeners::HostPort;

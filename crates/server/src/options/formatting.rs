@@ -7,15 +7,15 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use ottla_broker::config::BrokerConfig;
 use ottla_broker::node::AutoFormat;
-use ottla_broker::node::format::{
-    self, FormatOptions, InitialQuorum, MetadataVersion, ReplicaKey, VoterEndpoint,
-};
+use ottla_broker::node::format::{self, FormatOptions, InitialQuorum};
 use ottla_client::{Address, Timestamp};
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::features::MetadataVersion;
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use ottla_protocol::scram::ScramMechanism;
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
+use ottla_replication::quorum::{ReplicaKey, VoterEndpoint};
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::META_PROPERTIES;

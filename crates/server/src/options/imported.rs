@@ -3,7 +3,7 @@
 //! node state file.
 
 use anyhow::{Error, anyhow};
-use ottla_broker::config::{BrokerConfig, check_startup};
+use ottla_metadata::config::{BrokerConfig, check_startup};
 use ottla_migration::ensemble::{Ensemble, EnsembleError};
 use ottla_migration::listener_configs::ListenerConfigs;
 use ottla_migration::node_state::NodeState;

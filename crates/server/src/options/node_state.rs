@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use anyhow::{Error, bail};
-use ottla_broker::config::BrokerConfig;
 use ottla_broker::node::BootError;
+use ottla_metadata::config::BrokerConfig;
 use ottla_migration::claim::Origin;
 use ottla_migration::directories::{Directories, DirectoryPaths, MetadataLogContent};
 use ottla_migration::node_state::NodeState;

@@ -11,9 +11,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::ensure;
-use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, validate};
 use ottla_broker::node::format;
 use ottla_client::{Address, ConnectionOptions};
+use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, validate};
 use ottla_migration::problem::Problem;
 use ottla_protocol::types::BrokerId;
 use ottla_security::kerberos::EnvironmentError;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use ottla_broker::config::{Placeholder, StaticConfig, parse_properties, placeholders};
+use ottla_metadata::config::{Placeholder, StaticConfig, parse_properties, placeholders};
 use regex::bytes::Regex;
 
 use super::review::Rejected;

@@ -4,11 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use anyhow::anyhow;
-use ottla_broker::config::{
+use ottla_metadata::config::{
     ConfigDef, ConfigLayers, ConfigType, StaticConfig, Status, broker_def, broker_defs, support, topic_def,
     validate,
 };
-use ottla_broker::image::ConfigResourceType;
+use ottla_metadata::image::ConfigResourceType;
 use ottla_migration::settings::old_key;
 
 use super::listeners;

@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use ottla_broker::config::{StaticConfig, parse_properties, properties_text};
+use ottla_metadata::config::{StaticConfig, parse_properties, properties_text};
 
 /// Keys that set the same thing. Kafka prefers one of them, or rejects the pair, wherever they come from, so
 /// a key hides the others of its group in lower layers.

@@ -3,7 +3,7 @@
 //! The images of Apache and Confluent write `.` as `_`, `_` as `__` and `-` as `___`. Bitnami's writes all
 //! three as `_`. Ottla knows its keys and its listeners, so it accepts every spelling.
 
-use ottla_broker::config::broker_def;
+use ottla_metadata::config::broker_def;
 
 const MECHANISMS: [&str; 5] = ["plain", "scram-sha-256", "scram-sha-512", "oauthbearer", "gssapi"];
 

@@ -1,7 +1,7 @@
 //! The layer of the `KAFKA_*` and `KAFKA_CFG_*` variables.
 
 use anyhow::anyhow;
-use ottla_broker::config::{broker_def, parse_properties};
+use ottla_metadata::config::{broker_def, parse_properties};
 use ottla_migration::settings::old_key;
 
 use super::review::{self, Warning};

@@ -176,7 +176,7 @@ fn complete_node_id(settings: &mut Settings, is_kafka_configuration: bool) -> an
         return Ok(());
     }
     let key = if settings.get("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
-    let default = ottla_broker::config::broker_def("log.dir").and_then(|def| def.default_text());
+    let default = ottla_metadata::config::broker_def("log.dir").and_then(|def| def.default_text());
     let dirs = settings.list(key).chain(default.filter(|_| settings.get(key).is_none()));
     // An unreadable file is reported when the directories are opened.
     let stored = dirs.chain(settings.list("metadata.log.dir")).find_map(|dir| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
-use ottla_broker::config::parse_properties;
+use ottla_metadata::config::parse_properties;
 
 use crate::options::Environment;
 

@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use ottla_broker::config::{RemoteStorageConfig, StaticConfig};
+use ottla_metadata::config::{RemoteStorageConfig, StaticConfig};
 
 pub(crate) use self::keys::{PREFIXES, PluginKeys};
 use super::URL_KEY;

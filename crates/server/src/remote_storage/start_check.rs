@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use ottla_broker::config::RemoteStorageConfig;
+use ottla_metadata::config::RemoteStorageConfig;
 use ottla_storage::remote::backup::Owner;
 use ottla_storage::remote::{RemoteError, RemoteErrorKind, RemoteStorage};
 

@@ -9,7 +9,7 @@
 //! | 3/32 | outgoing connections, name lookups, open directories |
 
 use anyhow::ensure;
-use ottla_broker::config::BrokerConfig;
+use ottla_metadata::config::BrokerConfig;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::network::descriptor_pool::DescriptorPool;

@@ -10,8 +10,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
-use ottla_broker::config::RemoteStorageConfig;
 use ottla_broker::message::JobQueue;
+use ottla_metadata::config::RemoteStorageConfig;
 use ottla_storage::io::posix::DiskProgress;
 
 /// Threads per log directory for flushes and checkpoints.

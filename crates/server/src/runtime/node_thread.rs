@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 
-use ottla_broker::config::BrokerConfig;
 use ottla_broker::config::source::ConfigResolver;
-use ottla_broker::image::MetadataImage;
 use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
 use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
 use ottla_broker::shard::ShardInput;
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::time::Monotonic;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;

@@ -90,7 +90,7 @@ pub(crate) struct HostSetup {
     /// Memory budget of the connections, shared with the other shards.
     pub connection_memory: Arc<MemoryBudget>,
     /// Bytes of unsent responses of all shards.
-    pub response_bytes: ottla_broker::budget::Budget,
+    pub response_bytes: ottla_protocol::budget::Budget,
     /// Limit of `response_bytes`.
     pub response_bytes_max: usize,
     /// `connections.max.idle.ms`, or `None` if it is disabled.
@@ -304,7 +304,7 @@ struct ShardHost {
     security: Arc<NodeSecurity>,
     limits: Limits,
     budget: Arc<MemoryBudget>,
-    response_bytes: ottla_broker::budget::Budget,
+    response_bytes: ottla_protocol::budget::Budget,
     response_bytes_max: usize,
     buffers: BufferPool,
     read_buffer: RefCell<Vec<u8>>,
@@ -337,7 +337,7 @@ impl ConnectionHost for ShardHost {
         &self.budget
     }
 
-    fn response_budget(&self) -> &ottla_broker::budget::Budget {
+    fn response_budget(&self) -> &ottla_protocol::budget::Budget {
         &self.response_bytes
     }
 

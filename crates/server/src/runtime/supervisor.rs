@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use ottla_broker::config::{BrokerConfig, ConfigLayers, check_startup};
 use ottla_broker::node::{Node, NodeInput, NodeSetup};
+use ottla_metadata::config::{BrokerConfig, ConfigLayers, check_startup};
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 use tokio::runtime::{EnterGuard, Runtime};
@@ -28,7 +28,6 @@ use crate::http::{HttpEndpoint, HttpListener};
 use crate::inter_broker::join;
 use crate::inter_broker::peers::{Peers, ResponseHandler};
 use crate::inter_broker::zookeeper::FirstStart;
-use crate::logging;
 use crate::network::acceptor::Acceptors;
 use crate::network::broker_listeners::BrokerListeners;
 use crate::network::endpoints::Listeners;
@@ -36,7 +35,7 @@ use crate::options::{Configuration, Options};
 use crate::remote_storage::{self, Cancellation};
 use crate::security::NodeSecurity;
 use crate::seed::random_seed;
-use crate::service_manager;
+use crate::{logging, service_manager};
 
 /// Minimum pause of the process that is logged.
 const PAUSE_MIN: Duration = Duration::from_secs(2);

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ottla_broker::config::BrokerConfig;
 use ottla_broker::node::NodeInput;
 use ottla_broker::shard::ShardInput;
+use ottla_metadata::config::BrokerConfig;
 use tokio::sync::mpsc;
 
 use super::job_pools::JobPools;

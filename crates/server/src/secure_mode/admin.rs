@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::Context;
-use ottla_broker::config::{Listener, StaticConfig};
 use ottla_client::Address;
+use ottla_metadata::config::{Listener, StaticConfig};
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use ottla_protocol::scram::ScramMechanism;
 use ottla_security::jaas::{self, SCRAM_MODULE};

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use ottla_broker::config::{BrokerConfig, StaticConfig, broker_def};
 use ottla_broker::security::sasl::{EnabledMechanism, Mechanism, SMALL_FRAME_SIZE_MAX, SaslListener};
+use ottla_metadata::config::{BrokerConfig, StaticConfig, broker_def};
 use ottla_protocol::scram::ScramMechanism;
 use ottla_security::{Config, Configs};
 

@@ -5,8 +5,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use ottla_broker::config::{BrokerConfig, ConfigLayers, broker_defs, support};
-use ottla_broker::image::SecurityProtocol;
+use ottla_metadata::config::{BrokerConfig, ConfigLayers, broker_defs, support};
+use ottla_metadata::image::SecurityProtocol;
 use ottla_security::tls::{
     ClientAuth, ClientTls, ServerTls, Stores, TlsConfigError, check_handshake, check_replacement, store_files,
 };

@@ -2,13 +2,12 @@
 //! store blocks on the disk and derives keys from passwords, which no other thread may wait for.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use ottla_broker::config::ConfigLayers;
+use ottla_metadata::config::ConfigLayers;
 
 use super::NodeSecurity;
 use super::tls::{ListenerConfigs, ListenerTls, Source};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_broker::image::ConfigResource;
+use ottla_metadata::image::ConfigResource;
 use ottla_protocol::types::{Offset, PartitionId, ProducerId};
 use ottla_storage::producer_state::snapshot;
 use ottla_storage::remote::RemotePartition;

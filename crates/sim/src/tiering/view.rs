@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use ottla_broker::image::MetadataImage;
 use ottla_broker::shard::ReplicaStatus;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::remote::RemotePartition;

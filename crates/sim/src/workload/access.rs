@@ -8,7 +8,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use ottla_broker::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
+use ottla_metadata::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_metadata::topic_name;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use ottla_protocol::messages::delete_records_response::{
@@ -17,7 +18,6 @@ use ottla_protocol::types::{Offset, PartitionId};
 
 use super::Apis;
 use super::delayed::DelayedOperation;
-use crate::config::internal_topics;
 use crate::request::RequestOrigin;
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::DelayedOperationId;
@@ -164,7 +164,7 @@ fn delete(
     if !partition.is_leader {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    if internal_topics::is_internal(topic) || topic == internal_topics::REMOTE_LOG_METADATA {
+    if topic_name::is_internal(topic) || topic == topic_name::REMOTE_LOG_METADATA {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     let policy = partition.topic_config.topic.cleanup_policy;

@@ -16,7 +16,6 @@ use ottla_protocol::messages::describe_topic_partitions_response::{
 use ottla_protocol::types::BrokerId;
 
 use super::metadata::{ids, offline_replicas};
-use crate::config::internal_topics;
 use crate::request::RequestContext;
 use crate::security::access::Access;
 use crate::security::authorizer::ResourceType;
@@ -118,7 +117,7 @@ impl Page<'_> {
             error_code: ErrorCode::NONE.into(),
             name: Some(topic.name.to_string()),
             topic_id: topic.id.0,
-            is_internal: internal_topics::is_internal(&topic.name),
+            is_internal: topic_name::is_internal(&topic.name),
             topic_authorized_operations: self.access.operations(ResourceType::Topic, &topic.name),
             ..DescribeTopicPartitionsResponseTopic::default()
         };
@@ -168,7 +167,7 @@ fn rejected(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopi
     DescribeTopicPartitionsResponseTopic {
         error_code: error.into(),
         name: Some(name.to_owned()),
-        is_internal: internal_topics::is_internal(name),
+        is_internal: topic_name::is_internal(name),
         ..DescribeTopicPartitionsResponseTopic::default()
     }
 }

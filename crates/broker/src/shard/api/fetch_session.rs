@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_protocol::budget::{Budget, Reservation};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 
-use crate::budget::{BrokerBudgets, Budget, Reservation};
+use crate::budget::BrokerBudgets;
 use crate::security::Principal;
 use crate::shard::rpc::fetch::{FetchTarget, TopicKey};
 

@@ -15,7 +15,6 @@ use ottla_protocol::messages::metadata_response::{
 };
 use ottla_protocol::types::{BrokerId, TopicId};
 
-use crate::config::internal_topics;
 use crate::request::RequestContext;
 use crate::security::access::Access;
 use crate::security::authorizer::ResourceType;
@@ -186,7 +185,7 @@ impl View<'_> {
         };
         MetadataResponseTopic {
             error_code: error.into(),
-            is_internal: internal_topics::is_internal(&name),
+            is_internal: topic_name::is_internal(&name),
             topic_authorized_operations: self.operations(&name),
             name: Some(name),
             ..MetadataResponseTopic::default()
@@ -205,7 +204,7 @@ impl View<'_> {
             error_code: ErrorCode::NONE.into(),
             name: Some(topic.name.to_string()),
             topic_id: topic.id.0,
-            is_internal: internal_topics::is_internal(&topic.name),
+            is_internal: topic_name::is_internal(&topic.name),
             partitions: topic
                 .partitions
                 .iter()

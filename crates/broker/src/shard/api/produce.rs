@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use append::{Rejection, append, rejected};
 use bytes::Bytes;
+use ottla_metadata::topic_name;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::produce_response::{NodeEndpoint, PartitionProduceResponse};
@@ -18,12 +20,12 @@ use ottla_protocol::record::BatchHeader;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, TopicId};
 use ottla_protocol::wire::DecodeError;
+use pending_verification::Writer;
 
 use super::Apis;
 use super::delayed::DelayedOperation;
 use super::metadata::{self, LeaderEndpoint};
 use super::verification::VerificationResult;
-use crate::config::internal_topics;
 use crate::request::rejection_log::Cause;
 use crate::request::response::{Dispatch, FrameWriter, ResponseSink};
 use crate::request::{RequestOrigin, ShardId};
@@ -35,8 +37,6 @@ use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::InterShardMessage;
 use crate::shard::rpc::fetch::TopicKey;
 use crate::shard::rpc::produce::{AppendParams, ShardAppend, ShardBatch};
-use append::{Rejection, append, rejected};
-use pending_verification::Writer;
 
 mod append;
 mod pending_verification;
@@ -400,7 +400,7 @@ fn find_topic(cx: &ShardContext, access: Access<'_>, topic: &ProduceTopic<'_>) -
 fn check_write(access: Access<'_>, topic: &str) -> Result<(), ErrorCode> {
     access.check_topic(AclOperation::Write, topic)?;
     // Its records make brokers delete the segments of any topic, which a wildcard ACL must not allow.
-    if topic == internal_topics::REMOTE_LOG_METADATA {
+    if topic == topic_name::REMOTE_LOG_METADATA {
         access.check_cluster(AclOperation::ClusterAction)?;
     }
     Ok(())
@@ -421,7 +421,7 @@ fn may_append(
     if !matches!(request.acks, -1..=1) {
         return Err(ErrorCode::INVALID_REQUIRED_ACKS);
     }
-    if internal_topics::is_internal(name) && origin.context.client_id.as_deref() != Some(ADMIN_CLIENT) {
+    if topic_name::is_internal(name) && origin.context.client_id.as_deref() != Some(ADMIN_CLIENT) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     Ok(())

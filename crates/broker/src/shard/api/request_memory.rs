@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::frame;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::wire::{DecodeError, Footprint, Reader};
 
 use super::pipeline::{self, AuthorizedRequest, RequestError};
 use super::{Apis, describe_configs};
-use crate::budget::Reservation;
 use crate::request::{ConnectionId, RequestId, RequestOrigin, footprint};
 use crate::shard::context::ShardContext;
 

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ottla_metadata::topic_name;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use ottla_protocol::messages::create_topics_response::CreateTopicsResponse;
@@ -82,7 +83,7 @@ impl TopicCreation {
             internal_topics::SHARE_GROUP_STATE => {
                 (share_states, "share groups", "share.coordinator.state.topic.replication.factor")
             }
-            internal_topics::REMOTE_LOG_METADATA => (
+            topic_name::REMOTE_LOG_METADATA => (
                 remote,
                 "copies to remote storage",
                 "rlmm.config.remote.log.metadata.topic.replication.factor",
@@ -131,10 +132,10 @@ impl ShardContext {
             internal_topics::CONSUMER_OFFSETS => internal_topics::consumer_offsets(&self.config),
             internal_topics::TRANSACTION_STATE => internal_topics::transaction_state(&self.config),
             internal_topics::SHARE_GROUP_STATE => internal_topics::share_group_state(&self.config),
-            internal_topics::REMOTE_LOG_METADATA => internal_topics::remote_log_metadata(&self.config),
+            topic_name::REMOTE_LOG_METADATA => internal_topics::remote_log_metadata(&self.config),
             _ => internal_topics::auto_created(name, &self.config),
         };
-        let internal = internal_topics::INTERNAL_TOPICS.iter().position(|internal| *internal == name);
+        let internal = topic_name::INTERNAL_TOPICS.iter().position(|internal| *internal == name);
         if internal.is_some_and(|index| self.config.topics.has_automatic_replication_factor[index]) {
             topic.replication_factor = -1;
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_metadata::config::describe::{self, DescribeOptions};
 use ottla_metadata::image::{ConfigResourceType, MetadataImage};
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -16,7 +17,6 @@ use ottla_protocol::messages::describe_configs_response::{
 use ottla_protocol::types::BrokerId;
 
 use super::JobDone;
-use crate::budget::Reservation;
 use crate::config::source::ConfigResolver;
 use crate::request::RequestOrigin;
 use crate::request::response::{FrameWriter, ResponseSink};

@@ -1,10 +1,10 @@
 //! Matching of transactional ids against the pattern of a ListTransactions request.
 
 use ottla_coordinator::pattern::{JOB_STEPS_MAX, Pattern};
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
 
-use crate::budget::Reservation;
 use crate::request::RequestOrigin;
 
 /// A ListTransactions response whose transactional ids a job matches against the request's pattern.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_metadata::config::TopicConfig;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, Offset, PartitionId, TopicId, Uuid};
 use ottla_storage::io::Disk;
@@ -16,7 +17,6 @@ use ottla_storage::remote::{
 };
 
 use super::{JobDone, ResponseIndex};
-use crate::budget::Reservation;
 use crate::message::JobQueue;
 use crate::shard::purgatory::DelayedOperationId;
 pub(crate) use snapshot::MetadataSnapshot;

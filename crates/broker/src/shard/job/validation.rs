@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::record::validate::ValidationError;
 use ottla_protocol::time::Timestamp;
 use ottla_storage::append::LeaderBatch;
 use ottla_storage::validation::{self, BatchRejection, BatchRules};
 
-use crate::budget::Reservation;
 use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
 

@@ -3,8 +3,10 @@
 //! A client can use a new producer id for every batch, and each id costs more memory than its batch. Above
 //! the limit, the logs with the most producers expire their least recently active ones early.
 
+use ottla_protocol::budget::Reservation;
+
 use super::ReplicaManager;
-use crate::budget::{BrokerBudgets, Reservation};
+use crate::budget::BrokerBudgets;
 use crate::shard::context::ShardContext;
 
 /// Bytes of memory for one producer of one log.

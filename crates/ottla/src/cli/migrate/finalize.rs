@@ -1,7 +1,7 @@
 //! The options of `ottla migrate finalize`.
 
 use clap::Args;
-use ottla_broker::node::format::MetadataVersion;
+use ottla_metadata::features::MetadataVersion;
 
 use crate::cli::{ClusterOptions, Confirmation, OutputOptions};
 

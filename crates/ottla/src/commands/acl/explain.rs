@@ -4,10 +4,10 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
-use ottla_broker::authorizer::{self, Requester, Rule};
-use ottla_broker::config::AuthorizerConfig;
-use ottla_broker::image::{AclsImage, StandardAcl};
 use ottla_client::{Acl, AclFilter, AclOperation, ConfigResource, ConfigSource};
+use ottla_metadata::authorizer::{self, Requester, Rule};
+use ottla_metadata::config::AuthorizerConfig;
+use ottla_metadata::image::{AclsImage, StandardAcl};
 use serde_json::{Value, json};
 
 use super::{Acls, covering, operations_of, selected_operations, to_resources};

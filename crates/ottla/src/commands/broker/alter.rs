@@ -7,8 +7,8 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
-use ottla_broker::config::{Status, UpdateMode, broker_def};
 use ottla_client::{ConfigChange, ConfigResource, ConfigSource};
+use ottla_metadata::config::{Status, UpdateMode, broker_def};
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
 

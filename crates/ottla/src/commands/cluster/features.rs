@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use ottla_broker::node::format::{METADATA_VERSION, MetadataVersion};
 use ottla_client::{Error, FeatureDescription, UpgradeType};
+use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use ottla_protocol::error::ErrorCode;
 use serde_json::json;
 

@@ -19,8 +19,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
-use ottla_broker::config::broker_def;
 use ottla_client::{Address, Client, ClientOptions};
+use ottla_metadata::config::broker_def;
 use ottla_migration::problem::Problem;
 use ottla_protocol::types::BrokerId;
 use ottla_server::logging::hide_passwords;

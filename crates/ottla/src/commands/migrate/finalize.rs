@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use ottla_broker::image::ZOOKEEPER_ROLLBACK_ENABLE;
-use ottla_broker::node::format::{METADATA_VERSION, MetadataVersion};
 use ottla_client::{Admin, ConfigChange, ConfigResource, QuorumReplica, UpgradeType};
+use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
+use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
 

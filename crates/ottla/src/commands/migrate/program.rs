@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use ottla_broker::node::format::{METADATA_VERSION, MetadataVersion};
 use ottla_client::ApiVersions;
+use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use ottla_protocol::api::ApiKey;
 
 /// A release of Apache Kafka, as its major and minor version. The protocol does not reveal the patch level.

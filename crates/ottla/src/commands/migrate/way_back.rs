@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
-use ottla_broker::image::ZOOKEEPER_ROLLBACK_ENABLE;
-use ottla_broker::node::format::METADATA_VERSION;
 use ottla_client::ConfigSource;
+use ottla_metadata::features::METADATA_VERSION;
+use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
 use ottla_protocol::error::ErrorCode;
 
 use super::program::{Program, Release};
@@ -108,7 +108,7 @@ pub fn oldest_release(features: &BTreeMap<String, i16>) -> Option<Release> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_broker::node::format::MetadataVersion;
+    use ottla_metadata::features::MetadataVersion;
 
     use super::*;
 

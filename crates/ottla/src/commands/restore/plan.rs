@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, anyhow, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
-use ottla_broker::config::validate::is_true;
-use ottla_broker::partitioner::partition_for;
-use ottla_broker::restore::RestoredTopic;
 use ottla_client::TopicPartition;
+use ottla_coordinator::partitioner::partition_for;
+use ottla_metadata::config::validate::is_true;
+use ottla_metadata::restore::RestoredTopic;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, Uuid};
 use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner, Series, TopicBackup};

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use ottla_broker::restore::RESTORE_ENABLE;
+use ottla_metadata::restore::RESTORE_ENABLE;
 use serde_json::{Value, json};
 
 use super::lineage::Lineage;

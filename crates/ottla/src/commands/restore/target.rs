@@ -6,13 +6,13 @@ use std::sync::Arc;
 use anyhow::{Context, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_broker::config::CONSUMER_OFFSETS;
-use ottla_broker::restore::RestoredTopic;
-use ottla_broker::topic_name::REMOTE_LOG_METADATA;
 use ottla_client::{
     Acl, AclFilter, AclOperation, AclPermission, Admin, ApiError, Client, ConfigChange, ConfigResource,
     Error, IsolationLevel, NewTopic, OffsetSpec, PatternType, Producer, Record, ResourceType, Topic,
     TopicPartition,
 };
+use ottla_metadata::restore::RestoredTopic;
+use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,

@@ -4,8 +4,8 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
-use ottla_broker::topic_name;
 use ottla_client::{ConfigChange, ConfigResource};
+use ottla_metadata::topic_name;
 use serde_json::json;
 
 use super::Topics;

@@ -83,7 +83,7 @@ impl Topics {
                  offsets of a group, use `ottla group delete`."
             );
             ensure!(
-                name != ottla_broker::topic_name::REMOTE_LOG_METADATA,
+                name != ottla_metadata::topic_name::REMOTE_LOG_METADATA,
                 "topic `{name}` is internal, and no remote record can be read without its records\n  To free \
                  space, lower the retention of the tiered topics."
             );

@@ -158,7 +158,7 @@ async fn log_level_limits_output_but_not_recent_events_and_changes_at_runtime() 
 #[tokio::test]
 async fn events_omit_names_that_acls_hide() {
     let mut node = Server::new(1)
-        .set("authorizer.class.name", ottla_broker::authorizer::STANDARD_AUTHORIZER)
+        .set("authorizer.class.name", ottla_metadata::authorizer::STANDARD_AUTHORIZER)
         .set("allow.everyone.if.no.acl.found", "true");
     node.start().await;
     let (client, shell) = (node.client().await, Shell::default().with("OTTLA_BOOTSTRAP", node.address()));

@@ -314,7 +314,7 @@ async fn controller_only_node_serves_the_metrics_of_the_quorum_and_none_of_a_bro
 #[tokio::test]
 async fn node_reports_its_history_to_users_that_may_describe_the_cluster() {
     let mut node = node(2)
-        .set("authorizer.class.name", ottla_broker::authorizer::STANDARD_AUTHORIZER)
+        .set("authorizer.class.name", ottla_metadata::authorizer::STANDARD_AUTHORIZER)
         .set("allow.everyone.if.no.acl.found", "true");
     node.start().await;
     let client = node.client().await;

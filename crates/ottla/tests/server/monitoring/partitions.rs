@@ -169,7 +169,7 @@ async fn queries_cover_every_page_of_every_shard_and_follow_deletions() {
 
 #[tokio::test]
 async fn queries_and_findings_omit_what_acls_hide() {
-    let node = node().set("authorizer.class.name", ottla_broker::authorizer::STANDARD_AUTHORIZER);
+    let node = node().set("authorizer.class.name", ottla_metadata::authorizer::STANDARD_AUTHORIZER);
     let (node, cluster) = start(node.set("allow.everyone.if.no.acl.found", "true")).await;
     let producer = Producer::builder(cluster.client());
     let mut producer = producer.start_transactional("app", Duration::from_secs(600)).await.unwrap();

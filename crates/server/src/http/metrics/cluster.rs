@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_broker::authorizer::AclOperation;
 use ottla_console::Cluster;
 use ottla_console::report::MetricsQuery;
+use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::bail;
-use ottla_broker::config::BrokerConfig;
-use ottla_broker::image::ConfigResourceType;
 use ottla_broker::node::{JoiningNode, claim};
 use ottla_client::{Address, Connection, ConnectionOptions};
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::image::ConfigResourceType;
 use ottla_migration::node_state::NodeState;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::incremental_alter_configs_request::{

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use ottla_broker::config::BrokerConfig;
 use ottla_broker::log_throttle::LogThrottle;
+use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::time::Monotonic;
 use tokio::sync::watch;
 

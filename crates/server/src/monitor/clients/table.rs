@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::authorizer::AclOperation;
-use ottla_broker::budget::Budget;
-use ottla_broker::image::{ClientQuota, ClientQuotaType};
 use ottla_broker::request::connection::ClientSoftware;
 use ottla_broker::security::Principal;
 use ottla_console::report::{ClientDetails, ClientReport, ConnectionReport, Throttling};
+use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::image::{ClientQuota, ClientQuotaType};
+use ottla_protocol::budget::Budget;
 use ottla_protocol::time::{Monotonic, Now};
 
 use super::telemetry::Instance;

@@ -3,9 +3,9 @@
 use std::ops::AddAssign;
 use std::time::{Duration, Instant};
 
-use ottla_broker::budget::{Budget, Reservation};
 use ottla_broker::telemetry::{TelemetryPush, TelemetryQueue};
 use ottla_console::report::{TelemetryReport, TelemetrySeries};
+use ottla_protocol::budget::{Budget, Reservation};
 use ottla_protocol::record::compression::decompress;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Uuid;

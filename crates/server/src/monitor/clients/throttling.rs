@@ -1,9 +1,9 @@
 //! The diagnosis of a client that a quota slows down.
 
-use ottla_broker::authorizer::AclOperation;
-use ottla_broker::image::{ClientQuota, ClientQuotaType, EntityMatch};
 use ottla_console::report::{Finding, Severity, Subject};
 use ottla_console::view::format;
+use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::image::{ClientQuota, ClientQuotaType, EntityMatch};
 use ottla_protocol::types::BrokerId;
 
 use super::table::{ClientKey, ClientView};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use ottla_broker::group::GroupSnapshot;
-use ottla_broker::image::{MetadataImage, TopicImage};
 use ottla_broker::shard::GroupPageCursor;
+use ottla_coordinator::group::GroupSnapshot;
+use ottla_metadata::image::{MetadataImage, TopicImage};
 
 use super::SHARD_TIMEOUT;
 use super::group::Group;

@@ -10,9 +10,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_broker::group::MemberLabel;
 use ottla_console::report::{Finding, Severity, Subject};
 use ottla_console::view::format;
+use ottla_coordinator::group::MemberLabel;
 
 use super::Groups;
 use super::group::{Group, TotalLag};
@@ -123,7 +123,8 @@ fn list(partitions: &[&Partition], describe: impl Fn(&Partition) -> String) -> V
 
 /// Returns a client's text in quotes, shortened, and without control characters or markup.
 fn quote(text: &str) -> String {
-    let safe = ottla_broker::group::shorten(text, 255).replace(|it: char| it.is_control() || it == '`', "?");
+    let safe =
+        ottla_coordinator::group::shorten(text, 255).replace(|it: char| it.is_control() || it == '`', "?");
     format!("\"{safe}\"")
 }
 

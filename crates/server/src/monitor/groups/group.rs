@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_broker::group::{GroupSnapshot, MemberLabel, RebalanceHistory};
 use ottla_console::report::LogRange;
+use ottla_coordinator::group::{GroupSnapshot, MemberLabel, RebalanceHistory};
 
 use super::history::{History, Limits, Trend};
 use super::leaders::RangeRequest;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use ottla_broker::authorizer::AclOperation;
-use ottla_broker::image::MetadataImage;
 use ottla_broker::shard::{ReadableRange, owner_of};
 use ottla_client::Connection;
 use ottla_console::report::{AnyQuery, LogRange, LogRangesQuery, LogRangesTopic, NextRecord};
+use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_offsets_request::{

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ottla_broker::image::TopicImage;
 use ottla_console::report::{LogRange, NextRecord};
+use ottla_metadata::image::TopicImage;
 use ottla_protocol::types::PartitionId;
 
 use super::history::BLOCK_SAMPLES;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
-use ottla_broker::image::MetadataImage;
 use ottla_client::{Address, Connection};
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::types::BrokerId;
 
 use crate::monitor::sources::Sources;

@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ottla_broker::group::RebalanceEvent;
 use ottla_console::report::{
     GroupQuery, GroupReport, GroupSummary, GroupsQuery, Listing, PartitionLag, Rebalance,
 };
+use ottla_coordinator::group::RebalanceEvent;
 
 use super::Groups;
 use super::group::{Group, TotalLag};

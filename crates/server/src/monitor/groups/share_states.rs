@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use futures_util::future::{join_all, try_join_all};
 use ottla_broker::config::SHARE_GROUP_STATE;
-use ottla_broker::image::MetadataImage;
 use ottla_broker::shard::owner_of;
-use ottla_broker::share_state::SharePartitionKey;
 use ottla_client::Connection;
+use ottla_coordinator::share_state::SharePartitionKey;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::read_share_group_state_summary_request::{
     PartitionData, ReadShareGroupStateSummaryRequest, ReadStateSummaryData,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
-use ottla_broker::image::MetadataImage;
 use ottla_client::{Address, Connection, ConnectionOptions};
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
 use ottla_protocol::types::{BrokerId, Offset};

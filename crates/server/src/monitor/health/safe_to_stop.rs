@@ -1,8 +1,8 @@
 //! The decision whether a node is safe to stop: a pure function of the metadata image and the quorum's state.
 
-use ottla_broker::image::{LeaderRecoveryState, MetadataImage};
 use ottla_console::report::Reason;
 use ottla_console::view::format::plural;
+use ottla_metadata::image::{LeaderRecoveryState, MetadataImage};
 use ottla_protocol::types::BrokerId;
 
 use super::QuorumState;

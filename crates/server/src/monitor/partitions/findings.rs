@@ -10,8 +10,8 @@ mod transactions;
 
 use std::time::Duration;
 
-use ottla_broker::authorizer::{AclOperation, ResourceType};
 use ottla_console::report::Finding;
+use ottla_metadata::authorizer::{AclOperation, ResourceType};
 
 use super::Partitions;
 use super::replication::Replication;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ottla_broker::image::TopicImage;
 use ottla_broker::node::status::{NodeState, NodeStatus};
 use ottla_client::Address;
+use ottla_metadata::image::TopicImage;
 use ottla_protocol::time::Monotonic;
 
 use super::Partitions;

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_broker::authorizer::AclOperation;
-use ottla_broker::config::{self, REMOTE_LOG_METADATA};
-use ottla_broker::image::{BrokerRegistration, TopicImage};
 use ottla_client::Address;
 use ottla_console::report::{
     BrokerReport, ClusterReport, DiskReport, Listing, ReplicaReport, ReplicasQuery, TieringReport, TopicLoad,
     TopicLoadQuery, TopicSummary, TopicUsage, TopicUsageQuery, TopicsQuery,
 };
+use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::image::{BrokerRegistration, TopicImage};
+use ottla_metadata::topic_name::{self, REMOTE_LOG_METADATA};
 use ottla_protocol::error::ErrorCode;
 
 use super::Partitions;
@@ -170,7 +170,7 @@ impl Partitions {
 
 /// Returns `true` for the topics that only brokers use. Unlike Kafka's list, they include that of tiering.
 fn is_internal_topic(name: &str) -> bool {
-    config::is_internal_topic(name) || name == REMOTE_LOG_METADATA
+    topic_name::is_internal(name) || name == REMOTE_LOG_METADATA
 }
 
 /// Returns the existing and visible topics among `names`, once each.

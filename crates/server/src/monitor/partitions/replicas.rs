@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_broker::image::{MetadataImage, TopicImage};
 use ottla_broker::shard::{
     LogManagerSnapshot, LogSnapshot, OpenTransaction, RemoteStorageSnapshot, ReplicaSnapshot, Shard, owner_of,
 };
+use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, Offset, PartitionId};
 

@@ -1,6 +1,6 @@
 //! The replication state of partitions according to a metadata image.
 
-use ottla_broker::image::{ConfigResource, MetadataImage, PartitionRegistration, TopicImage};
+use ottla_metadata::image::{ConfigResource, MetadataImage, PartitionRegistration, TopicImage};
 
 use crate::monitor::sources::Sources;
 

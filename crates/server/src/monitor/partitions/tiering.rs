@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_broker::image::MetadataImage;
 use ottla_broker::shard::LogSnapshot;
 use ottla_console::report::TieringReport;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::time::Monotonic;
 
 use super::replicas::Replicas;

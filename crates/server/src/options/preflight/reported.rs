@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_broker::config::{ConfigLayers, StaticConfig, broker_def, support, validate};
-use ottla_broker::image::ConfigResourceType;
+use ottla_metadata::config::{ConfigLayers, StaticConfig, broker_def, support, validate};
+use ottla_metadata::image::ConfigResourceType;
 use ottla_migration::import::is_imported_broker_config;
 use ottla_migration::problem::Problem;
 use ottla_migration::review::confluent_tiering;

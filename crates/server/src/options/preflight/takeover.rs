@@ -4,8 +4,8 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use anyhow::Context;
-use ottla_broker::config::BrokerConfig;
 use ottla_client::Address;
+use ottla_metadata::config::BrokerConfig;
 use ottla_migration::claim::{Claim, ClaimState, Origin};
 use ottla_migration::directories::Directories;
 use ottla_migration::ensemble::{Ensemble, EnsembleConfig, EnsembleError};

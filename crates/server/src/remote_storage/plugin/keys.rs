@@ -2,13 +2,13 @@
 //!
 //! Source: `docs/configs.rst` of Aiven's plug-in 1.1; Kafka `TopicBasedRemoteLogMetadataManagerConfig`.
 
-use ottla_broker::config::StaticConfig;
-use ottla_broker::config::validate::is_true;
+use Effect::{Honored, Ignored, Secret};
+use ottla_metadata::config::StaticConfig;
+use ottla_metadata::config::validate::is_true;
 
 use super::{BACKEND, CLASS_KEY, provider_of};
 use crate::remote_storage::URL_KEY;
 use crate::remote_storage::config::Provider::{self, Azure, Directory, Gcs, S3};
-use Effect::{Honored, Ignored, Secret};
 
 #[derive(Clone, Copy)]
 enum Effect {

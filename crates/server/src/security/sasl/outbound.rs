@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
-use ottla_broker::config::{BrokerConfig, StaticConfig};
 use ottla_client::Sasl;
+use ottla_metadata::config::{BrokerConfig, StaticConfig};
 
 use super::{SaslConfigs, jaas, list};
 

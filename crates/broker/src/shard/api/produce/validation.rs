@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::{BatchHeader, Compression};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
@@ -18,7 +19,6 @@ use ottla_storage::validation::{BatchRejection, BatchRules};
 
 use super::append::append;
 use super::{Pending, respond_if_done, update_outcome};
-use crate::budget::Reservation;
 use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
 use crate::shard::api::verification::VerificationResult;

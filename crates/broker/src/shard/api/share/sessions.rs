@@ -7,10 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::budget::{Budget, Reservation};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::PartitionId;
 
-use crate::budget::{BrokerBudgets, Budget, Reservation};
+use crate::budget::BrokerBudgets;
 use crate::request::ConnectionId;
 use crate::shard::rpc::share::Member;
 

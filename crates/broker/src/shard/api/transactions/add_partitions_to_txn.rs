@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_coordinator::transaction::{
     TopicPartition, TransactionRequest, TransactionResponse, TxnPartitions, VerifiedPartition,
 };
+use ottla_metadata::topic_name::is_internal;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -17,7 +18,6 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
 use super::MergeState;
-use crate::config::internal_topics::is_internal;
 use crate::request::RequestOrigin;
 use crate::security::access::Access;
 use crate::security::operations::AclOperation::Write;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_broker::image::ZOOKEEPER_ROLLBACK_ENABLE;
+use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
 use ottla_migration::import::Summary;
 use ottla_migration::problem::Problem;
 use ottla_protocol::types::BrokerId;
@@ -249,8 +249,8 @@ fn nodes(ids: &[impl std::fmt::Display]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ottla_broker::config::StaticConfig;
     use ottla_client::Address;
+    use ottla_metadata::config::StaticConfig;
 
     use super::super::inventory::NodeConfigs;
     use super::*;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_broker::config::{ConfigType, StaticConfig, Status, broker_def};
+use ottla_metadata::config::{ConfigType, StaticConfig, Status, broker_def};
 use ottla_migration::problem::Problem;
 use ottla_migration::review;
 use ottla_protocol::types::BrokerId;

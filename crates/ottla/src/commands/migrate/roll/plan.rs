@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{bail, ensure};
-use ottla_broker::node::format::{METADATA_VERSION, MetadataVersion};
+use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use ottla_protocol::types::BrokerId;
 
 use super::limits::Limits;

@@ -1,7 +1,7 @@
 //! Surveys for the tests of the decisions that are made on them.
 
-use ottla_broker::node::format::MetadataVersion;
 use ottla_client::{Address, TopicPartition};
+use ottla_metadata::features::MetadataVersion;
 use ottla_protocol::types::BrokerId;
 
 use super::{Node, PartitionState, Survey};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use ottla_broker::group::RebalanceCause;
 use ottla_console::report::{Finding, Severity};
 use ottla_console::view::format;
+use ottla_coordinator::group::RebalanceCause;
 
 use super::super::group::TotalLag;
 use super::super::history::{BLOCK_SAMPLES, Rates};

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_broker::group::{MemberLabel, RebalanceCause, RebalanceEvent};
 use ottla_console::report::{Finding, Severity};
+use ottla_coordinator::group::{MemberLabel, RebalanceCause, RebalanceEvent};
 
 use super::super::history::BLOCK_SAMPLES;
 use super::{GroupView, client_of, duration_ms, quote};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ottla_broker::image::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use ottla_console::report::{LogRange, NextRecord};
+use ottla_metadata::image::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 
 use super::super::history::Limits;

@@ -1,10 +1,10 @@
 //! The rules for problems that affect every client, although all partitions may look healthy.
 
-use ottla_broker::config::BrokerConfig;
-use ottla_broker::image::MetadataImage;
 use ottla_broker::node::status::NodeStatus;
 use ottla_console::report::{Finding, Severity, Subject};
 use ottla_console::view::format::{duration, plural};
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::BrokerId;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use ottla_broker::image::MetadataImage;
 use ottla_console::report::{Finding, Severity, Subject};
 use ottla_console::view::format::plural;
+use ottla_metadata::image::MetadataImage;
 
 use crate::monitor::partitions::affected::Affected;
 use crate::monitor::partitions::replication::{PartitionState, Replication};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ottla_broker::config::BrokerConfig;
 use ottla_console::report::{Finding, Severity, Subject, TieringReport};
 use ottla_console::view::format::{bytes, duration};
+use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::time::Monotonic;
 
 use crate::monitor::partitions::affected::Affected;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ottla_broker::image::MetadataImage;
 use ottla_console::report::{Finding, Severity, Subject};
 use ottla_console::view::format::{duration, plural};
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::time::Monotonic;
 
 use super::SUBJECTS_MAX;
