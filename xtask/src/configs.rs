@@ -25,6 +25,9 @@ const READERS: &[&str] = &[
     "crates/security/src",
     // A node logs in to other nodes with the client.
     "crates/client/src/sasl/configs.rs",
+    "crates/config/src/hosts.rs",
+    "crates/config/src/remote_storage",
+    "crates/config/src/secure_mode.rs",
     "crates/server/src",
     "crates/ottla/src",
 ];
@@ -227,7 +230,7 @@ fn has_path(text: &str, path: &str) -> bool {
 
 fn collect(path: &Path, sources: &mut Vec<String>) -> anyhow::Result<()> {
     // Tests and the command line set configs; they do not read them.
-    let is_writer = |name: &str| ["tests", "fuzzing", "options"].contains(&name);
+    let is_writer = |name: &str| ["tests", "fuzzing", "preflight"].contains(&name);
     if path.file_stem().and_then(|name| name.to_str()).is_some_and(is_writer) {
         return Ok(());
     }

@@ -27,7 +27,7 @@ fn main() -> ExitCode {
         command => commands::run(command),
     };
     result.unwrap_or_else(|error| {
-        eprintln!("error: {}", logging::hide_passwords(&logging::error_message(&error)));
+        eprintln!("error: {}", ottla_security::hide_passwords(&logging::error_message(&error)));
         ExitCode::FAILURE
     })
 }

@@ -150,6 +150,14 @@ fn expand(mut value: &str, properties: &BTreeMap<String, String>) -> Option<Stri
     Some(expanded + value)
 }
 
+/// Returns the name of the JVM property that names another listener, whose section in the JAAS file
+/// `listener` uses if it has none of its own. The controller listener of a ZooKeeper configuration has this
+/// property.
+#[must_use]
+pub fn section_property(listener: &str) -> String {
+    format!("ottla.jaas.section.{}", listener.to_lowercase())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

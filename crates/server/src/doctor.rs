@@ -1,6 +1,7 @@
 //! The diagnosis of `ottla doctor`: the contents of a node's directories, and a dry run of its startup with
 //! its configuration. Nothing is written, and no listener is bound.
 
+mod config_check;
 mod obstacles;
 pub(crate) mod permissions;
 
@@ -15,11 +16,14 @@ use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::CLUSTER_METADATA_DIR;
 use ottla_storage::log::ScanDepth;
 
-pub(crate) use self::obstacles::{check_metadata_log, check_next_start};
+pub use self::config_check::check_configuration;
+pub(crate) use self::config_check::check_storage;
+pub(crate) use self::obstacles::check_metadata_log;
+use ottla_config::{Configuration, Options};
+
+use crate::clock::Clock;
+use crate::limits::ProcessLimits;
 use crate::logging::error_message;
-use crate::options::{Configuration, Options};
-use crate::runtime::clock::Clock;
-use crate::runtime::limits::ProcessLimits;
 use crate::security::NodeSecurity;
 
 const CHECK_OPTIONS: &str =

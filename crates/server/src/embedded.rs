@@ -5,9 +5,9 @@ use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
 use anyhow::{anyhow, bail};
+use ottla_config::Options;
 use tokio::sync::Notify;
 
-use crate::options::Options;
 use crate::runtime::supervisor::{DefaultHttp, Supervisor};
 
 /// A broker that runs on background threads of the current process. Dropping it shuts the broker down.

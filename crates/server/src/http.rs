@@ -37,7 +37,6 @@ use axum::response::Response;
 use ottla_console::{HttpError, view};
 use tokio::sync::watch;
 
-pub(crate) use self::browser::configured_hosts;
 use self::connections::Connections;
 use self::gate::Gate;
 pub(crate) use self::listener::{HttpEndpoint, HttpListener};

@@ -20,27 +20,27 @@
 //! The modules depend on each other in one direction: `runtime` → `inter_broker` → `network` → `security`.
 //! `runtime` also starts `http` → `monitor`, which reads the other threads through `runtime`'s channels.
 
+mod clock;
 mod doctor;
 mod embedded;
-mod ephemeral;
 mod http;
 mod inter_broker;
+mod limits;
 pub mod logging;
 mod monitor;
 mod network;
-mod options;
+pub mod preflight;
 mod process;
 pub mod remote_storage;
 mod runtime;
-mod secure_mode;
 mod security;
 mod seed;
 mod service_manager;
 
-pub use doctor::diagnose_directories;
+pub use doctor::{check_configuration, diagnose_directories};
 pub use embedded::EmbeddedBroker;
 pub use http::metrics::reference::metrics_reference;
 pub use inter_broker::join::is_joining;
-pub use options::preflight;
-pub use options::{Configuration, EffectiveValue, Environment, InitialController, Options, Source, Warning};
+// The argument of `run` and of `EmbeddedBroker::start`.
+pub use ottla_config::Options;
 pub use process::run;

@@ -10,7 +10,6 @@
 
 mod line;
 mod output;
-mod passwords;
 mod rate_limit;
 pub(crate) mod recent;
 
@@ -29,7 +28,6 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
 use self::line::Line;
 use self::output::Output;
-pub use self::passwords::hide_passwords;
 use self::rate_limit::RateLimit;
 
 /// The environment variable with the initial levels: a comma-separated list of `LEVEL` and `TARGET=LEVEL`.

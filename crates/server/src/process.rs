@@ -7,10 +7,10 @@ use std::io::Write;
 use std::path::Path;
 
 use anyhow::Context;
+use ottla_config::Options;
 use ottla_security::kerberos::EnvironmentError;
 
 use self::signals::StopSignals;
-use crate::options::Options;
 use crate::runtime::supervisor::{DefaultHttp, Ready, Supervisor};
 use crate::service_manager;
 

@@ -1,36 +1,30 @@
 //! The object store of tiered storage: Amazon S3, Google Cloud Storage, Azure Blob Storage or a directory.
 //!
-//! ```text
-//! ottla.remote.storage.url ── url ────┐
-//!                                     ├─► StoreConfig ─► Store ─► the crate `object_store`
-//! rsm.config.* ────────────── plugin ─┘
-//! ```
+//! It is reached through the crate `object_store`.
 //!
 //! Every call to a store blocks its thread, so it must not be made in an async task.
 
 mod backend;
 mod calls;
-mod config;
-mod credentials;
 mod errors;
-pub(crate) mod plugin;
 mod start_check;
 mod store;
-mod url;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_config::remote_storage::{StoreConfig, parse_url};
 use ottla_storage::remote::RemoteStorage;
 
 pub use self::calls::Cancellation;
-use self::config::StoreConfig;
 pub(crate) use self::start_check::{check_access, check_owner};
 pub use self::start_check::{check_readable, check_url_readable};
+use ottla_config::{Configuration, Environment};
+
 use self::store::Store;
-pub(crate) use self::url::KEY as URL_KEY;
-use crate::options::{Configuration, Environment};
-use crate::runtime::limits::ProcessLimits;
+use crate::limits::ProcessLimits;
 
 /// Maximum default size of the cache, in bytes.
 const CACHE_SIZE_MAX: usize = 512 << 20;
@@ -58,12 +52,7 @@ pub fn open_url(
     environment: &Environment,
     call_timeout: Duration,
 ) -> anyhow::Result<Arc<RemoteStorage>> {
-    open_store(&url::parse(url, call_timeout)?.with_environment(environment), None, None)
-}
-
-/// Checks a value of `ottla.remote.storage.url`. The error contains no secret.
-pub(crate) fn check_url(url: &str) -> anyhow::Result<()> {
-    url::parse(url, Duration::ZERO).map(drop)
+    open_store(&parse_url(url, call_timeout)?.with_environment(environment), None, None)
 }
 
 /// Checks a node's configuration of the store, and the files that it names, without a request.

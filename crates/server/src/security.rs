@@ -12,7 +12,7 @@ use ottla_client::{ConnectionOptions, Sasl};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, support};
 use ottla_metadata::image::SecurityProtocol;
 
-pub(crate) use sasl::{NodeSasl, jaas_section_property};
+pub(crate) use sasl::NodeSasl;
 pub(crate) use tls::NodeTls;
 pub(crate) use tls_reload::TlsReloader;
 

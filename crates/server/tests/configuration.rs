@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ottla_server::{Configuration, Options};
+use ottla_config::{Configuration, Options};
 
 /// Variables of a combined node that is a Kafka configuration.
 const KRAFT: &str = "
@@ -51,7 +51,7 @@ fn report(input: &str) -> String {
             lines.push(format!("{}={} # {}", it.key, it.value.as_deref().unwrap_or("[hidden]"), it.source));
         }
         lines.extend(configuration.warnings().iter().map(|warning| format!("warning: {warning}")));
-        configuration.check()
+        ottla_server::check_configuration(&configuration)
     });
     lines.extend(checked.err().map(|error| format!("error: {error:#}")));
     assert!(!dir.path().join("data").exists(), "the check has created the directory");

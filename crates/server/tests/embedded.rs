@@ -4,7 +4,8 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use ottla_client::{Client, Consumer, NewTopic, Producer, Record, StartOffset};
-use ottla_server::{EmbeddedBroker, Options};
+use ottla_config::Options;
+use ottla_server::EmbeddedBroker;
 
 async fn assert_record_is_fetched(client: &Client) {
     let mut consumer = Consumer::builder(client).build();

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use ottla_client::{Client, Offset, Producer, Record};
+use ottla_config::Options;
 use ottla_protocol::types::BrokerId;
-use ottla_server::{EmbeddedBroker, Options};
+use ottla_server::EmbeddedBroker;
 
 fn threads_and_descriptors() -> [usize; 2] {
     ["/proc/self/task", "/proc/self/fd"].map(|dir| fs::read_dir(dir).unwrap().count())

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::anyhow;
 use clap::{Args, ValueEnum, ValueHint};
-use ottla_server::{Environment, Options};
+use ottla_config::{Environment, Options};
 
 /// Options of `ottla serve`.
 #[derive(Clone, Debug, Default, Args)]

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueHint};
-use ottla_server::InitialController;
+use ottla_config::InitialController;
 
 use super::{Confirmation, KeyValue, OutputOptions};
 

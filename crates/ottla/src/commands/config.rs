@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::process::ExitCode;
 
+use ottla_config::{Configuration, EffectiveValue, Source, Warning};
 use ottla_server::logging::{self, LogFormat};
-use ottla_server::{Configuration, EffectiveValue, Source, Warning};
 use serde_json::json;
 
 use super::output::{or_broken_pipe, print_json};
@@ -23,7 +23,7 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
     let (values, warnings, result) = match loaded {
         Ok(configuration) => {
             let values = if options.all { configuration.all_values() } else { configuration.values() };
-            (values, configuration.warnings().to_vec(), configuration.check())
+            (values, configuration.warnings().to_vec(), ottla_server::check_configuration(&configuration))
         }
         Err(error) => (Vec::new(), Vec::new(), Err(error)),
     };
@@ -31,7 +31,7 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
         let error = result.as_ref().err().map(|error| format!("{error:#}"));
         print_json(&json!({
             "valid": result.is_ok(),
-            "error": error.as_deref().map(logging::hide_passwords),
+            "error": error.as_deref().map(ottla_security::hide_passwords),
             "warnings": warnings.iter().map(warning_json).collect::<Vec<_>>(),
             "configs": values.iter().map(value_json).collect::<Vec<_>>(),
         }))

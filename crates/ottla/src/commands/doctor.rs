@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use ottla_broker::doctor::{Diagnosis, DirectoryReport, Finding, Severity};
-use ottla_server::{Environment, Options, diagnose_directories};
+use ottla_config::{Environment, Options};
+use ottla_server::diagnose_directories;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::io::{Disk, DiskLock};
 use ottla_storage::layout::LOCK;

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::bail;
 use ottla_broker::doctor::examine;
+use ottla_config::Configuration;
 use ottla_metadata::config::BrokerConfig;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::CLUSTER_METADATA_DIR;
@@ -11,8 +12,7 @@ use ottla_storage::log::ScanDepth;
 use tracing::subscriber::{NoSubscriber, with_default};
 
 use super::{check_startup, directories, infer_identity};
-use crate::options::Configuration;
-use crate::runtime::clock::Clock;
+use crate::clock::Clock;
 
 /// Rejects a sole controller that has lost its metadata log. It would wait forever for a leader, or form a
 /// cluster without topics and set all partitions aside. A node that has a log is not examined.

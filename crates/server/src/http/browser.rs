@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
+use ottla_config::hosts::{configured_hosts, host_name, host_of};
 use ottla_console::HttpError;
 use ottla_metadata::config::BrokerConfig;
 
 use super::login_pages::LOGIN_PATH;
-use crate::network::endpoints::host_name;
 
 /// The header of a request that changes something. A page of another origin cannot send it, because the
 /// browser would first need a permission that no response gives (CORS).
@@ -59,20 +59,6 @@ impl AllowedHosts {
         );
         Err(HttpError::new(StatusCode::FORBIDDEN, message))
     }
-}
-
-/// Returns the hosts in `ottla.http.listener` and `ottla.http.allowed.hosts`.
-pub(crate) fn configured_hosts(config: &BrokerConfig) -> impl Iterator<Item = String> {
-    config.monitor.listener.iter().chain(&config.monitor.allowed_hosts).map(|address| host_of(address))
-}
-
-/// Returns the host of `HOST[:PORT]`, in lower case and without brackets or a final dot.
-fn host_of(authority: &str) -> String {
-    let host = match authority.strip_prefix('[') {
-        Some(rest) => rest.split(']').next(),
-        None => authority.split(':').next(),
-    };
-    host.unwrap_or_default().trim_end_matches('.').to_lowercase()
 }
 
 /// Returns `true` if the request has one of the headers that only browsers send. Without TLS there is no

@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use anyhow::Context;
+use ottla_config::hosts::parse_http_listener;
 use ottla_metadata::config::BrokerConfig;
 use tokio::sync::watch;
 
@@ -59,7 +60,7 @@ impl HttpListener {
     /// Errors: the address is malformed or cannot be bound.
     pub fn bind(config: &BrokerConfig, security: &Arc<NodeSecurity>) -> anyhow::Result<Option<Self>> {
         let Some(text) = &config.monitor.listener else { return Ok(None) };
-        let (host, port) = Self::parse_address(text)?;
+        let (host, port) = parse_http_listener(text)?;
         let mut bound = bind_host(host, port, BACKLOG);
         for _ in 0..FALLBACK_ATTEMPTS {
             if (config.monitor.is_default_listener || port == 0) && bound.as_ref().is_err_and(is_in_use) {
@@ -74,17 +75,4 @@ impl HttpListener {
         let endpoint = HttpEndpoint { address, is_loopback: sockets.iter().all(is_local), policies };
         Ok(Some(Self { endpoint, sockets, wait_reason: watch::Sender::default() }))
     }
-
-    /// Returns the host and the port of a value of `ottla.http.listener`. Errors: it is malformed.
-    pub fn parse_address(text: &str) -> anyhow::Result<(&str, u16)> {
-        parse(text).with_context(|| {
-            format!("ottla.http.listener (--http-listen) must be HOST:PORT or empty, not `{text}`")
-        })
-    }
-}
-
-/// Splits `HOST:PORT`. The host may be empty, or an IPv6 address in brackets.
-fn parse(text: &str) -> Option<(&str, u16)> {
-    let (host, port) = text.rsplit_once(':').filter(|_| !text.contains('/'))?;
-    Some((host.trim_matches(['[', ']']), port.parse().ok()?))
 }

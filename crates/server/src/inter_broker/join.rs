@@ -26,6 +26,7 @@ use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::node::format::{self, FormatOptions, Formatted, InitialQuorum, StoredIdentity};
 use ottla_broker::node::{JoiningNode, claim};
 use ottla_client::{Address, Connection, ConnectionOptions, Timestamp};
+use ottla_config::hosts::host_name;
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::SecurityProtocol;
@@ -38,7 +39,6 @@ use responder::{JoinIdentity, Responder};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::network::endpoints::host_name;
 use crate::network::listener::BoundListener;
 use crate::security::NodeSecurity;
 use crate::seed::random_seed;

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, anyhow, ensure};
 use ottla_broker::node::format;
 use ottla_client::Address;
+use ottla_config::{Configuration, directory_paths};
 use ottla_metadata::config::{BrokerConfig, StaticConfig};
 use ottla_metadata::features::MetadataVersion;
 use ottla_migration::claim::{Claim, NodeRegistration, Origin};
@@ -32,7 +33,7 @@ use tokio::runtime::Runtime;
 use self::leaders::Goal;
 use self::waiter::Waiter;
 use super::join::{self, LocalNode};
-use crate::options::{Configuration, directory_paths};
+use crate::security::NodeTls;
 use crate::seed::random_seed;
 
 /// The first start of a node with a ZooKeeper configuration.
@@ -70,7 +71,7 @@ impl FirstStart {
         }
         // A refusal that does not depend on ZooKeeper should not wait for it.
         Directories::read(disk, &paths).map_err(refusal)?;
-        let listener_configs = configuration.import_listener_configs(config.node.id)?;
+        let listener_configs = configuration.import_listener_configs(config.node.id, NodeTls::is_loadable)?;
         Ok(Some(Self { ensemble, paths, waiter, listener_configs }))
     }
 

@@ -103,7 +103,7 @@ impl Value {
 
 fn truncated(arguments: fmt::Arguments<'_>) -> String {
     let mut text = arguments.to_string();
-    if let Cow::Owned(hidden) = super::hide_passwords(&text) {
+    if let Cow::Owned(hidden) = ottla_security::hide_passwords(&text) {
         text = hidden;
     }
     if text.len() <= TEXT_SIZE_MAX {

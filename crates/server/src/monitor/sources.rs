@@ -16,8 +16,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::control_plane::ControlPlane;
 use super::route::{LocalShortcut, Route};
+use crate::clock::Clock;
 use crate::network::admission::Admission;
-use crate::runtime::clock::Clock;
 use crate::runtime::shard_thread::ShardMessage;
 use crate::runtime::watchdog::Liveness;
 use crate::security::NodeSecurity;

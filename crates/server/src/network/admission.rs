@@ -12,7 +12,7 @@ use ottla_metadata::image::ClientQuotasImage;
 use tokio::sync::Notify;
 
 use super::descriptor_pool::{Descriptor, DescriptorPool};
-use crate::runtime::clock::Clock;
+use crate::clock::Clock;
 
 /// The broker-wide connection quota, shared by the listeners, the shards and the control plane.
 pub(crate) struct Admission {

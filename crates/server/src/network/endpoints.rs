@@ -1,17 +1,11 @@
 //! The listeners of a node at startup, and the endpoints that it advertises for them.
 
-use std::net::{IpAddr, ToSocketAddrs};
-use std::sync::{LazyLock, mpsc};
-use std::time::Duration;
-
+use ottla_config::hosts::advertised_host;
 use ottla_metadata::config::{BrokerConfig, Listener};
 use ottla_security::tls::ClientAuth;
 
 use super::listener::{self, BoundListener};
 use crate::security::{NodeTls, uses_sasl};
-
-/// Maximum wait for the machine's name from DNS. It allows for one server that does not respond.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The bound listeners of a node.
 pub(crate) struct Listeners {
@@ -97,62 +91,4 @@ impl Listeners {
 
 fn advertised(listener: &Listener, port: u16) -> Listener {
     Listener { host: advertised_host(listener), port, ..listener.clone() }
-}
-
-/// Returns the host of `listener`, or the machine's canonical name if it has none. The first such call may
-/// wait for DNS, up to [`LOOKUP_TIMEOUT`].
-///
-/// Source: Java `InetAddress.getCanonicalHostName`. Unlike there, the result is not `localhost`.
-pub(crate) fn advertised_host(listener: &Listener) -> String {
-    static CANONICAL_NAME: LazyLock<String> = LazyLock::new(|| {
-        let (sender, receiver) = mpsc::channel();
-        // A lookup cannot be canceled, so its thread is left behind after a timeout.
-        let _ = std::thread::Builder::new().spawn(move || sender.send(reverse_lookup(&machine_name())));
-        receiver.recv_timeout(LOOKUP_TIMEOUT).ok().flatten().unwrap_or_else(host_name)
-    });
-    if listener.is_wildcard() { CANONICAL_NAME.clone() } else { listener.host.clone() }
-}
-
-/// Returns the name of the first address of `name`, if that is not a loopback address, and if the name
-/// resolves to it again.
-fn reverse_lookup(name: &str) -> Option<String> {
-    let addresses = |name: &str| (name, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip());
-    let address = addresses(name).min_by_key(IpAddr::is_ipv6).filter(|it| !it.is_loopback())?;
-    dns_lookup::lookup_addr(&address).ok().filter(|full| addresses(full).any(|it| it == address))
-}
-
-/// Returns the machine's name without a lookup in DNS: the canonical name if `/etc/hosts` has one.
-pub(crate) fn host_name() -> String {
-    let name = machine_name();
-    let hosts = std::fs::read("/etc/hosts").unwrap_or_default();
-    match canonical_name(&name, &String::from_utf8_lossy(&hosts)) {
-        _ if name.is_empty() => "localhost".to_owned(),
-        Some(full) => full,
-        None => name,
-    }
-}
-
-fn machine_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
-/// Returns the canonical name of the host with the alias `name`. `hosts` is the text of `/etc/hosts`.
-fn canonical_name(name: &str, hosts: &str) -> Option<String> {
-    let lines = hosts.lines().map(|line| line.split('#').next().unwrap_or_default());
-    let mut names = lines.map(|line| line.split_whitespace().skip(1).collect::<Vec<_>>());
-    let names = names.find(|names| names.contains(&name) && names[0] != "localhost")?;
-    Some(names[0].to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn host_name_resolves_to_canonical_name_in_etc_hosts() {
-        let hosts = "127.0.0.1 localhost\n# 10.0.0.9 kafka-0\n10.0.0.5\tkafka-0.kafka.ns.svc.cluster.local kafka-0 # a pod\n";
-        assert_eq!(canonical_name("kafka-0", hosts).as_deref(), Some("kafka-0.kafka.ns.svc.cluster.local"));
-        assert_eq!(canonical_name("other", hosts), None);
-        assert_eq!(canonical_name("me", "127.0.0.1 localhost me"), None);
-    }
 }

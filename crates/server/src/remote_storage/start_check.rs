@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
+use ottla_config::remote_storage::{Provider, StoreConfig, parse_url};
+use ottla_config::{Configuration, Environment};
 use ottla_metadata::config::RemoteStorageConfig;
 use ottla_storage::remote::backup::Owner;
 use ottla_storage::remote::{RemoteError, RemoteErrorKind, RemoteStorage};
 
-use super::config::{Provider, StoreConfig};
-use super::{errors, url};
-use crate::options::{Configuration, Environment};
+use super::errors;
 use crate::seed::random_seed;
 
 /// Maximum duration of each of the check's calls. The first that fails is the last.
@@ -47,7 +47,7 @@ pub fn check_readable(configuration: &Configuration) -> anyhow::Result<()> {
 
 /// Like [`check_readable`], with the arguments of [`open_url`](super::open_url).
 pub fn check_url_readable(url: &str, environment: &Environment) -> anyhow::Result<()> {
-    read_owner(&url::parse(url, CALL_TIMEOUT)?.with_environment(environment)).map(drop)
+    read_owner(&parse_url(url, CALL_TIMEOUT)?.with_environment(environment)).map(drop)
 }
 
 fn open(config: &StoreConfig) -> anyhow::Result<Arc<RemoteStorage>> {

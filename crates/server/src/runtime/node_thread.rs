@@ -14,10 +14,10 @@ use ottla_protocol::time::Monotonic;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
-use super::clock::Clock;
 use super::job_pools::JobPools;
 use super::shard_thread::ShardMessage;
 use super::watchdog::Liveness;
+use crate::clock::Clock;
 use crate::logging;
 use crate::monitor::control_plane::ControlPlane;
 use crate::network::admission::Admission;

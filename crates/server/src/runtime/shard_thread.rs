@@ -22,10 +22,10 @@ use tokio::runtime::LocalOptions;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use super::clock::Clock;
 use super::job_pools::JobPools;
 use super::steps::{self, Steps};
 use super::watchdog::Progress;
+use crate::clock::Clock;
 use crate::inter_broker::peers::{PeerOptions, Peers, ResponseHandler};
 use crate::monitor::queue::QuerySender;
 use crate::network::acceptor::ListenerEvent;

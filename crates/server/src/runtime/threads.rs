@@ -19,15 +19,15 @@ use ottla_storage::io::Disk;
 use ottla_storage::remote::RemoteStorage;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::clock::Clock;
 use super::descriptors::Descriptors;
 use super::job_pools::JobPools;
-use super::limits::ProcessLimits;
 use super::monitor_thread::{MonitorSetup, MonitorThread};
 use super::node_thread::{self, NodeEvent};
 use super::shard_thread::{self, ShardMessage};
 use super::watchdog::Watchdog;
+use crate::clock::Clock;
 use crate::inter_broker::peers::PeerOptions;
+use crate::limits::ProcessLimits;
 use crate::monitor::Monitor;
 use crate::monitor::queue::{self, QuerySender};
 use crate::monitor::sources::Sources;

@@ -24,7 +24,6 @@ pub(super) mod outbound;
 
 use super::uses_sasl;
 use jaas::JaasEntry;
-pub(crate) use jaas::jaas_section_property;
 
 /// Default maximum size in bytes of a frame with a JWT or a Kerberos ticket. Active Directory limits tickets
 /// to 65,535 bytes.

@@ -23,7 +23,7 @@ use ottla_client::{Address, Client, ClientOptions};
 use ottla_metadata::config::broker_def;
 use ottla_migration::problem::Problem;
 use ottla_protocol::types::BrokerId;
-use ottla_server::logging::hide_passwords;
+use ottla_security::hide_passwords;
 use ottla_server::preflight::{self, LocalNode, Progress};
 
 use self::assessment::{Facts, LiveCluster};

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, ensure};
 use ottla_client::{Client, ElectionType};
 use ottla_protocol::types::BrokerId;
-use ottla_server::logging::hide_passwords;
+use ottla_security::hide_passwords;
 use serde_json::{Value, json};
 
 use self::limits::Limits;

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
+use ottla_config::{Configuration, Environment, Options};
 use ottla_migration::ensemble::{Ensemble, EnsembleConfig};
 use ottla_migration::rollback::{self, LocalNode, NodeConfig, NodeReport, Report, Rollback, Step};
-use ottla_server::{Configuration, Environment, Options};
 use ottla_storage::io::posix::PosixDisk;
 
 use crate::cli::Mode;

@@ -9,9 +9,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::bail;
 use ottla_broker::node::quorum_recovery::QuorumRecovery;
 use ottla_client::Timestamp;
+use ottla_config::{Configuration, Options};
 use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::time::Now;
-use ottla_server::{Configuration, Options};
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 

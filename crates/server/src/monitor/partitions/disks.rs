@@ -11,8 +11,8 @@ use ottla_storage::io::{Disk, DiskSpace};
 use super::forecast::Forecast;
 use super::lock;
 use super::replicas::Replicas;
+use crate::clock::Clock;
 use crate::monitor::sources::Sources;
-use crate::runtime::clock::Clock;
 
 /// The reserve is at most the size of the file system divided by this number, as on the shards.
 const RESERVE_DIVISOR: u64 = 20;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
 use ottla_security::jaas::{
-    self, KERBEROS_MODULE, LoginModule, OAUTHBEARER_MODULE, PLAIN_MODULE, SCRAM_MODULE,
+    self, KERBEROS_MODULE, LoginModule, OAUTHBEARER_MODULE, PLAIN_MODULE, SCRAM_MODULE, section_property,
 };
 
 use super::{SaslConfigs, mechanism_key};
@@ -62,13 +62,6 @@ pub(super) fn entry(configs: &SaslConfigs<'_>, mechanism: &str) -> anyhow::Resul
     Ok(JaasEntry { source, module })
 }
 
-/// Returns the name of the JVM property that names another listener, whose section in the JAAS file
-/// `listener` uses if it has none of its own. The controller listener of a ZooKeeper configuration has this
-/// property.
-pub(crate) fn jaas_section_property(listener: &str) -> String {
-    format!("ottla.jaas.section.{}", listener.to_lowercase())
-}
-
 /// Returns the description and the entries of the listener's section in the JAAS file.
 fn file_section(
     inline_key: &str,
@@ -85,7 +78,7 @@ fn file_section(
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {file}"))?;
     let mut sections = jaas::parse_file(&text, properties).with_context(|| format!("cannot parse {file}"))?;
     let own = format!("{}.{SECTION}", listener.to_lowercase());
-    let shared = properties.get(&jaas_section_property(listener)).map(|other| format!("{other}.{SECTION}"));
+    let shared = properties.get(&section_property(listener)).map(|other| format!("{other}.{SECTION}"));
     let names = [Some(own.as_str()), shared.as_deref(), Some(SECTION)];
     match names.into_iter().flatten().find_map(|name| sections.remove_entry(name)) {
         Some((name, modules)) => Ok((format!("section {name} of {file}"), modules)),

@@ -6,7 +6,7 @@ use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
 use ottla_migration::import::Summary;
 use ottla_migration::problem::Problem;
 use ottla_protocol::types::BrokerId;
-use ottla_server::logging::hide_passwords;
+use ottla_security::hide_passwords;
 use ottla_server::preflight::{Inspection, LocalNode, Progress, ZooKeeperState};
 
 use super::inventory::Inventory;

@@ -1,0 +1,203 @@
+//! The review of the merged settings: invalid values, keys without effect, and suggestions for typos.
+
+use std::fmt;
+use std::sync::Arc;
+
+use anyhow::anyhow;
+use ottla_metadata::config::{
+    ConfigDef, ConfigLayers, ConfigType, StaticConfig, Status, broker_def, broker_defs, support, topic_def,
+    validate,
+};
+use ottla_metadata::image::ConfigResourceType;
+use ottla_migration::settings::old_key;
+use ottla_security::hide_passwords;
+
+use super::listeners;
+use super::settings::{Setting, Settings, Source};
+use crate::remote_storage::plugin::PluginKeys;
+use crate::remote_storage::{URL_KEY, check_url};
+
+const NO_EFFECT: &str = "configuration key has no effect";
+
+/// Keys of earlier Kafka versions and of other images, with the keys that replace them.
+const REPLACED: [(&str, &str); 8] = [
+    ("advertised.host", "advertised.listeners"),
+    ("advertised.host.name", "advertised.listeners"),
+    ("advertised.port", "advertised.listeners"),
+    ("host", "listeners"),
+    ("host.name", "listeners"),
+    ("max.message.bytes", "message.max.bytes"),
+    ("max.request.size", "message.max.bytes"),
+    ("port", "listeners"),
+];
+
+/// A setting that does not prevent the start, but probably does not do what the operator intends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Warning {
+    /// The kind of problem, such as `configuration key has no effect`.
+    pub event: &'static str,
+    /// The affected key, or an empty string if there are several.
+    pub key: String,
+    /// The origin of the setting.
+    pub source: Option<Source>,
+    /// The cause and, if possible, the remedy.
+    pub reason: String,
+}
+
+impl Warning {
+    pub(super) fn new(event: &'static str, key: &str, source: &Source, reason: impl Into<String>) -> Self {
+        Self {
+            event,
+            key: key.to_owned(),
+            source: Some(source.clone()),
+            reason: hide_passwords(&reason.into()).into_owned(),
+        }
+    }
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { event, key, source, reason } = self;
+        match source {
+            Some(source @ Source::Variable(_)) => write!(f, "{event}: {source}: {reason}"),
+            Some(source) => write!(f, "{event}: {key} ({source}): {reason}"),
+            None => write!(f, "{event}: {reason}"),
+        }
+    }
+}
+
+/// A setting that prevents the start.
+pub struct Rejected {
+    /// The key of the setting.
+    pub key: String,
+    /// The cause. It names the key.
+    pub error: anyhow::Error,
+}
+
+/// Moves each invalid or unsupported setting to `rejected`, and adds a warning for each key without effect,
+/// except for tuning keys.
+pub(super) fn review(
+    settings: &mut Settings,
+    has_zookeeper: bool,
+    warnings: &mut Vec<Warning>,
+    rejected: &mut Vec<Rejected>,
+) {
+    for (key, Setting { value, source, .. }) in settings.iter() {
+        let alone = Arc::new(StaticConfig::from_iter([(key, value.as_str())]));
+        let parsed = alone.check().map(drop);
+        if let Err(error) = parsed.and_then(|()| support::check(&ConfigLayers::of_static(alone))) {
+            rejected.push(Rejected { key: key.to_owned(), error: anyhow!("{source}: {error}") });
+        } else if key == URL_KEY
+            && let Err(error) = check_url(value)
+        {
+            rejected.push(Rejected { key: key.to_owned(), error: anyhow!("{source}: {error:#}") });
+        }
+    }
+    rejected.iter().for_each(|it| settings.remove(&it.key));
+    let names = listeners::known_names(settings);
+    let plugin_keys = PluginKeys::of(&settings.to_static());
+    for (key, Setting { value, source, .. }) in settings.iter() {
+        // The translation has reported the old keys.
+        if has_zookeeper && old_key(key).is_some() {
+            continue;
+        }
+        if let Some(known) = plugin_keys.get(key) {
+            warnings.extend(known.why_ignored.map(|reason| Warning::new(NO_EFFECT, key, source, reason)));
+        } else if !is_known(key) {
+            let suggestion = suggestion(key, &names).or_else(|| plugin_keys.suggestion(key));
+            warnings.push(if suggestion.is_some() || resembles_key(key) {
+                Warning::new(NO_EFFECT, key, source, why_unknown(key, suggestion, has_zookeeper))
+            } else {
+                let reason = "a value continues on the next line only after a backslash";
+                Warning::new(NO_EFFECT, "a line without a valid key", source, reason)
+            });
+        } else if let Some(listener) = listener_of(key).filter(|it| !names.contains(&it.to_lowercase())) {
+            warnings.push(Warning::new(NO_EFFECT, key, source, format!("no listener is named {listener}")));
+        } else if let Some(reason) = why_ignored(key, value).filter(|_| !is_tuning_key(key)) {
+            warnings.push(Warning::new(NO_EFFECT, key, source, reason));
+        }
+    }
+    let event = "Apache Kafka would reject this configuration";
+    let rules = validate::broker_warnings(&ConfigLayers::of_static(Arc::new(settings.to_static())));
+    warnings.extend(rules.into_iter().map(|reason| Warning {
+        event,
+        key: String::new(),
+        source: None,
+        reason,
+    }));
+}
+
+/// Returns `true` if `key` can be part of the static configuration.
+pub fn is_known(key: &str) -> bool {
+    // An error is about the empty value, so the key is known.
+    !StaticConfig::from_iter([(key, "")]).check().is_ok_and(|unknown| !unknown.is_empty())
+}
+
+/// Returns the reason why a known key has no effect, or `None` if it has one.
+pub fn why_ignored(key: &str, value: &str) -> Option<&'static str> {
+    support::why_ignored(ConfigResourceType::Broker, key, value)
+}
+
+/// Returns `true` if `key` sizes a part of the Java broker that Ottla does not have, such as a thread pool.
+pub fn is_tuning_key(key: &str) -> bool {
+    broker_def(key).is_some_and(|def| {
+        matches!(def.status, Status::NotApplicable(_))
+            && matches!(def.value_type, ConfigType::Int | ConfigType::Long | ConfigType::Double)
+    })
+}
+
+/// Returns the definition of a key, which may have the prefix of a listener.
+pub fn definition(key: &str) -> Option<&'static ConfigDef> {
+    let skipped = if listener_of(key).is_some() { 3..=4 } else { 0..=0 };
+    skipped.into_iter().find_map(|count| broker_def(key.splitn(count + 1, '.').nth(count)?))
+}
+
+/// Returns the known key that is most likely meant by the unknown `key`.
+pub(super) fn suggestion(key: &str, listeners: &[String]) -> Option<String> {
+    let key = key.to_lowercase();
+    if let Some((_, replacement)) = REPLACED.iter().find(|(old, _)| *old == key) {
+        return Some((*replacement).to_owned());
+    }
+    if topic_def(&key).is_some() && broker_def(&format!("log.{key}")).is_some() {
+        return Some(format!("log.{key}"));
+    }
+    let mut scopes = vec![String::new()];
+    if key.starts_with("listener") {
+        scopes.extend(listeners.iter().map(|name| format!("listener.name.{name}.")));
+        let mechanism = key.find(".sasl.").filter(|_| listener_of(&key).is_some());
+        scopes.extend(mechanism.map(|end| key[..=end].to_owned()));
+    }
+    let candidates =
+        scopes.iter().flat_map(|scope| broker_defs().map(move |def| format!("{scope}{}", def.name)));
+    let (distance, nearest) = candidates.map(|known| (distance(&key, &known), known)).min()?;
+    (distance <= (key.len() / 4).min(5) && is_known(&nearest)).then_some(nearest)
+}
+
+/// Returns the reason of the warning about an unknown key. `suggestion` is spelled for the key's source.
+pub fn why_unknown(key: &str, suggestion: Option<String>, has_zookeeper: bool) -> String {
+    match suggestion {
+        _ if key.starts_with("confluent.") => "only Confluent Server has this key".to_owned(),
+        _ if key.starts_with("zookeeper.") && !has_zookeeper => {
+            "a KRaft node does not use ZooKeeper".to_owned()
+        }
+        _ if broker_def(key).is_some() => "the key can only be a dynamic broker config".to_owned(),
+        Some(suggestion) => format!("the key is unknown; did you mean {suggestion}?"),
+        None => "the key is unknown".to_owned(),
+    }
+}
+
+/// Returns `true` if `text` has the form of a key. Anything else may be a line of a private key.
+fn resembles_key(text: &str) -> bool {
+    let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase());
+    text.split_once('.').is_some_and(|(first, _)| is_word(first))
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+/// Returns the edit distance of two keys, in which all separators are equal.
+fn distance(one: &str, other: &str) -> usize {
+    strsim::osa_distance(&one.replace(['_', '-'], "."), &other.replace(['_', '-'], "."))
+}
+
+fn listener_of(key: &str) -> Option<&str> {
+    Some(key.strip_prefix("listener.name.")?.split_once('.')?.0)
+}

@@ -1,0 +1,73 @@
+//! The checks of `ottla config check`: those of a start, as far as they change nothing.
+
+use anyhow::{anyhow, ensure};
+use ottla_config::{Configuration, check_addresses, is_writable};
+use ottla_metadata::config::{BrokerConfig, check_startup};
+use ottla_migration::ensemble::{EnsembleConfig, EnsembleError};
+use ottla_security::kerberos::EnvironmentError;
+
+use super::obstacles::check_next_start;
+use crate::remote_storage;
+use crate::security::{NodeSecurity, NodeTls};
+
+/// Runs the checks of a start, without listening, locking or writing, so a node may be running. With
+/// GSSAPI, the process may execute itself again, as in [`run`](crate::run). Before a takeover, it reads
+/// ZooKeeper if the listeners cannot be loaded without their dynamic configs.
+///
+/// Errors: the first reason for which `ottla serve` would not start.
+pub fn check_configuration(configuration: &Configuration) -> anyhow::Result<()> {
+    check_startup(&configuration.layers())?;
+    let config = configuration.resolve()?;
+    if let Err(error) = check_security(configuration) {
+        let Some(ensemble) = configuration.zookeeper() else { return Err(error) };
+        if !configuration.check_first_start(&config)? {
+            return Err(error);
+        }
+        check_credentials(ensemble)?;
+        let mut imported = configuration.clone();
+        imported.import_listener_configs(config.node.id, NodeTls::is_loadable).map_err(|cause| {
+            anyhow!("{error:#}. The dynamic configs in ZooKeeper cannot be used instead: {cause:#}")
+        })?;
+        check_security(&imported)?;
+    }
+    check_addresses(&config)?;
+    remote_storage::check_config(configuration)?;
+    check_storage(configuration, &config)?;
+    match configuration.zookeeper() {
+        Some(ensemble) if configuration.check_first_start(&config)? => check_credentials(ensemble),
+        _ => Ok(()),
+    }
+}
+
+/// Runs the checks of a start that depend on the directories.
+pub(crate) fn check_storage(configuration: &Configuration, config: &BrokerConfig) -> anyhow::Result<()> {
+    if configuration.check_first_start(config)? {
+        let metadata_dir = &config.node.metadata_log_dir;
+        ensure!(is_writable(metadata_dir.as_ref()), "{metadata_dir} is not a writable directory");
+        return configuration.check_directories(config);
+    }
+    configuration.check_identities(config)?;
+    configuration.check_directories(config)?;
+    check_next_start(configuration, config)
+}
+
+fn check_security(configuration: &Configuration) -> anyhow::Result<()> {
+    let (config, layers) = (configuration.resolve()?, configuration.layers_at_start()?);
+    let Err(error) = NodeSecurity::new(&config, &layers, &configuration.jvm_properties) else {
+        return Ok(());
+    };
+    Err(match error.downcast_ref() {
+        Some(EnvironmentError::Missing(missing)) => missing.restart_process().into(),
+        _ => configuration.explain_security_error(error),
+    })
+}
+
+/// Checks the login to ZooKeeper, without connecting to the ensemble.
+fn check_credentials(ensemble: &EnsembleConfig) -> anyhow::Result<()> {
+    match ensemble.check_credentials() {
+        Err(EnsembleError::KerberosEnvironment(EnvironmentError::Missing(missing))) => {
+            Err(missing.restart_process().into())
+        }
+        result => Ok(result?),
+    }
+}
