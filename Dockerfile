@@ -21,7 +21,7 @@ COPY --from=binary /ottla /usr/local/bin/ottla
 COPY LICENSE /usr/local/share/doc/ottla/
 
 LABEL org.opencontainers.image.title="Ottla" org.opencontainers.image.licenses="Apache-2.0"
-# Defaults, described in crates/server/src/options.rs. The cluster id is that of Apache's image.
+# Defaults, described in crates/config/src/lib.rs. The cluster id is that of Apache's image.
 ENV OTTLA_DEFAULTS=/usr/local/lib/ottla/defaults.properties \
     OTTLA_DEFAULT_LISTEN=0.0.0.0:9092 \
     OTTLA_DEFAULT_ADVERTISE=localhost \

@@ -28,6 +28,7 @@ const READERS: &[&str] = &[
     "crates/config/src/hosts.rs",
     "crates/config/src/remote_storage",
     "crates/config/src/secure_mode.rs",
+    "crates/monitor/src",
     "crates/server/src",
     "crates/ottla/src",
 ];

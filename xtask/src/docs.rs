@@ -10,7 +10,7 @@ use crate::{chart, root};
 /// Writes the pages. Errors: the generator failed.
 pub fn run() -> anyhow::Result<()> {
     chart::write()?;
-    for (package, example) in [("ottla-broker", "reference_docs"), ("ottla-server", "metrics_reference")] {
+    for (package, example) in [("ottla-broker", "reference_docs"), ("ottla-monitor", "metrics_reference")] {
         let mut command = Command::new("cargo");
         command.args(["run", "--quiet", "-p", package, "--example", example]);
         let status = command.current_dir(root()).status().context("cannot run cargo")?;

@@ -65,7 +65,7 @@ enum Task {
     Sim(sim::Options),
     /// Test tier 1: format, lints, all Rust tests, fixed simulator seeds.
     Test(suite::Selection),
-    /// Check crate dependencies, the config table, the broker's module rules, comments and vocabulary.
+    /// Check crate dependencies, the config table, the module rules, comments and vocabulary.
     Tidy,
 }
 

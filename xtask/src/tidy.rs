@@ -15,7 +15,8 @@ pub fn run() -> anyhow::Result<()> {
     let checks = [
         ("crate dependencies", dependencies::check()?),
         ("config table", configs::check()?),
-        ("broker modules", modules::check(&files)),
+        ("broker modules", modules::check_broker(&files)),
+        ("server modules", modules::check_server(&files)),
         ("comment width", comments::check_width(&files)),
         ("vocabulary", vocabulary::check(&files)),
         ("comment style", rates.check()),

@@ -3,7 +3,8 @@
 
 use axum::Extension;
 use ottla_client::Client;
-use ottla_console::{Cluster, Session};
+use ottla_console::Session;
+use ottla_monitor::Cluster;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

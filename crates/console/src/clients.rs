@@ -7,8 +7,8 @@ mod subscriptions;
 use axum::Router;
 use axum::routing::get;
 use maud::{Markup, html};
+use ottla_monitor::report::{ClientReport, Throttling};
 
-use crate::report::{ClientReport, Throttling};
 use crate::view::{Tone, badge, encode, format};
 
 pub(crate) fn routes() -> Router {

@@ -5,10 +5,9 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use ottla_monitor::QueryError;
 use ottla_protocol::error::ErrorCode;
 use serde_json::json;
-
-use crate::QueryError;
 
 /// A failed HTTP request. Its response is `{"error": message}`. The error is also an extension of that
 /// response, from which an error page is rendered outside of `/api/`.

@@ -16,9 +16,11 @@ use serde_json::{Value, json};
 
 pub(crate) use list::{Groups, load, table};
 
+use ottla_monitor::Cluster;
+
 use crate::error::within;
 use crate::view::{Confirmation, ListParams};
-use crate::{Cluster, HttpError, Session};
+use crate::{HttpError, Session};
 
 /// Maximum time for the requests to a coordinator, including the retries while it moves.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);

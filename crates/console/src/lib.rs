@@ -1,7 +1,7 @@
 //! The web console and its JSON API.
 //!
 //! The console is a client of its cluster. It reads and changes everything through Kafka's APIs, with the
-//! rights of the logged-in user, and gets what those lack from each node's monitor ([`report`]). It therefore
+//! rights of the logged-in user, and gets what those lack from each node's monitor (`ottla_monitor`). It therefore
 //! shows the same on every node, makes no authorization decisions, and cannot block a shard.
 //!
 //! Each subject has one module, whose functions load a model. The JSON API serializes that model, and the
@@ -10,12 +10,10 @@
 mod access;
 mod blocking;
 mod clients;
-mod cluster;
-pub mod diagnosis;
+mod diagnosis;
 mod error;
 mod groups;
 mod overview;
-pub mod report;
 mod session;
 mod topics;
 mod transactions;
@@ -24,7 +22,6 @@ pub mod view;
 use axum::Router;
 
 pub use blocking::BLOCKING_THREADS_MAX;
-pub use cluster::{Cluster, FanOut, QueryError, Unavailable};
 pub use error::HttpError;
 pub use session::Session;
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use ottla_monitor::Cluster;
 
-use crate::{Cluster, HttpError};
+use crate::HttpError;
 
 /// The user of an HTTP request, and the connections that act for that user. Handlers take it as an extractor.
 #[derive(Clone)]

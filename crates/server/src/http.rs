@@ -40,7 +40,7 @@ use tokio::sync::watch;
 use self::connections::Connections;
 use self::gate::Gate;
 pub(crate) use self::listener::{HttpEndpoint, HttpListener};
-use crate::monitor::Monitor;
+use ottla_monitor::Monitor;
 
 /// Maximum number of connections until the node has divided its descriptors.
 const STARTING_CONNECTIONS_MAX: usize = 16;

@@ -17,8 +17,7 @@
 //! controller listeners from the start, while the data shards wait for the cluster metadata and recover their
 //! logs.
 //!
-//! The modules depend on each other in one direction: `runtime` → `inter_broker` → `network` → `security`.
-//! `runtime` also starts `http` → `monitor`, which reads the other threads through `runtime`'s channels.
+//! The modules form the layers that ARCHITECTURE.md lists, and `cargo xtask tidy` checks them.
 
 mod clock;
 mod doctor;
@@ -27,7 +26,6 @@ mod http;
 mod inter_broker;
 mod limits;
 pub mod logging;
-mod monitor;
 mod network;
 pub mod preflight;
 mod process;
@@ -39,7 +37,6 @@ mod service_manager;
 
 pub use doctor::{check_configuration, diagnose_directories};
 pub use embedded::EmbeddedBroker;
-pub use http::metrics::reference::metrics_reference;
 pub use inter_broker::join::is_joining;
 // The argument of `run` and of `EmbeddedBroker::start`.
 pub use ottla_config::Options;

@@ -8,10 +8,8 @@
 //! The levels are set at startup, and changed at runtime through the BROKER_LOGGER config resource. The layer
 //! formats lines itself, because `tracing_subscriber::fmt` does not escape the line breaks in a value.
 
-mod line;
 mod output;
 mod rate_limit;
-pub(crate) mod recent;
 
 use std::io::IsTerminal;
 use std::sync::{Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
@@ -20,13 +18,14 @@ use std::time::Instant;
 use anyhow::{Context as _, anyhow};
 use ottla_broker::config::log_levels::AUDIT_TARGET;
 use ottla_broker::node::CLUSTER_EVENT_TARGET;
+use ottla_monitor::log_line::Line;
+use ottla_monitor::recent_lines;
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-use self::line::Line;
 use self::output::Output;
 use self::rate_limit::RateLimit;
 
@@ -186,7 +185,7 @@ impl<S: Subscriber> Layer<S> for &'static Log {
             });
         }
         if line.level <= Level::INFO {
-            recent::push(line);
+            recent_lines::push(line);
         }
     }
 }

@@ -6,10 +6,8 @@
 use std::sync::{Mutex, PoisonError};
 
 use ottla_broker::node::status::NodeState;
+use ottla_monitor::{Sources, health};
 use sd_notify::NotifyState;
-
-use crate::monitor::health;
-use crate::monitor::sources::Sources;
 
 /// The status that was sent last, or `None` if notifications are disabled.
 static LAST_STATUS: Mutex<Option<String>> = Mutex::new(None);

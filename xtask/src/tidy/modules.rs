@@ -1,14 +1,29 @@
-//! The module rules of the broker crate (ARCHITECTURE.md). They keep its components free of import cycles.
+//! The module rules of the crates `broker` and `server` (ARCHITECTURE.md). They keep the modules free of
+//! import cycles.
 //!
 //! 1. `shard` and `node` never import each other, and the shared top-level modules import neither.
 //! 2. A component of `shard` imports only components of a lower rank, and nothing from `shard.rs`.
 //! 3. Only `shard.rs` implements `Shard` or takes it as a parameter.
+//! 4. A module of `server` imports only modules of a lower layer.
 //!
 //! Test code is exempt.
 
 use crate::source::{self, Code, Kind, SourceFile, Token, group_length, starts_with};
 
-const ROOT: &str = "crates/broker/src";
+const BROKER_ROOT: &str = "crates/broker/src";
+const SERVER_ROOT: &str = "crates/server/src";
+
+/// The top-level modules of `server`, from the lowest layer up.
+const SERVER_LAYERS: [&[&str]; 8] = [
+    &["clock", "limits", "logging", "seed"],
+    &["security", "remote_storage", "service_manager"],
+    &["network"],
+    &["inter_broker"],
+    &["http"],
+    &["doctor"],
+    &["runtime", "preflight"],
+    &["process", "embedded"],
+];
 
 /// Top-level modules that drive both planes from outside, and may therefore import both.
 const DRIVERS: [&str; 3] = ["doctor", "fuzzing", "testkit"];
@@ -30,11 +45,38 @@ const RANKS: [(&str, i8); 10] = [
 /// A path from the crate root, without the leading `crate`.
 type Path<'a> = Vec<&'a str>;
 
-/// Returns one message for each violation.
-pub fn check(files: &[SourceFile]) -> Vec<String> {
-    let mut code = source::production_code(files);
-    code.retain(|file| file.path.strip_prefix(ROOT).is_some_and(|rest| rest.starts_with('/')));
-    let reexports = code.iter().find(|file| module_of(file).is_empty()).map(reexports).unwrap_or_default();
+/// Returns one message for each violation in `server`.
+pub fn check_server(files: &[SourceFile]) -> Vec<String> {
+    let (code, reexports) = crate_code(files, SERVER_ROOT);
+    let layer = |module: &str| SERVER_LAYERS.iter().position(|modules| modules.contains(&module));
+    let mut violations = Vec::new();
+    for file in &code {
+        let module = module_of(file);
+        let Some(own) = module.first() else { continue };
+        let Some(own_layer) = layer(own) else {
+            violations.push(format!("{}:1: give `{own}` a layer in xtask/src/tidy/modules.rs", file.path));
+            continue;
+        };
+        for (line, _, path) in imports(&module, &file.tokens) {
+            let reexport = reexports.iter().find(|reexport| reexport.last() == path.first());
+            let Some(other) = reexport.unwrap_or(&path).first().filter(|other| *other != own) else {
+                continue;
+            };
+            if *other == "*" || layer(other).is_some_and(|other_layer| other_layer >= own_layer) {
+                violations.push(format!(
+                    "{}:{line}: `{own}` imports `{other}`, which is not in a lower layer: report through a \
+                     channel or a trait, or move the item down",
+                    file.path
+                ));
+            }
+        }
+    }
+    violations
+}
+
+/// Returns one message for each violation in `broker`.
+pub fn check_broker(files: &[SourceFile]) -> Vec<String> {
+    let (code, reexports) = crate_code(files, BROKER_ROOT);
     let mut violations = Vec::new();
     for file in &code {
         let module = module_of(file);
@@ -61,8 +103,16 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
     violations
 }
 
+/// Returns the production code in the directory `root`, and the [`reexports`] of its `lib.rs`.
+fn crate_code<'a>(files: &'a [SourceFile], root: &str) -> (Vec<Code<'a>>, Vec<Path<'a>>) {
+    let mut code = source::production_code(files);
+    code.retain(|file| file.path.strip_prefix(root).is_some_and(|rest| rest.starts_with('/')));
+    let reexports = code.iter().find(|file| module_of(file).is_empty()).map(reexports).unwrap_or_default();
+    (code, reexports)
+}
+
 fn module_of<'a>(file: &Code<'a>) -> Path<'a> {
-    source::module_dir(file.path)[ROOT.len()..].split('/').skip(1).collect()
+    source::module_dir(file.path).split('/').skip_while(|name| *name != "src").skip(1).collect()
 }
 
 fn rank(component: &str) -> Option<i8> {
@@ -210,14 +260,27 @@ mod tests {
     use super::*;
 
     fn violations(path: &str, text: &str) -> Vec<String> {
-        let lib = SourceFile::new(format!("{ROOT}/lib.rs"), "pub use shard::api::{is_served};");
-        check(&[lib, SourceFile::new(format!("{ROOT}/{path}"), text)])
+        let lib = SourceFile::new(format!("{BROKER_ROOT}/lib.rs"), "pub use shard::api::{is_served};");
+        check_broker(&[lib, SourceFile::new(format!("{BROKER_ROOT}/{path}"), text)])
     }
 
     #[track_caller]
     fn assert_rejected(path: &str, text: &str, message: &str) {
         let found = violations(path, text);
         assert!(found.len() == 1 && found[0].contains(message), "{found:?}");
+    }
+
+    #[test]
+    fn module_of_server_imports_only_lower_layers() {
+        let check = |path: &str, text: &str| {
+            let lib = SourceFile::new(format!("{SERVER_ROOT}/lib.rs"), "pub use process::run;");
+            check_server(&[lib, SourceFile::new(format!("{SERVER_ROOT}/{path}"), text)]).concat()
+        };
+        assert_eq!(check("http/gate.rs", "use crate::{network::A, clock}; use super::B;"), "");
+        assert!(check("network/a.rs", "use crate::runtime::A;").contains("`network` imports `runtime`"));
+        assert!(check("security.rs", "use super::remote_storage;").contains("imports `remote_storage`"));
+        assert!(check("doctor.rs", "fn f() { crate::run() }").contains("imports `process`"));
+        assert!(check("monitor.rs", "").contains("give `monitor` a layer"));
     }
 
     #[test]

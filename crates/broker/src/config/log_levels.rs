@@ -17,8 +17,11 @@ pub const AUDIT_TARGET: &str = authorizer::AUDIT_TARGET;
 /// Name of the root logger.
 pub const ROOT_LOGGER: &str = "root";
 
+/// Name of the logger of the shell.
+const SERVE_LOGGER: &str = "ottla.serve";
+
 /// The loggers other than root, each with its `tracing` target.
-const LOGGERS: [(&str, &str); 12] = [
+const LOGGERS: [(&str, &str); 14] = [
     (AUDIT_TARGET, AUDIT_TARGET),
     ("ottla", "ottla"),
     ("ottla.broker", "ottla_broker"),
@@ -29,7 +32,9 @@ const LOGGERS: [(&str, &str); 12] = [
     ("ottla.broker.shard.coordinator", "ottla_broker::shard::coordinator"),
     ("ottla.broker.shard.replica", "ottla_broker::shard::replica"),
     ("ottla.client", "ottla_client"),
-    ("ottla.serve", "ottla_server"),
+    (SERVE_LOGGER, "ottla_server"),
+    ("ottla.serve.config", "ottla_config"),
+    ("ottla.serve.monitor", "ottla_monitor"),
     ("ottla.storage", "ottla_storage"),
 ];
 
@@ -185,8 +190,10 @@ impl LogLevels {
         }
         let mut directives = levels.root.directive().to_owned();
         for (name, target) in LOGGERS {
-            if let Some(level) = levels.own.get(name) {
-                directives.push_str(&format!(",{target}={}", level.directive()));
+            // The target of a crate does not inherit from that of another crate, as its logger does.
+            let inherits = name.starts_with(SERVE_LOGGER) && levels.own.contains_key(SERVE_LOGGER);
+            if inherits || levels.own.contains_key(name) {
+                directives.push_str(&format!(",{target}={}", levels.of(name).directive()));
             }
         }
         Some(directives)

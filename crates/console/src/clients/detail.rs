@@ -5,18 +5,19 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
+use ottla_monitor::Unavailable;
+use ottla_monitor::report::{
+    ClientDetails, ClientQuery, ClientReport, ConnectionReport, TelemetryReport, TelemetrySeries, Throttling,
+};
 use serde::Serialize;
 
 use super::{badges, merge};
 use crate::access::quotas::format_quota;
-use crate::report::{
-    ClientDetails, ClientQuery, ClientReport, ConnectionReport, TelemetryReport, TelemetrySeries, Throttling,
-};
 use crate::view::{
     Column, Icon, Page, Section, Tone, card, card_with, empty_state, encode, format, link, live, name,
     notice, table, tile, tiles, unavailable,
 };
-use crate::{HttpError, Session, Unavailable};
+use crate::{HttpError, Session};
 
 /// The clients with one client id, by principal and host.
 #[derive(Serialize)]

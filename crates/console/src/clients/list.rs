@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
+use ottla_monitor::Unavailable;
+use ottla_monitor::report::{ClientReport, ClientsQuery};
 use serde::{Deserialize, Serialize};
 
 use super::{badges, merge, subscriptions, url_of};
-use crate::report::{ClientReport, ClientsQuery};
 use crate::view::{
     Column, Icon, ListParams, Page, Paged, Section, card, empty_state, filter_box_with, format, link, live,
     name, pager, table, unavailable,
 };
-use crate::{HttpError, Session, Unavailable};
+use crate::{HttpError, Session};
 
 /// Minimum number of clients that each node returns. Nodes share clients, so the total is exact only if they
 /// return all of them.

@@ -7,13 +7,14 @@ use axum::extract::Query;
 use futures_util::future::try_join_all;
 use maud::{Markup, html};
 use ottla_client::{ConfigChange, ConfigResource};
+use ottla_monitor::QueryError;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::view::{Action, Column, Confirmation, card, card_with, encode, format, name, table};
-use crate::{HttpError, QueryError, Session};
+use crate::{HttpError, Session};
 
 /// The name of the console's subscription.
 const NAME: &str = "ottla-console";

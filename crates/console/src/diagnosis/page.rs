@@ -1,9 +1,9 @@
 //! The page of the diagnosis, and the findings on other pages.
 
 use maud::{Markup, Render, html};
+use ottla_monitor::report::{Finding, Severity, Subject};
 
 use super::{Health, Model, load};
-use crate::report::{Finding, Severity, Subject};
 use crate::view::{self, Icon, ListParams, Page, Section, Tone, prose};
 use crate::{HttpError, Session};
 

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use ottla_client::{GroupDescription, GroupMember};
+use ottla_monitor::report::{
+    Finding, FindingsQuery, GroupQuery, GroupSummary, LagSample, PartitionLag, Rebalance, Subject,
+};
+use ottla_monitor::{Cluster, Unavailable};
 use serde::Serialize;
 
 use super::{COORDINATOR_TIMEOUT, check_exists};
 use crate::error::within;
-use crate::report::{
-    Finding, FindingsQuery, GroupQuery, GroupSummary, LagSample, PartitionLag, Rebalance, Subject,
-};
 use crate::view::{ListParams, Paged};
-use crate::{Cluster, HttpError, Unavailable, blocking};
+use crate::{HttpError, blocking};
 
 /// Maximum number of members that a partition names, and the maximum size in bytes of their ids there.
 const OWNERS_MAX: usize = 10;

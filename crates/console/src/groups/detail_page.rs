@@ -2,11 +2,11 @@
 
 use axum::extract::Query;
 use maud::{Markup, html};
+use ottla_monitor::report::Rebalance;
 use serde::Deserialize;
 
 use super::detail::{Group, Member, Partition, load};
 use super::list::{RATE_MIN, is_keeping_up, state, trend};
-use crate::report::Rebalance;
 use crate::view::Column::{Number, Text};
 use crate::view::format::{self, count, duration, optional};
 use crate::view::{self, Action, Chart, Icon, ListParams, Page, Section, Tone, Unit};

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
+use ottla_monitor::report::{GroupSummary, GroupsQuery};
+use ottla_monitor::{Cluster, Unavailable};
 use serde::{Deserialize, Serialize};
 
-use crate::report::{GroupSummary, GroupsQuery};
 use crate::view::Column::{Number, Text};
 use crate::view::{self, Icon, ListParams, Page, Paged, Section, Tone, format};
-use crate::{Cluster, HttpError, Session, Unavailable};
+use crate::{HttpError, Session};
 
 /// Smallest change of a lag that counts as a trend, in records per second.
 pub(super) const RATE_MIN: f64 = 0.05;

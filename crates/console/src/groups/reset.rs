@@ -5,6 +5,7 @@ use axum::Json;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use ottla_client::{Offset, ResetError, ResetTo, Timestamp, TopicPartition};
+use ottla_monitor::Cluster;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -12,7 +13,7 @@ use super::{COORDINATOR_TIMEOUT, GroupId, check_exists, check_id};
 use crate::error::within;
 use crate::view::Confirmation;
 use crate::view::format::plural;
-use crate::{Cluster, HttpError, Session};
+use crate::{HttpError, Session};
 
 /// Maximum number of partitions in one reset, which keeps its page and its request small.
 const PARTITION_COUNT_MAX: usize = 5000;

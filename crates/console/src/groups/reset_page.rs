@@ -2,11 +2,11 @@
 
 use axum::extract::Query;
 use maud::{Markup, html};
+use ottla_monitor::report::GroupQuery;
 use serde_json::json;
 
 use super::reset::{Change, Options, Plan, preview};
 use crate::Session;
-use crate::report::GroupQuery;
 use crate::view::Column::{Number, Text};
 use crate::view::format::{self, count, optional};
 use crate::view::{self, Action, Page, Section, Tone, field};

@@ -7,18 +7,19 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use ottla_client::{ConfigResource, ConfigSource};
+use ottla_monitor::report::{
+    BrokerReport, ClusterQuery, DiskReport, DisksQuery, HistoryQuery, NodeQuery, NodeReport, Sample,
+};
+use ottla_monitor::{Cluster, Unavailable};
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
 use super::traffic;
 use crate::error::within;
-use crate::report::{
-    BrokerReport, ClusterQuery, DiskReport, DisksQuery, HistoryQuery, NodeQuery, NodeReport, Sample,
-};
 use crate::view::Column::{Number, Text};
 use crate::view::format::{self, bytes, count, optional};
 use crate::view::{self, Chart, Page, Section, Tone, Unit};
-use crate::{Cluster, HttpError, Session, Unavailable};
+use crate::{HttpError, Session};
 
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time until a disk is full from which the forecast is shown, in seconds.

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
+use ottla_monitor::Unavailable;
+use ottla_monitor::report::{Event, EventsQuery};
 use ottla_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
-use crate::report::{Event, EventsQuery};
 use crate::view::{self, Icon, ListParams, Page, Paged, Section, Tone, format};
-use crate::{HttpError, Session, Unavailable};
+use crate::{HttpError, Session};
 
 /// Maximum number of events that the list takes from each node.
 const EVENT_COUNT_MAX: usize = 1000;

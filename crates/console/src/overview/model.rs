@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 
 use ottla_client::{QuorumDescription, QuorumReplica};
+use ottla_monitor::diagnosis::{Health, diagnose};
+use ottla_monitor::report::{
+    ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary, HistoryQuery,
+    NodeQuery, NodeReport, Sample,
+};
+use ottla_monitor::{Cluster, FanOut, QueryError, Unavailable};
 use ottla_protocol::error::ErrorCode;
 use serde::Serialize;
 
 use super::events::{self, ClusterEvent};
 use super::traffic;
-use crate::diagnosis::{Health, diagnose};
-use crate::report::{
-    ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary, HistoryQuery,
-    NodeQuery, NodeReport, Sample,
-};
 use crate::view::ListParams;
-use crate::{Cluster, FanOut, HttpError, QueryError, Unavailable, groups};
+use crate::{HttpError, groups};
 
 const FINDING_COUNT: usize = 3;
 const GROUP_COUNT: usize = 5;

@@ -1,10 +1,10 @@
 //! The page of the overview.
 
 use maud::{Markup, html};
+use ottla_monitor::report::Sample;
 
 use super::model::{Overview, Quorum, load};
 use super::{broker, events, traffic};
-use crate::report::Sample;
 use crate::view::Column::{Number, Text};
 use crate::view::format::{self, byte_rate, count, optional};
 use crate::view::{self, Icon, Page, Section, Tone};

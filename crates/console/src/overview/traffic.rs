@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use ottla_monitor::report::{Latency, Sample};
 
-use crate::report::{Latency, Sample};
 use crate::view::{Chart, Unit};
 
 /// Maximum number of samples by which a node may be late, before the total is shown without it.

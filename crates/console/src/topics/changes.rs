@@ -7,11 +7,11 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use maud::{Markup, Render, html};
 use ottla_client::NewTopic;
+use ottla_monitor::report::TopicSummary;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::metadata::check_name;
-use crate::report::TopicSummary;
 use crate::view::{self, Action, Confirmation, FormDialog, field, format};
 use crate::{HttpError, Session};
 

@@ -4,12 +4,13 @@ use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
 use ottla_client::{ConfigChange, ConfigResource, ConfigSource};
+use ottla_monitor::Cluster;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{detail, frame, metadata};
 use crate::view::{self, Action, Column, Confirmation, FormDialog, Icon, ListParams, Paged, Tone, format};
-use crate::{Cluster, HttpError, Session};
+use crate::{HttpError, Session};
 
 /// Maximum size of a string in Kafka's protocol, in bytes.
 const STRING_SIZE_MAX: usize = i16::MAX as usize;

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
+use ottla_monitor::report::{TieringReport, TopicSummary, TopicUsageQuery};
+use ottla_monitor::{Cluster, Unavailable};
 use ottla_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use serde::Serialize;
 
 use super::metadata;
-use crate::report::{TieringReport, TopicSummary, TopicUsageQuery};
 use crate::view::{Tone, badge, format};
-use crate::{Cluster, HttpError, Session, Unavailable};
+use crate::{HttpError, Session};
 
 /// Maximum number of groups that a summary names.
 const GROUP_COUNT_MAX: usize = 10;

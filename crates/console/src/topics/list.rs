@@ -3,13 +3,14 @@
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
+use ottla_monitor::report::TopicsQuery;
+use ottla_monitor::{Cluster, Unavailable};
 use serde::{Deserialize, Serialize};
 
 use super::changes;
 use super::detail::{TopicRow, health, load_usage, upload_health};
-use crate::report::TopicsQuery;
 use crate::view::{self, Column, Icon, ListParams, Page, Paged, Section, Tone, format};
-use crate::{Cluster, HttpError, Session, Unavailable};
+use crate::{HttpError, Session};
 
 /// Number of groups that a row links to.
 const GROUPS_SHOWN: usize = 1;

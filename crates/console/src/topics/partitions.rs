@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
+use ottla_monitor::report::{ReplicaReport, ReplicasQuery, TieringReport};
+use ottla_monitor::{Cluster, Unavailable};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use serde::Serialize;
 
 use super::{detail, frame, metadata};
-use crate::report::{ReplicaReport, ReplicasQuery, TieringReport};
 use crate::view::{self, Column, ListParams, Paged, Tone, format};
-use crate::{Cluster, HttpError, Session, Unavailable};
+use crate::{HttpError, Session};
 
 #[derive(Serialize)]
 struct Partition {

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use maud::{Markup, html};
 use ottla_client::{Client, Timestamp, partition_for_key};
+use ottla_monitor::report::TopicSummary;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -19,7 +20,6 @@ use ottla_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
 use super::metadata::{self, REQUEST_TIMEOUT, no_such_partition, rejection};
-use crate::report::TopicSummary;
 use crate::view::{self, FormDialog, field, format};
 use crate::{HttpError, Session};
 

@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::Query;
 use futures_util::future::join_all;
 use maud::{Markup, html};
+use ottla_monitor::{QueryError, Unavailable};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
@@ -19,7 +20,7 @@ use crate::view::{
     Column, Icon, ListParams, Page, Paged, Section, card, empty_state, encode, filter_box_with, format, link,
     live, pager, table, unavailable,
 };
-use crate::{HttpError, QueryError, Session, Unavailable};
+use crate::{HttpError, Session};
 
 /// Maximum time to wait for one coordinator, so that a frozen node delays the page only briefly.
 const TIMEOUT: Duration = Duration::from_secs(3);

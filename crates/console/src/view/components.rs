@@ -1,9 +1,9 @@
 //! The building blocks of pages.
 
 use maud::{Markup, Render, html};
+use ottla_monitor::Unavailable;
 
 use super::Icon;
-use crate::Unavailable;
 
 /// Maximum number of characters of a name that a page shows. A group id can have 32,767.
 const NAME_LENGTH_MAX: usize = 300;

@@ -4,12 +4,12 @@ use axum::extract::{FromRequestParts, Query};
 use axum::http::Uri;
 use axum::http::request::Parts;
 use maud::{Markup, Render, html};
+use ottla_monitor::report::FILTER_SIZE_MAX;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
 use super::{Icon, format};
 use crate::HttpError;
-use crate::report::FILTER_SIZE_MAX;
 
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;

@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::bail;
-use ottla_console::diagnosis::{Diagnosis, diagnose, tiered_topics};
-use ottla_console::report::{Severity, TieringReport};
-use ottla_console::{Cluster, QueryError};
+use ottla_monitor::diagnosis::{Diagnosis, diagnose, tiered_topics};
+use ottla_monitor::report::{Severity, TieringReport};
+use ottla_monitor::{Cluster, QueryError};
 
 use super::output::{align_right, counted, print_json, print_table, table};
 use super::tiering;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use ottla_client::Address;
-use ottla_console::report::{Health, Reason};
+use ottla_monitor::report::{Health, Reason};
 use ottla_security::http::Endpoint;
 use ottla_security::tls::ClientTls;
 

@@ -23,7 +23,7 @@ use anyhow::{Context, bail, ensure};
 use indicatif::ProgressBar;
 use ottla_client::Client;
 use ottla_config::{Configuration, Environment, Options};
-use ottla_console::view::format::duration;
+use ottla_monitor::format::duration;
 use ottla_protocol::time::Timestamp;
 use ottla_server::remote_storage::{self, Cancellation};
 use ottla_storage::remote::RemoteStorage;

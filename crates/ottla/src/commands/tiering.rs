@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::{Client, ConfigEntry, Topic};
-use ottla_console::Cluster;
-use ottla_console::report::{ReplicasQuery, TieringReport};
+use ottla_monitor::Cluster;
+use ottla_monitor::report::{ReplicasQuery, TieringReport};
 use ottla_protocol::types::BrokerId;
 use tokio::task::JoinSet;
 

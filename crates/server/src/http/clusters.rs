@@ -7,12 +7,10 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use ottla_client::{ClientOptions, Impersonation};
-use ottla_console::{Cluster, HttpError};
+use ottla_console::HttpError;
+use ottla_monitor::{Cluster, Route, Sources};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
-
-use crate::monitor::route::Route;
-use crate::monitor::sources::Sources;
 
 /// Maximum number of cached clients. Each has up to one connection to every broker.
 const CLIENTS_MAX: usize = 32;

@@ -18,6 +18,7 @@ use ottla_broker::security::Principal;
 use ottla_client::Impersonation;
 use ottla_console::{HttpError, Session, view};
 use ottla_metadata::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
+use ottla_monitor::Monitor;
 
 use super::browser::{self, AllowedHosts};
 use super::clusters::Clusters;
@@ -27,7 +28,6 @@ use super::listener::HttpEndpoint;
 use super::login_pages::LOGIN_PATH;
 use super::logins::{Logins, unauthorized};
 use super::policy::{Access, LoginMethods, Policies, Policy};
-use crate::monitor::Monitor;
 use crate::security::{uses_sasl, uses_tls};
 
 /// Maximum number of concurrent requests to the console.

@@ -10,12 +10,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use ottla_broker::node::status::NodeState;
-use ottla_console::report::{Health, Reason};
 use ottla_metadata::image::SecurityProtocol;
+use ottla_monitor::report::{Health, Reason};
+use ottla_monitor::{Monitor, health};
 use serde_json::json;
 use tokio::sync::watch;
-
-use crate::monitor::{Monitor, health};
 
 /// Time for which a result of `/in-sync` or `/safe-to-stop` is reused. It bounds the scans of the image and
 /// the requests to the controller that a flood of probes causes.

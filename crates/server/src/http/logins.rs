@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ottla_broker::security::sasl::{Login, SaslListener};
 use ottla_console::HttpError;
+use ottla_monitor::Sources;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -17,7 +18,6 @@ use super::connections::Peer;
 use super::login_table::LoginTable;
 use super::policy::LoginMethods;
 use super::throttle::Throttle;
-use crate::monitor::sources::Sources;
 use crate::seed::secret_seed;
 
 /// Maximum duration of a browser session.
@@ -76,7 +76,7 @@ impl Logins {
         let Some(sasl) = &methods.sasl else { return Ok(peer.certificate_user.clone()) };
         let valid = |table: &LoginTable, secret: &str| {
             let login = table.get(secret, Instant::now())?;
-            login.is_valid(&sources.image().scram, sources.clock.now().wall).then_some(login.user)
+            login.is_valid(&sources.image().scram, sources.host.now().wall).then_some(login.user)
         };
         let Some(header) = headers.get(AUTHORIZATION) else {
             return Ok(self.cookies(peer, headers).find_map(|cookie| valid(&self.sessions, cookie)));
@@ -131,7 +131,7 @@ impl Logins {
             Credentials::Password { .. } => "the user name or the password is wrong",
             Credentials::Token(_) => "the token is invalid or has expired",
         };
-        let (listener, image, now) = (Arc::clone(sasl), sources.image(), sources.clock.now().wall);
+        let (listener, image, now) = (Arc::clone(sasl), sources.image(), sources.host.now().wall);
         let checking = tokio::task::spawn_blocking(move || {
             // The check continues if the client disconnects, so the permit must too.
             let _permit = permit;

@@ -1,15 +1,4 @@
-//! The Prometheus endpoints.
-//!
-//! A scrape reads the current counters of the shards. The gauges of replicas, groups and clients come from
-//! the monitor's latest samples. The text may have a million lines, so it is rendered on a blocking thread.
-
-pub(crate) mod cluster;
-mod definition;
-mod node;
-pub(crate) mod reference;
-mod shards;
-mod table;
-mod writer;
+//! The Prometheus endpoints. The text may have a million lines, so it is rendered on a blocking thread.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,12 +10,9 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
+use ottla_monitor::{Monitor, metrics};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
-
-pub(crate) use self::table::Metric;
-pub(crate) use self::writer::{SCRAPE_SIZE_MAX, Writer, shorten_label};
-use crate::monitor::Monitor;
 
 /// Maximum number of scrapes whose text is in memory. Two let a pair of Prometheus servers scrape at once.
 pub(crate) const SCRAPES_MAX: usize = 2;
@@ -55,19 +41,7 @@ async fn node_metrics(
     Extension(scrapes): Extension<Scrapes>,
 ) -> Response {
     let Some(permit) = scrapes.acquire().await else { return unavailable() };
-    let (counters, sources) = (&monitor.traffic.counters, &monitor.sources);
-    let window_start = monitor.traffic.window_start();
-    let (now, ()) = tokio::join!(counters.read(sources), counters.read_topics(sources));
-    let render = move || {
-        let has_partition_metrics = monitor.sources.config.monitor.has_partition_metrics;
-        let mut out = Writer::new(|row| has_partition_metrics || !row.is_per_partition());
-        out.has_controller_series = now.control_plane.status.is_active_controller;
-        shards::write(&mut out, &monitor, &now, &window_start);
-        node::write(&mut out, &monitor, &now, &window_start);
-        monitor.write_sampled_metrics(&mut out);
-        out
-    };
-    respond(permit, render).await
+    respond(permit, metrics::scrape_node(monitor).await).await
 }
 
 async fn cluster_metrics(
@@ -75,8 +49,7 @@ async fn cluster_metrics(
     Extension(scrapes): Extension<Scrapes>,
 ) -> Response {
     let Some(permit) = scrapes.acquire().await else { return unavailable() };
-    let others = cluster::query_others(&monitor).await;
-    respond(permit, move || cluster::merge(&monitor, others)).await
+    respond(permit, metrics::scrape_cluster(monitor).await).await
 }
 
 impl Scrapes {
@@ -86,10 +59,12 @@ impl Scrapes {
 }
 
 /// Renders the series on a blocking thread, and sends them.
-async fn respond(permit: OwnedSemaphorePermit, render: impl FnOnce() -> Writer + Send + 'static) -> Response {
+async fn respond(
+    permit: OwnedSemaphorePermit,
+    render: impl FnOnce() -> Vec<String> + Send + 'static,
+) -> Response {
     // The thread holds the permit, because it keeps running if the client disconnects.
-    let rendered =
-        tokio::task::spawn_blocking(move || (render().with_omitted_count().finish(), permit)).await;
+    let rendered = tokio::task::spawn_blocking(move || (render(), permit)).await;
     let Ok((chunks, permit)) = rendered else { return StatusCode::INTERNAL_SERVER_ERROR.into_response() };
     let size: usize = chunks.iter().map(String::len).sum();
     let body = if size <= SMALL_RESPONSE_SIZE { chunks.concat().into() } else { stream(chunks, permit) };

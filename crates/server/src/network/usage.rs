@@ -2,18 +2,12 @@
 
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::net::SocketAddr;
-use std::ops::AddAssign;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ottla_broker::request::ConnectionId;
-use ottla_broker::request::connection::ClientSoftware;
-use ottla_broker::security::Principal;
 use ottla_broker::shard::Shard;
-use ottla_broker::telemetry::TelemetryQueue;
-use ottla_metadata::image::ClientQuotaType;
+use ottla_monitor::usage::{ConnectionPage, ConnectionSample, SampleEnd, Usage, reported_client_id};
 use ottla_protocol::time::Monotonic;
 
 use super::connection::Mailbox;
@@ -22,19 +16,6 @@ use super::connection::Mailbox;
 const PAGE_CONNECTIONS_MAX: usize = 1024;
 /// Maximum number of closed connections that a shard keeps until the next sample.
 const CLOSED_CONNECTIONS_MAX: usize = 512;
-/// Maximum size in bytes of a reported client id. The protocol allows 32 KiB.
-const CLIENT_ID_SIZE_MAX: usize = 255;
-
-/// The work that a client has caused in some period.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Usage {
-    pub request_count: u64,
-    pub bytes_in: u64,
-    pub bytes_out: u64,
-    /// Time for which quotas muted the client.
-    pub throttle_time: Duration,
-}
-
 /// The counters of one connection since it was opened. Each costs a request one addition.
 pub(super) struct Counters {
     pub request_count: Cell<u64>,
@@ -43,41 +24,6 @@ pub(super) struct Counters {
     opened_at: Monotonic,
     /// The totals in the previous sample.
     sampled: Cell<Usage>,
-}
-
-/// One connection at the time of a sample.
-#[derive(Clone, Debug)]
-pub(crate) struct ConnectionSample {
-    /// The client id of its latest request, after [`reported_client_id`].
-    pub client_id: Arc<str>,
-    /// `None` before a SASL login has completed, and before the first request.
-    pub principal: Option<Principal>,
-    pub address: SocketAddr,
-    pub listener: Arc<str>,
-    pub software: ClientSoftware,
-    pub opened_at: Monotonic,
-    /// `true` if another broker replicates or sends heartbeats on it.
-    pub is_inter_broker: bool,
-    /// The usage since `opened_at`.
-    pub total: Usage,
-    /// The usage since the previous sample.
-    pub recent: Usage,
-    /// The quota of its latest throttle time.
-    pub throttled_by: Option<ClientQuotaType>,
-}
-
-/// A part of a shard's connections.
-#[derive(Default)]
-pub(crate) struct ConnectionPage {
-    pub open: Vec<ConnectionSample>,
-    /// The rest of the sample, if this page is the last one.
-    pub end: Option<SampleEnd>,
-}
-
-/// The events on a shard since the previous sample.
-pub(crate) struct SampleEnd {
-    pub closed: Vec<ConnectionSample>,
-    pub telemetry: TelemetryQueue,
 }
 
 /// The progress of the monitor through the connections of one shard.
@@ -127,24 +73,6 @@ impl Counters {
             opened_at,
             sampled: Cell::default(),
         }
-    }
-}
-
-impl AddAssign for Usage {
-    fn add_assign(&mut self, other: Self) {
-        self.request_count += other.request_count;
-        self.bytes_in += other.bytes_in;
-        self.bytes_out += other.bytes_out;
-        self.throttle_time += other.throttle_time;
-    }
-}
-
-/// Returns a client id as the monitor reports it: empty if it is null, and truncated if it is long.
-pub(crate) fn reported_client_id(id: Option<&Arc<str>>) -> Arc<str> {
-    match id {
-        Some(id) if id.len() <= CLIENT_ID_SIZE_MAX => Arc::clone(id),
-        Some(id) => format!("{}…", &id[..id.floor_char_boundary(CLIENT_ID_SIZE_MAX)]).into(),
-        None => Arc::default(),
     }
 }
 

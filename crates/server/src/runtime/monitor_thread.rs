@@ -3,19 +3,27 @@
 //! It starts as soon as the listener is bound, so that the probes respond while the node waits for its seeds
 //! or reads its metadata log. It receives the monitor later.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use anyhow::Context;
+use ottla_client::ConnectionOptions;
+use ottla_monitor::queue::QueryReceiver;
+use ottla_monitor::{Host, Monitor, ShardRequest};
+use ottla_protocol::time::Now;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
 use super::node_thread::NodeEvent;
+use super::shard_thread::ShardMessage;
 use super::threads::watched;
+use super::watchdog::Liveness;
+use crate::clock::Clock;
 use crate::http::metrics::SCRAPES_MAX;
 use crate::http::{HttpListener, HttpServer};
-use crate::monitor::Monitor;
-use crate::monitor::queue::QueryReceiver;
+use crate::network::admission::Admission;
+use crate::security::NodeSecurity;
 
 /// Number of users of one blocking thread each: queries, logins, `/in-sync`, `/safe-to-stop`, lookups of
 /// records, the three samplers, and the release of the previous sample.
@@ -101,4 +109,40 @@ fn run(runtime: &Runtime, mut server: Option<HttpServer>, setup: oneshot::Receiv
         }
     };
     watched(NAME, &events, || runtime.block_on(running));
+}
+
+/// The shell, as the monitor sees it.
+pub(crate) struct MonitorHost {
+    pub clock: Clock,
+    pub security: Arc<NodeSecurity>,
+    pub admission: Arc<Admission>,
+    pub liveness: Arc<Liveness>,
+    /// All shards: first the data shards, then the controller shard if there is one.
+    pub shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
+}
+
+impl Host for MonitorHost {
+    fn now(&self) -> Now {
+        self.clock.now()
+    }
+
+    fn send(&self, index: usize, request: ShardRequest) {
+        let _ = self.shards[index].send(ShardMessage::Monitor(request));
+    }
+
+    fn connection_options(&self, listener: &str) -> ConnectionOptions {
+        self.security.connection_options(listener)
+    }
+
+    fn can_connect(&self, listener: &str) -> bool {
+        self.security.can_connect(listener)
+    }
+
+    fn blocked_threads(&self) -> Vec<&'static str> {
+        self.liveness.blocked_threads()
+    }
+
+    fn failed_handshakes(&self) -> BTreeMap<Arc<str>, u64> {
+        self.admission.failed_handshakes()
+    }
 }

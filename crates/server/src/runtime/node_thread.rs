@@ -10,6 +10,7 @@ use ottla_broker::request::ShardId;
 use ottla_broker::shard::ShardInput;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
+use ottla_monitor::control_plane::ControlPlane;
 use ottla_protocol::time::Monotonic;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
@@ -19,7 +20,6 @@ use super::shard_thread::ShardMessage;
 use super::watchdog::Liveness;
 use crate::clock::Clock;
 use crate::logging;
-use crate::monitor::control_plane::ControlPlane;
 use crate::network::admission::Admission;
 use crate::security::TlsReloader;
 

@@ -15,11 +15,13 @@ use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
 use ottla_broker::shard::job::{Job, JobDone};
 use ottla_broker::shard::{Shard, ShardEffect, ShardInput, ShardSetup};
+use ottla_monitor::ShardRequest;
+use ottla_monitor::queue::QuerySender;
 use ottla_protocol::frame::decode_request_head;
-use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::time::Monotonic;
 use tokio::net::TcpStream;
 use tokio::runtime::LocalOptions;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
 use super::job_pools::JobPools;
@@ -27,14 +29,13 @@ use super::steps::{self, Steps};
 use super::watchdog::Progress;
 use crate::clock::Clock;
 use crate::inter_broker::peers::{PeerOptions, Peers, ResponseHandler};
-use crate::monitor::queue::QuerySender;
 use crate::network::acceptor::ListenerEvent;
 use crate::network::admission::Admitted;
 use crate::network::buffer_pool::BufferPool;
 use crate::network::connection::{self, ConnectionHost, Limits, Mailbox};
 use crate::network::handshake::Established;
 use crate::network::memory_budget::{Allocation, MemoryBudget};
-use crate::network::usage::{ConnectionPage, Sampler};
+use crate::network::usage::Sampler;
 use crate::security::NodeSecurity;
 
 /// Size in bytes of the shared buffer through which a shard reads small frames.
@@ -61,14 +62,9 @@ pub(crate) enum ShardMessage {
     Input(ShardInput),
     /// A new connection, or the removal of a listener.
     Listener(ListenerEvent),
-    /// A function with which the monitor reads the shard's state.
-    Read(Box<ShardReader>),
-    /// The monitor's request for the first or the next page of the shard's connections.
-    SampleConnections { is_first: bool, reply: oneshot::Sender<ConnectionPage> },
+    /// A request of the monitor.
+    Monitor(ShardRequest),
 }
-
-/// The function of [`ShardMessage::Read`].
-pub(crate) type ShardReader = dyn FnOnce(&mut Shard, Now) + Send;
 
 /// Maximum number of messages that are handled before the effects are performed, so that they share a sync
 /// and a wakeup.
@@ -430,15 +426,18 @@ impl ShardHost {
         for message in messages.drain(..) {
             match message {
                 ShardMessage::Input(input) => self.handle_in_round(input),
-                ShardMessage::Read(read) => {
+                ShardMessage::Monitor(ShardRequest::Read(read)) => {
                     let (mut shard, now) = (self.shard.borrow_mut(), self.clock.now());
                     shard.metrics_mut().longest_step = self.steps.borrow_mut().longest(now.mono);
                     self.step("read by the monitor", || read(&mut shard, now));
                 }
-                ShardMessage::SampleConnections { is_first, reply } => {
+                ShardMessage::Monitor(ShardRequest::SampleConnections { is_first, reply }) => {
                     let (mailboxes, mut shard) = (self.mailboxes.borrow(), self.shard.borrow_mut());
                     let mut sampler = self.sampler.borrow_mut();
                     let _ = reply.send(sampler.next_page(is_first, &mailboxes, &mut shard, self.monotonic()));
+                }
+                ShardMessage::Monitor(ShardRequest::Respond(response)) => {
+                    self.handle_in_round(ShardInput::NodeResponse(response));
                 }
                 ShardMessage::Listener(ListenerEvent::Closed(name)) => {
                     let mailboxes = self.mailboxes.borrow();

@@ -15,22 +15,21 @@ use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
 use ottla_broker::shard::{Identity, LogDirs, ShardSetup};
 use ottla_metadata::config::{BrokerConfig, StaticConfig};
+use ottla_monitor::queue::{self, QuerySender};
+use ottla_monitor::{Monitor, Sources};
 use ottla_storage::io::Disk;
 use ottla_storage::remote::RemoteStorage;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::descriptors::Descriptors;
 use super::job_pools::JobPools;
-use super::monitor_thread::{MonitorSetup, MonitorThread};
+use super::monitor_thread::{MonitorHost, MonitorSetup, MonitorThread};
 use super::node_thread::{self, NodeEvent};
 use super::shard_thread::{self, ShardMessage};
-use super::watchdog::Watchdog;
+use super::watchdog::{Liveness, Watchdog};
 use crate::clock::Clock;
 use crate::inter_broker::peers::PeerOptions;
 use crate::limits::ProcessLimits;
-use crate::monitor::Monitor;
-use crate::monitor::queue::{self, QuerySender};
-use crate::monitor::sources::Sources;
 use crate::network::acceptor::ShardSender;
 use crate::network::admission::Admission;
 use crate::network::buffer_pool::BufferPool;
@@ -131,19 +130,23 @@ impl Threads {
         let (stop_monitor, stop) = oneshot::channel();
         let images = watch::Sender::new(Arc::clone(&booted.image));
         let control_plane = watch::Sender::default();
+        let liveness = Arc::<Liveness>::default();
         let monitor = Monitor::new(Sources {
             config: config.clone(),
             config_resolver: ConfigResolver::new(Arc::clone(&static_config), config.node.id),
             cluster_id: booted.cluster_id.clone(),
-            clock,
-            security: Arc::clone(&security),
+            host: Arc::new(MonitorHost {
+                clock,
+                security: Arc::clone(&security),
+                admission: Arc::clone(&admission),
+                liveness: Arc::clone(&liveness),
+                shards: to_shards.clone(),
+            }),
             inter_broker_address,
-            admission: Arc::clone(&admission),
             images: images.subscribe(),
             control_plane: control_plane.subscribe(),
-            liveness: Arc::default(),
             has_started: Arc::new(AtomicBool::new(false)),
-            shards: to_shards.clone(),
+            total_shard_count: to_shards.len(),
             shard_count: shard_count.into(),
         });
         let monitor_thread = monitor_thread.start_monitor(MonitorSetup {
@@ -156,7 +159,7 @@ impl Threads {
         let node = node_thread::NodeSetup {
             images,
             control_plane,
-            liveness: Arc::clone(&monitor.sources.liveness),
+            liveness: Arc::clone(&liveness),
             node: booted.node,
             clock,
             tls_reloader: TlsReloader::start(Arc::clone(&security), &config_resolver.layers(&booted.image))?,
@@ -175,12 +178,7 @@ impl Threads {
         let budgets = BrokerBudgets::new(limits.memory);
         let mut threads = Self {
             connection_memory: connection_memory(&budgets, &config),
-            watchdog: Watchdog::new(
-                &config,
-                Arc::clone(&pools),
-                to_node.clone(),
-                Arc::clone(&monitor.sources.liveness),
-            ),
+            watchdog: Watchdog::new(&config, Arc::clone(&pools), to_node.clone(), Arc::clone(&liveness)),
             pools,
             remote_storage: resources.remote_storage,
             remote_calls: resources.remote_calls,

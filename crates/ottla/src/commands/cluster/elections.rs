@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use ottla_client::{Admin, ElectionType, Topic, TopicPartition};
-use ottla_console::view::format::plural;
+use ottla_monitor::format::plural;
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use ottla_client::{Topic, TopicPartition};
-use ottla_console::view::format::plural;
+use ottla_monitor::format::plural;
 use ottla_protocol::types::BrokerId;
 
 use self::chain::{Transfer, find_chain};

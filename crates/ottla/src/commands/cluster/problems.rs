@@ -2,7 +2,7 @@
 //! of `ottla diagnose`.
 
 use ottla_client::{Error, RequestError, TopicPartition};
-use ottla_console::view::format::plural;
+use ottla_monitor::format::plural;
 use ottla_protocol::error::ErrorCode;
 
 use super::features::level_of;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use ottla_client::Topic;
-use ottla_console::view::format::plural;
+use ottla_monitor::format::plural;
 use ottla_protocol::types::BrokerId;
 
 use super::outcome::Outcome;

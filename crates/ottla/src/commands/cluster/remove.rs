@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use ottla_client::{BrokerDescription, QuorumDescription};
-use ottla_console::view::format::plural;
+use ottla_monitor::format::plural;
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
 

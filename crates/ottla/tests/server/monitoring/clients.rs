@@ -6,8 +6,8 @@ mod transactions;
 use std::time::Duration;
 
 use ottla_client::{Compression, Connection, ConnectionOptions, NewTopic};
-use ottla_console::Cluster;
-use ottla_console::report::{FindingsQuery, Subject};
+use ottla_monitor::Cluster;
+use ottla_monitor::report::{FindingsQuery, Subject};
 use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequest;

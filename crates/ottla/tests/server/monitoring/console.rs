@@ -6,7 +6,8 @@ use ottla_client::{
     Acl, AclOperation, AclPermission, Client, Consumer, GroupOptions, NewTopic, Offset, PatternType,
     Producer, Record, ResourceType, Timestamp, TopicPartition,
 };
-use ottla_console::view::{encode, format::now};
+use ottla_console::view::encode;
+use ottla_monitor::format::now;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

@@ -9,7 +9,7 @@ use ottla_client::{
     AcknowledgeType, Acl, AclOperation, AclPermission, NewTopic, Offset, PatternType, Producer, Record,
     ResourceType, ShareConsumer, TopicPartition,
 };
-use ottla_console::report::{GroupQuery, GroupsQuery, LogRangesQuery, LogRangesTopic};
+use ottla_monitor::report::{GroupQuery, GroupsQuery, LogRangesQuery, LogRangesTopic};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, Subtopology, Topology,
@@ -281,7 +281,7 @@ async fn acls_hide_groups_topics_and_their_lag() {
 #[tokio::test]
 async fn ten_thousand_groups_are_sampled_in_pages_and_listed() {
     let mut server = node().set("ottla.monitor.interval.ms", "2000");
-    server.environment.push(("OTTLA_LOG".into(), "ottla_server::monitor::groups=debug".into()));
+    server.environment.push(("OTTLA_LOG".into(), "ottla_monitor::groups=debug".into()));
     let (server, fixture) = Fixture::start(server, 3).await;
     fixture.produce("orders", 0, 1_000).await;
     fixture.commit("group-0", "orders", &[(0, 0)]).await;

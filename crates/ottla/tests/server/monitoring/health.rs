@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ottla_client::{ConfigChange, ConfigResource, NewTopic, TopicPartition};
-use ottla_console::Cluster;
-use ottla_console::report::{ClusterQuery, Health, SafeToStopQuery};
+use ottla_monitor::Cluster;
+use ottla_monitor::report::{ClusterQuery, Health, SafeToStopQuery};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use rustix::process::Signal;

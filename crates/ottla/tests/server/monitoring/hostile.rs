@@ -1,8 +1,8 @@
 //! Clients that choose names and parameters to make the console and the monitor use memory or CPU time.
 
 use ottla_client::{Client, NewTopic, Offset, TopicPartition};
-use ottla_console::Cluster;
-use ottla_console::report::{GroupsQuery, TopicUsageQuery};
+use ottla_monitor::Cluster;
+use ottla_monitor::report::{GroupsQuery, TopicUsageQuery};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use ottla_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};

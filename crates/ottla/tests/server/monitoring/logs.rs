@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ottla_client::{Client, NewTopic, Producer, Record};
-use ottla_console::Cluster;
-use ottla_console::report::{Event, EventsQuery};
+use ottla_monitor::Cluster;
+use ottla_monitor::report::{Event, EventsQuery};
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::{Client, IsolationLevel, NewTopic, OffsetSpec, TopicPartition};
-use ottla_console::Cluster;
-use ottla_console::report::{HistoryQuery, MetricsQuery, NodeQuery};
+use ottla_monitor::Cluster;
+use ottla_monitor::report::{HistoryQuery, MetricsQuery, NodeQuery};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -168,7 +168,7 @@ async fn counters_equal_the_traffic_on_one_and_three_shards_and_outlive_the_topi
 
 /// Returns the names of the series of each row of the reference page.
 fn documented_names() -> BTreeSet<String> {
-    let page = ottla_server::metrics_reference();
+    let page = ottla_monitor::metrics::metrics_reference();
     let mut all = BTreeSet::new();
     for row in page.lines().filter(|line| line.starts_with("| `")) {
         let cells: Vec<_> = row.split('|').map(str::trim).collect();

@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use ottla_client::{Client, Consumer, GroupOptions, NewTopic, OffsetReset, Producer, Record};
-use ottla_console::Cluster;
-use ottla_console::diagnosis::diagnose;
-use ottla_console::report::*;
+use ottla_monitor::Cluster;
+use ottla_monitor::diagnosis::diagnose;
+use ottla_monitor::report::*;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use rustix::process::Signal;

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use ottla_client::{Offset, Producer, Record, Timestamp, TopicPartition};
-use ottla_console::Cluster;
-use ottla_console::diagnosis::diagnose;
-use ottla_console::report::{Finding, Severity};
+use ottla_monitor::Cluster;
+use ottla_monitor::diagnosis::diagnose;
+use ottla_monitor::report::{Finding, Severity};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

@@ -8,7 +8,7 @@ use ottla_client::{
     Address, ApiVersions, ConnectError, ConnectFailure, Connection, ConnectionOptions, QuorumDescription,
     RequestError, TopicPartition,
 };
-use ottla_console::report::{AnyQuery, NodeQuery, NodeReport};
+use ottla_monitor::report::{AnyQuery, NodeQuery, NodeReport};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};

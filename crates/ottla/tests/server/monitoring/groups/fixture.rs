@@ -6,8 +6,8 @@ use ottla_client::{
     Client, Connection, ConnectionOptions, NewTopic, Offset, Producer, Record, Timestamp, Topic,
     TopicPartition,
 };
-use ottla_console::Cluster;
-use ottla_console::report::{Finding, FindingsQuery, GroupQuery, GroupReport, Subject};
+use ottla_monitor::Cluster;
+use ottla_monitor::report::{Finding, FindingsQuery, GroupQuery, GroupReport, Subject};
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};

@@ -1,0 +1,183 @@
+//! The client through which the console and the command line reach a cluster and its monitors.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use ottla_client::{Admin, Client, QuorumDescription};
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
+use ottla_protocol::types::BrokerId;
+use serde::Serialize;
+
+use crate::report::{AnyQuery, InternalTopics, InternalTopicsQuery, Query};
+
+/// Maximum time to wait for one node, so that a frozen node delays a page only briefly.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum time to wait for the quorum's leader.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A cluster as one user sees it. Clones share their connections.
+#[derive(Clone)]
+pub struct Cluster {
+    client: Client,
+    /// Separate connections for DescribeQuorum. Without a quorum it blocks all later requests on them.
+    quorum_client: Client,
+}
+
+/// The results of a query to all brokers.
+#[derive(Debug)]
+pub struct FanOut<T> {
+    /// The results, ordered by node id.
+    pub results: Vec<(BrokerId, T)>,
+    /// The brokers without a result. A page must show them, because its data is then incomplete.
+    pub unavailable: Vec<Unavailable>,
+}
+
+/// A broker whose data is missing from a response.
+#[derive(Clone, Debug, Serialize)]
+pub struct Unavailable {
+    /// The broker's id.
+    pub node: i32,
+    /// The reason.
+    pub reason: String,
+}
+
+/// The reason why a query has no result.
+#[derive(Debug, thiserror::Error)]
+pub enum QueryError {
+    /// The node is not an Ottla node.
+    #[error("the node runs Apache Kafka, which does not report this")]
+    Unsupported,
+    /// The node rejected the query.
+    #[error("{}", .0.message())]
+    Rejected(ErrorCode),
+    /// The node did not respond in time.
+    #[error("no response within {QUERY_TIMEOUT:?}")]
+    TimedOut,
+    /// The result has an unknown form, because the node runs another version.
+    #[error("failed to decode the result: {0}")]
+    Json(#[from] serde_json::Error),
+    /// The request failed.
+    #[error(transparent)]
+    Client(#[from] ottla_client::Error),
+}
+
+impl QueryError {
+    /// Returns the error code that a node has sent.
+    #[must_use]
+    pub fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Self::Rejected(code) => Some(*code),
+            Self::Client(error) => error.code(),
+            Self::Unsupported | Self::TimedOut | Self::Json(_) => None,
+        }
+    }
+}
+
+impl Cluster {
+    /// Wraps a connected client.
+    #[must_use]
+    pub fn new(client: Client) -> Self {
+        Self { quorum_client: client.with_own_connections(), client }
+    }
+
+    /// Returns the client, for Kafka's APIs.
+    #[must_use]
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Returns the admin client.
+    #[must_use]
+    pub fn admin(&self) -> Admin {
+        self.client.admin()
+    }
+
+    /// Returns the state of the quorum, or `None` if its leader does not respond in time or the user may not
+    /// describe it.
+    pub async fn quorum(&self) -> Option<QuorumDescription> {
+        tokio::time::timeout(QUORUM_TIMEOUT, self.quorum_client.admin().describe_quorum()).await.ok()?.ok()
+    }
+
+    /// Sends a query to one broker's monitor.
+    pub async fn query<Q: Query>(&self, node: BrokerId, query: &Q) -> Result<Q::Result, QueryError> {
+        let query: AnyQuery = query.clone().into();
+        let request = OttlaQueryRequest { query: serde_json::to_vec(&query)?.into() };
+        let exchange = async {
+            let connection = self.client.connection(node).await?;
+            connection.versions().range(ApiKey::OttlaQuery).ok_or(QueryError::Unsupported)?;
+            let response = connection.send(&request).await.map_err(ottla_client::Error::from)?;
+            match ErrorCode(response.error_code) {
+                ErrorCode::NONE => Ok(serde_json::from_slice(&response.result)?),
+                code => Err(QueryError::Rejected(code)),
+            }
+        };
+        tokio::time::timeout(QUERY_TIMEOUT, exchange).await.unwrap_or(Err(QueryError::TimedOut))
+    }
+
+    /// Sends a query whose result is the same on every node to one broker after another, until one responds.
+    pub async fn query_any<Q: Query>(&self, query: &Q) -> Result<Q::Result, QueryError> {
+        let mut last = QueryError::Rejected(ErrorCode::BROKER_NOT_AVAILABLE);
+        for node in self.brokers().await? {
+            match self.query(node, query).await {
+                Err(error) if error.code().is_none() => last = error,
+                result => return result,
+            }
+        }
+        Err(last)
+    }
+
+    /// Sends a query to all unfenced brokers at once.
+    ///
+    /// Errors: the brokers are unknown, or all of them rejected the query.
+    pub async fn query_all<Q: Query>(&self, query: &Q) -> Result<FanOut<Q::Result>, QueryError> {
+        let nodes = self.brokers().await?;
+        let results = join_all(nodes.iter().map(|node| self.query(*node, query))).await;
+        let mut all = FanOut { results: Vec::new(), unavailable: Vec::new() };
+        let mut rejection = None;
+        for (node, result) in nodes.into_iter().zip(results) {
+            match result {
+                Ok(result) => all.results.push((node, result)),
+                Err(error) => {
+                    rejection = rejection.or(error.code());
+                    all.unavailable.push(Unavailable { node: node.0, reason: error.to_string() });
+                }
+            }
+        }
+        match rejection {
+            Some(code) if all.results.is_empty() => Err(QueryError::Rejected(code)),
+            _ => Ok(all),
+        }
+    }
+
+    /// Returns `true` if a coordinator's topic is missing on all brokers that respond, and at least one does.
+    /// FindCoordinator would then create the topic, which a `GET` must not cause.
+    pub async fn lacks_internal_topic(&self, exists: fn(&InternalTopics) -> bool) -> bool {
+        let query = InternalTopicsQuery {};
+        let (mut results, mut is_missing) = (FuturesUnordered::new(), false);
+        for node in self.brokers().await.unwrap_or_default() {
+            results.push(self.query(node, &query));
+        }
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(topics) if exists(&topics) => return false,
+                Ok(_) => is_missing = true,
+                Err(_) => {}
+            }
+        }
+        is_missing
+    }
+
+    /// Returns the ids of the unfenced brokers.
+    pub async fn brokers(&self) -> Result<Vec<BrokerId>, QueryError> {
+        let refresh = self.client.refresh(&[], ottla_client::AutoCreate::Forbidden);
+        let cluster = match tokio::time::timeout(QUERY_TIMEOUT, refresh).await {
+            Ok(refreshed) => refreshed?,
+            Err(_) => self.client.cluster(),
+        };
+        Ok(cluster.brokers.keys().copied().collect())
+    }
+}

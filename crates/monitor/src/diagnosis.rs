@@ -1,0 +1,205 @@
+//! The diagnosis of a whole cluster: the findings of all nodes, merged.
+
+mod skew;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_client::QuorumDescription;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::BrokerId;
+use serde::Serialize;
+
+use crate::format::{duration, plural};
+use crate::report::{Finding, FindingsQuery, NodeQuery, Severity, Subject, TieredTopicsQuery, TieringReport};
+use crate::{Cluster, QueryError, Unavailable};
+
+/// Time without a fetch after which a voter is missing. A healthy one fetches twice a second.
+const VOTER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The findings about a cluster.
+#[derive(Clone, Debug, Serialize)]
+pub struct Diagnosis {
+    /// The state of the cluster.
+    #[serde(flatten)]
+    pub health: Health,
+    /// The findings, most severe first.
+    pub findings: Vec<Finding>,
+}
+
+/// The state of a cluster, in brief.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Health {
+    /// The state in one sentence.
+    pub summary: String,
+    /// The highest severity of a finding.
+    pub severity: Option<Severity>,
+    /// `false` if a node's findings are missing, or if the user may not describe the cluster.
+    pub is_complete: bool,
+}
+
+impl Health {
+    /// Returns `true` if a finding is a warning or worse.
+    #[must_use]
+    pub fn has_problems(&self) -> bool {
+        self.severity >= Some(Severity::Warning)
+    }
+}
+
+/// Collects the findings of all brokers. A broker that does not respond is itself a finding.
+///
+/// Errors: [`QueryError::Unsupported`] if all brokers run Apache Kafka; the brokers are unknown.
+pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
+    let (all, node, skewed, quorum) = tokio::join!(
+        cluster.query_all(&FindingsQuery {}),
+        cluster.query_any(&NodeQuery {}),
+        skew::findings(cluster),
+        cluster.quorum(),
+    );
+    let all = all?;
+    if all.results.is_empty() && all.unavailable.iter().all(is_apache_kafka) {
+        return Err(QueryError::Unsupported);
+    }
+    let is_restricted =
+        node.is_err_and(|error| error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
+    let mut findings = deduplicate(all.results);
+    findings.extend(skewed);
+    findings.extend(all.unavailable.iter().map(missing_node));
+    findings.extend(quorum.and_then(|quorum| missing_voters(&quorum, &findings)));
+    findings.sort_by_cached_key(|it| (Reverse(it.severity), it.subject.clone(), it.kind.clone()));
+    Ok(Diagnosis { health: health(&findings, all.unavailable.len(), is_restricted), findings })
+}
+
+/// Returns the tiers of each tiered topic, by name. The partitions of brokers that do not respond are
+/// missing; [`diagnose`] reports those brokers.
+pub async fn tiered_topics(cluster: &Cluster) -> BTreeMap<String, TieringReport> {
+    let shares = cluster.query_all(&TieredTopicsQuery {}).await.map(|all| all.results).unwrap_or_default();
+    let mut topics = BTreeMap::<String, TieringReport>::new();
+    for (name, share) in shares.into_iter().flat_map(|(_, topics)| topics) {
+        topics.entry(name).or_default().add(&share);
+    }
+    topics
+}
+
+/// Keeps, for each kind and subject, the findings of the first node that reports the highest severity. One
+/// node can have several, such as one for each of its disks.
+fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
+    let mut kept = BTreeMap::<(String, Subject), (BrokerId, Vec<Finding>)>::new();
+    for (node, findings) in results {
+        for finding in findings {
+            let key = (finding.kind.clone(), finding.subject.clone());
+            let (source, same) = kept.entry(key).or_insert((node, Vec::new()));
+            if *source == node {
+                same.push(finding);
+            } else if same.iter().all(|other| other.severity < finding.severity) {
+                (*source, *same) = (node, vec![finding]);
+            }
+        }
+    }
+    kept.into_values().flat_map(|(_, findings)| findings).collect()
+}
+
+fn is_apache_kafka(node: &Unavailable) -> bool {
+    node.reason == QueryError::Unsupported.to_string()
+}
+
+fn missing_node(missing: &Unavailable) -> Finding {
+    let Unavailable { node, reason } = missing;
+    let (kind, severity, state, remedy) = if is_apache_kafka(missing) {
+        ("undiagnosed_node", Severity::Notice, "runs Apache Kafka", "Monitor it with Kafka's own tools.")
+    } else {
+        let remedy = "Check that its process runs, and that its advertised address is reachable.";
+        ("unreachable_node", Severity::Warning, "does not respond", remedy)
+    };
+    Finding {
+        kind: kind.into(),
+        severity,
+        subject: Subject::Broker(*node),
+        summary: format!("Broker {node} {state}, so its partitions, groups and disks were not checked."),
+        evidence: vec![format!("The query for its findings failed: {}.", reason.trim_end_matches('.'))],
+        remedy: remedy.into(),
+    }
+}
+
+/// Finds voters that do not fetch from the leader, except brokers that are reported already.
+fn missing_voters(quorum: &QuorumDescription, findings: &[Finding]) -> Option<Finding> {
+    let is_reported = |id: BrokerId| findings.iter().any(|it| it.subject == Subject::Broker(id.0));
+    let followers = quorum.voters.iter().filter(|it| Some(it.id) != quorum.leader && !is_reported(it.id));
+    let missing = followers.filter(|voter| voter.since_fetch.is_none_or(|since| since > VOTER_TIMEOUT));
+    let evidence: Vec<_> = missing
+        .map(|voter| match voter.since_fetch.map(|since| duration(since.as_secs_f64())) {
+            Some(since) => format!("Controller {} has not fetched for {since}.", voter.id),
+            None => format!("Controller {} has not fetched since the last election.", voter.id),
+        })
+        .collect();
+    (!evidence.is_empty()).then(|| Finding {
+        kind: "missing_voter".into(),
+        severity: Severity::Warning,
+        subject: Subject::Cluster,
+        summary: format!(
+            "The quorum lacks {} of its {}, so it survives fewer failures.",
+            evidence.len(),
+            plural(quorum.voters.len(), "voter")
+        ),
+        evidence,
+        remedy: "Start the controller, or check its connection to the quorum's leader.".into(),
+    })
+}
+
+fn health(findings: &[Finding], missing_count: usize, is_restricted: bool) -> Health {
+    let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
+    let summary = match (count(Severity::Critical), count(Severity::Warning)) {
+        (0, 0) if missing_count > 0 => {
+            format!("No problems were found, but {} could not be checked.", plural(missing_count, "broker"))
+        }
+        (0, 0) if is_restricted => "No problems were found in the resources that you may describe.".into(),
+        (0, 0) => "The cluster is healthy.".into(),
+        (0, warnings) => format!("The cluster has {}.", plural(warnings, "warning")),
+        (critical, 0) => format!("The cluster has {}.", plural(critical, "critical problem")),
+        (critical, warnings) => format!(
+            "The cluster has {} and {}.",
+            plural(critical, "critical problem"),
+            plural(warnings, "warning")
+        ),
+    };
+    let severity = findings.iter().map(|finding| finding.severity).max();
+    Health { summary, severity, is_complete: missing_count == 0 && !is_restricted }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding(kind: &str, severity: Severity, summary: &str) -> Finding {
+        let (kind, summary) = (kind.into(), summary.into());
+        Finding {
+            kind,
+            severity,
+            subject: Subject::Cluster,
+            summary,
+            evidence: vec![],
+            remedy: String::new(),
+        }
+    }
+
+    #[test]
+    fn duplicates_of_other_nodes_are_dropped_unless_they_are_more_severe() {
+        use Severity::{Critical, Warning};
+        let first = vec![finding("a", Warning, "1"), finding("b", Warning, "2"), finding("b", Warning, "3")];
+        let second = vec![finding("a", Critical, "4"), finding("b", Warning, "5")];
+        let kept = deduplicate(vec![(BrokerId(1), first), (BrokerId(2), second)]);
+        assert_eq!(kept.iter().map(|finding| &finding.summary).collect::<Vec<_>>(), ["4", "2", "3"]);
+    }
+
+    #[test]
+    fn incomplete_diagnosis_never_claims_health() {
+        assert_eq!(
+            health(&[finding("a", Severity::Notice, "")], 0, false).summary,
+            "The cluster is healthy."
+        );
+        for health in [health(&[], 1, false), health(&[], 0, true)] {
+            assert!(!health.is_complete && !health.summary.contains("healthy"), "{health:?}");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The query for the recent log lines of this process.
+//!
+//! Log lines name topics, groups, users and addresses in many forms. For a viewer that ACLs restrict, an
+//! allow-list selects the lines and their fields, so that a new log statement cannot reveal a hidden name.
+
+use ottla_broker::node::CLUSTER_EVENT_TARGET;
+use ottla_metadata::authorizer::AclOperation;
+use ottla_protocol::error::ErrorCode;
+
+use crate::log_line::Line;
+use crate::recent_lines;
+use crate::report::{Event, EventsQuery};
+use crate::viewer::Viewer;
+
+/// The events of this node that a restricted viewer receives, in addition to the changes of the cluster.
+const PUBLIC_EVENTS: [&str; 6] = [
+    "node started",
+    "node stopping",
+    "node was paused",
+    "no active controller is reachable",
+    "broker session expired",
+    "broker session renewed",
+];
+
+/// The fields that a restricted viewer receives. They hold only numbers, node ids and feature names.
+const PUBLIC_FIELDS: [&str; 8] =
+    ["broker", "controller", "count", "epoch", "feature", "from", "pause_ms", "to"];
+
+pub(crate) fn recent(viewer: &Viewer<'_>, query: &EventsQuery) -> Result<Vec<Event>, ErrorCode> {
+    viewer.check_cluster(AclOperation::Describe)?;
+    let filter = query.filter.to_lowercase();
+    let matches = |text: &String| text.to_lowercase().contains(&filter);
+    let visible = recent_lines::lines().into_iter().filter_map(|line| {
+        let event = event_of(&line);
+        if viewer.sees_all() { Some(event) } else { restrict(event, |topic| viewer.sees_topic(topic)) }
+    });
+    // The filter applies to the restricted event. Otherwise a match would reveal the hidden text.
+    let matching =
+        visible.filter(|it| matches(&it.message) || it.fields.iter().any(|(_, text)| matches(text)));
+    Ok(matching.take(query.limit).collect())
+}
+
+fn event_of(line: &Line) -> Event {
+    Event {
+        at: line.at.as_millisecond(),
+        level: line.level.to_string(),
+        message: line.message.clone(),
+        fields: line.fields.iter().map(|(name, value)| ((*name).to_owned(), value.text.clone())).collect(),
+        is_cluster_wide: line.target == CLUSTER_EVENT_TARGET,
+    }
+}
+
+/// Returns the part of `event` that a restricted viewer may see, if any.
+fn restrict(mut event: Event, sees_topic: impl Fn(&str) -> bool) -> Option<Event> {
+    let field = |name: &str| event.fields.iter().find(|(it, _)| it == name).map(|(_, value)| value.as_str());
+    let topic = field("topic").or_else(|| Some(field("partition")?.rsplit_once('-')?.0));
+    let is_visible = match topic {
+        _ if !event.is_cluster_wide => PUBLIC_EVENTS.iter().any(|start| event.message.starts_with(start)),
+        Some(topic) => sees_topic(topic),
+        // Changes of nodes, and the counts of bursts, but no change of a config, an ACL, a quota or a user.
+        None => ["broker", "controller", "count", "to"].into_iter().any(|name| field(name).is_some()),
+    };
+    let is_public = |name: &str| {
+        PUBLIC_FIELDS.contains(&name) || (event.is_cluster_wide && ["topic", "partition"].contains(&name))
+    };
+    event.fields.retain(|(name, _)| is_public(name));
+    is_visible.then_some(event)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the names of the fields that a viewer of only the topic `public` receives.
+    fn check(is_cluster_wide: bool, message: &str, fields: &[(&str, &str)]) -> Option<String> {
+        let fields = fields.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        let event = Event { message: message.to_owned(), fields, is_cluster_wide, ..Event::default() };
+        let event = restrict(event, |topic| topic == "public")?;
+        Some(event.fields.into_iter().map(|(name, _)| name).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn restricted_viewer_gets_only_allowed_lines_and_fields() {
+        let leader = |partition| check(true, "leader changed", &[("partition", partition), ("to", "2")]);
+        assert_eq!([leader("public-0"), leader("public-1-0")], [Some("partition to".to_owned()), None]);
+        assert_eq!(
+            check(true, "topic created", &[("topic", "public"), ("details", "a=b")]).unwrap(),
+            "topic"
+        );
+        assert_eq!(check(true, "topic created", &[("count", "20"), ("first", "hidden")]).unwrap(), "count");
+        assert_eq!(check(true, "ACL created", &[("acl", "hidden")]), None);
+        assert_eq!(check(false, "request rejected", &[("partition", "public-0"), ("client_id", "a")]), None);
+        assert_eq!(check(false, "node started", &[("listeners", "hidden")]).unwrap(), "");
+    }
+}

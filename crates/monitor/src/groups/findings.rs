@@ -1,0 +1,136 @@
+//! The diagnosis of groups. Each rule is a pure function of one group in the latest sample.
+
+mod progress;
+mod rebalance_loop;
+mod retention;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_coordinator::group::MemberLabel;
+
+use super::Groups;
+use super::group::{Group, TotalLag};
+use super::partition::Partition;
+use super::queries::visible_partitions;
+use crate::report::{Finding, Severity, Subject};
+use crate::viewer::Viewer;
+use crate::{Monitor, format};
+
+/// Maximum number of findings of one kind. The most severe ones are reported, and then those with most lag.
+const FINDINGS_MAX: usize = 50;
+/// Maximum number of items that a finding lists.
+const LISTED_MAX: usize = 5;
+
+/// A group as one viewer sees it.
+struct GroupView<'a> {
+    group: &'a Group,
+    /// The partitions that the viewer may describe.
+    partitions: Vec<&'a Partition>,
+    /// `true` if the viewer may see the reasons that clients send, which can name any topic.
+    shows_reasons: bool,
+    interval: Duration,
+}
+
+impl Groups {
+    pub fn findings(&self, _: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
+        let Some(sample) = self.latest() else { return Vec::new() };
+        // The number of findings of each kind, and the first ones with their lag. Each has a copy of an id.
+        let mut by_kind = BTreeMap::<String, (usize, Vec<(Finding, Option<u64>)>)>::new();
+        for group in
+            sample.coordinated(&viewer.image).filter(|it| !it.is_outdated && viewer.sees_group(&it.id))
+        {
+            let partitions = visible_partitions(group, viewer);
+            let view =
+                GroupView { group, partitions, shows_reasons: viewer.sees_all(), interval: sample.interval };
+            for finding in view.findings() {
+                let lag = TotalLag::of(view.partitions.iter().copied(), group.at).records;
+                let (count, first) = by_kind.entry(finding.kind.clone()).or_default();
+                let rank =
+                    first.partition_point(|(it, it_lag)| (it.severity, *it_lag) >= (finding.severity, lag));
+                first.insert(rank, (finding, lag));
+                first.truncate(FINDINGS_MAX);
+                *count += 1;
+            }
+        }
+        let mut findings = Vec::new();
+        for (count, first) in by_kind.into_values() {
+            findings.extend(first.into_iter().map(|(finding, _)| finding));
+            if let Some(last) = findings.last_mut().filter(|_| count > FINDINGS_MAX) {
+                let others = format::plural(count - FINDINGS_MAX, "more group");
+                last.evidence.push(format!("The same applies to {others} of this coordinator."));
+            }
+        }
+        findings
+    }
+}
+
+impl<'a> GroupView<'a> {
+    fn findings(&self) -> impl Iterator<Item = Finding> + use<> {
+        let findings = [
+            progress::stalled(self),
+            progress::inactive(self),
+            progress::slow(self),
+            rebalance_loop::find(self),
+            retention::at_risk(self),
+            retention::lost(self),
+        ];
+        findings.into_iter().flatten()
+    }
+
+    /// Returns the partitions that match, largest lag first, or `None` if there are none.
+    fn select(&self, is_wanted: impl Fn(&Partition) -> bool) -> Option<Vec<&'a Partition>> {
+        let mut selected: Vec<_> = self.partitions.iter().copied().filter(|it| is_wanted(it)).collect();
+        selected.sort_by_key(|partition| Reverse(partition.lag()));
+        (!selected.is_empty()).then_some(selected)
+    }
+
+    /// Creates a finding. `problem` completes a sentence that starts with the group.
+    fn finding(
+        &self,
+        kind: &str,
+        severity: Severity,
+        problem: &str,
+        evidence: Vec<String>,
+        remedy: String,
+    ) -> Finding {
+        let id = &self.group.id;
+        let summary = format!("Group {} {problem}.", quote(id));
+        Finding {
+            kind: kind.to_owned(),
+            severity,
+            subject: Subject::Group(id.to_string()),
+            summary,
+            evidence,
+            remedy,
+        }
+    }
+}
+
+/// Returns one sentence for each of the first partitions, and one for the rest.
+fn list(partitions: &[&Partition], describe: impl Fn(&Partition) -> String) -> Vec<String> {
+    let first = partitions.iter().take(LISTED_MAX);
+    let first = first.map(|it| format!("Partition {}-{} {}.", it.topic.name, it.index, describe(it)));
+    let rest = partitions.len().checked_sub(LISTED_MAX).filter(|count| *count > 0);
+    first
+        .chain(rest.map(|count| format!("The same applies to {}.", format::plural(count, "more partition"))))
+        .collect()
+}
+
+/// Returns a client's text in quotes, shortened, and without control characters or markup.
+fn quote(text: &str) -> String {
+    let safe =
+        ottla_coordinator::group::shorten(text, 255).replace(|it: char| it.is_control() || it == '`', "?");
+    format!("\"{safe}\"")
+}
+
+fn client_of(member: &MemberLabel) -> String {
+    format!("client {} on {}", quote(&member.client_id), member.host)
+}
+
+fn duration_ms(milliseconds: i64) -> String {
+    format::duration(milliseconds as f64 / 1e3)
+}

@@ -1,0 +1,181 @@
+//! The rules for groups that make no progress, or too little.
+
+use std::collections::BTreeSet;
+
+use ottla_coordinator::group::RebalanceCause;
+
+use super::super::group::TotalLag;
+use super::super::history::{BLOCK_SAMPLES, Rates};
+use super::super::partition::Partition;
+use super::{GroupView, client_of, duration_ms, list, quote};
+use crate::format;
+use crate::report::{Finding, Severity};
+
+/// Number of samples without progress after which a partition is stalled. By default that is 150 seconds, in
+/// which Kafka Streams commits five times.
+pub(super) const STALL_SAMPLES: u32 = 30;
+/// Number of samples for which a group without members is reported after its lag has last grown.
+const GROWTH_SAMPLES: u32 = 60;
+/// Share of a group's lag from which one partition counts as its cause.
+const DOMINANT_SHARE: f64 = 0.8;
+
+/// Finds assigned partitions with unread records whose offset does not move.
+pub(super) fn stalled(view: &GroupView<'_>) -> Option<Finding> {
+    let group = view.group;
+    let stalled = view.select(|it| it.progress.stalled_samples >= STALL_SAMPLES && it.has_unread_record())?;
+    let mut evidence = list(&stalled, |partition| {
+        let owner = group.owner(partition).map_or_else(
+            || "it has no member during the rebalance".to_owned(),
+            |member| format!("it is assigned to member {}, {}", quote(&member.id), client_of(member)),
+        );
+        format!(
+            "has stayed at offset {} for {}, with {} unread; {owner}",
+            partition.position.offset().unwrap_or_default(),
+            duration_ms(group.at - partition.progress.stalled_since),
+            format::plural(partition.lag().unwrap_or_default(), "record"),
+        )
+    });
+    let remedy = if stalled.iter().all(|partition| partition.is_blocked_by_transaction()) {
+        evidence.push("The unread records follow the start of an open transaction.".to_owned());
+        "A consumer with `isolation.level=read_committed` waits until that transaction ends. Find its \
+         producer with `ottla txn list`, and let it commit or abort."
+    } else if group.state != "Stable" {
+        evidence.push(format!("The group is in the state {}.", group.state));
+        "The group has not finished a rebalance. Its rebalance history shows the members that caused it; \
+         restart a member that does not rejoin."
+    } else {
+        "The member sends heartbeats, but commits no progress. Check its log and a thread dump for a record \
+         that fails repeatedly, a blocked call, a paused partition or failing commits, and restart it if \
+         needed."
+    };
+    let problem = format!("is stalled on {}", format::plural(stalled.len(), "partition"));
+    Some(view.finding("stalled_consumer", Severity::Warning, &problem, evidence, remedy.to_owned()))
+}
+
+/// Finds a group whose lag grows while it has no members and commits nothing. Consumers that assign their own
+/// partitions are not members, but they commit.
+pub(super) fn inactive(view: &GroupView<'_>) -> Option<Finding> {
+    let is_unread = |it: &Partition| it.progress.unmoved_samples >= STALL_SAMPLES && it.has_unread_record();
+    if !view.group.members.is_empty() {
+        return None;
+    }
+    let is_growing =
+        |it: &Partition| it.progress.quiet_samples.is_some_and(|samples| samples < GROWTH_SAMPLES);
+    let growing = view.select(|partition| is_unread(partition) && is_growing(partition))?;
+    let mut evidence = list(&growing, |partition| unread(partition, view.group.at));
+    let failure = failure_of_last_member(view, &growing);
+    let (severity, remedy) = match failure {
+        Some(_) => (Severity::Warning, "Check why that client has stopped or hangs, and restart it."),
+        None => (
+            Severity::Notice,
+            "Start its consumers. If the group is no longer needed, remove it with `ottla group delete`.",
+        ),
+    };
+    evidence.extend(failure);
+    let problem = "has no members, and its lag grows";
+    Some(view.finding("inactive_group", severity, problem, evidence, remedy.to_owned()))
+}
+
+/// Returns a sentence about the last member if it timed out, or left while it was stalled, as a client does
+/// after `max.poll.interval.ms`.
+fn failure_of_last_member(view: &GroupView<'_>, unread: &[&Partition]) -> Option<String> {
+    let (now, last) = (view.group.at, view.group.rebalances.as_ref()?.events.iter().next_back()?);
+    let absent_ms = now.saturating_sub(last.at.0);
+    let stall_ms = i64::try_from((view.interval * STALL_SAMPLES).as_millis()).unwrap_or(i64::MAX);
+    let was_stalled = |it: &&Partition| {
+        let unmoved_ms = stall_ms / i64::from(STALL_SAMPLES) * i64::from(it.progress.unmoved_samples);
+        it.age_ms(now).is_some_and(|age_ms| age_ms.min(unmoved_ms).saturating_sub(absent_ms) >= stall_ms / 2)
+    };
+    let has_failed = match last.cause {
+        RebalanceCause::MemberLeft => unread.iter().any(was_stalled),
+        cause => matches!(cause, RebalanceCause::PollTimeout | RebalanceCause::SessionTimeout),
+    };
+    let (client, ago) = (client_of(last.member.as_ref()?), duration_ms(absent_ms));
+    has_failed.then(|| format!("Its last member, {client}, was removed {ago} ago: {}.", last.cause.text()))
+}
+
+/// Finds a group that makes progress, but falls further behind and needs more than a block of samples to
+/// reach a new record. The rates are those of the whole group, so no topic may be hidden.
+pub(super) fn slow(view: &GroupView<'_>) -> Option<Finding> {
+    let group = view.group;
+    let (first, rates) = (group.trend.falling_behind_since()?, group.trend.rates(3)?);
+    let lag = TotalLag::of(&group.partitions, group.at).records?;
+    if view.partitions.len() < group.partitions.len() || rates.produced <= rates.consumed {
+        return None;
+    }
+    let behind = view.select(|partition| {
+        let progress = &partition.progress;
+        progress.delay_samples() > 2 * BLOCK_SAMPLES
+            && progress.unmoved_samples < BLOCK_SAMPLES
+            && !partition.is_catching_up(BLOCK_SAMPLES)
+    })?;
+    let mut evidence = vec![
+        format!(
+            "In the last {}, producers wrote {} records per second, and the group consumed {}.",
+            duration_ms(group.at - first.start.0),
+            format::compact(rates.produced),
+            format::compact(rates.consumed),
+        ),
+        format!("Its lag grew from {} to {}.", format::count(first.start.1), format::plural(lag, "record")),
+    ];
+    evidence.extend(list(&behind, |partition| match group.owner(partition) {
+        Some(member) => format!("{}; it is assigned to {}", unread(partition, group.at), client_of(member)),
+        None => unread(partition, group.at),
+    }));
+    let remedy = scaling_advice(view, behind.first()?, lag, rates);
+    Some(view.finding("slow_consumer", Severity::Warning, "is slower than its producers", evidence, remedy))
+}
+
+/// Returns whether more members would help. `worst` is the partition with the largest lag.
+fn scaling_advice(view: &GroupView<'_>, worst: &Partition, lag: u64, rates: Rates) -> String {
+    const FASTER: &str = "make the processing of each record faster";
+    let group = view.group;
+    let owners: BTreeSet<_> = group.partitions.iter().filter_map(|partition| partition.owner).collect();
+    let working_count = if group.kind == "share" { group.members.len() } else { owners.len() };
+    if working_count == 0 {
+        return format!("Spread the partitions over more consumers, or {FASTER}.");
+    }
+    let needed =
+        ((working_count as f64 * rates.produced / rates.consumed).ceil() as usize).max(working_count + 1);
+    let members = format::plural(group.members.len(), "member");
+    if group.kind == "share" {
+        return format!(
+            "Add members: the group has {members}, and needs about {needed} at the current speed."
+        );
+    }
+    let (topic, partition_count) = (&worst.topic.name, worst.topic.partitions.len());
+    let partitions = format::plural(partition_count, "partition");
+    let is_dominant = worst.lag().unwrap_or_default() as f64 >= lag as f64 * DOMINANT_SHARE;
+    let has_own_member = group.partitions.iter().filter(|it| it.owner == worst.owner).count() == 1;
+    if is_dominant && has_own_member && partition_count > 1 {
+        format!(
+            "More members would not help: most of the lag is in partition {topic}-{}, which has a member of \
+             its own. Spread the records over the partitions more evenly, or {FASTER}.",
+            worst.index
+        )
+    } else if working_count >= partition_count {
+        format!(
+            "More members would not help: the group has {members}, and {topic} has {partitions}. Add \
+             partitions and members, about {needed} of each, or {FASTER}."
+        )
+    } else if needed <= partition_count {
+        format!(
+            "Add members: the group has {members} for the {partitions} of {topic}, and needs about {needed} \
+             at the current speed."
+        )
+    } else {
+        format!(
+            "Add members, up to one for each of the {partitions} of {topic}. The group needs about {needed} \
+             at the current speed, so also add partitions, or {FASTER}."
+        )
+    }
+}
+
+fn unread(partition: &Partition, now: i64) -> String {
+    let age = partition.age_ms(now).map(|age_ms| format!(", the oldest for {}", duration_ms(age_ms)));
+    format!(
+        "has {} unread{}",
+        format::plural(partition.lag().unwrap_or_default(), "record"),
+        age.unwrap_or_default()
+    )
+}

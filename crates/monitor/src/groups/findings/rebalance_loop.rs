@@ -1,0 +1,146 @@
+//! The rule for a client that makes its group rebalance again and again.
+//!
+//! Member ids change with each join, so a client is identified by its client id and host. Several members may
+//! share those, and starting or restarting all of them is not a loop: only memberships that follow each
+//! other count.
+
+use std::collections::BTreeMap;
+
+use ottla_coordinator::group::{MemberLabel, RebalanceCause, RebalanceEvent};
+
+use super::super::history::BLOCK_SAMPLES;
+use super::{GroupView, client_of, duration_ms, quote};
+use crate::report::{Finding, Severity};
+
+/// Number of samples in which the repetitions must occur. By default that is 30 minutes, or six times the
+/// default `max.poll.interval.ms`.
+const WINDOW_SAMPLES: i64 = 360;
+/// Number of repetitions that make a loop: of a join and a departure, of the replacement of a static member,
+/// and of a rebalance that a member requests.
+const DEPARTURES_MIN: usize = 3;
+const REPLACEMENTS_MIN: usize = 4;
+const REQUESTS_MIN: usize = 6;
+
+/// Finds the client with the most repetitions.
+pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
+    let (now, history) = (view.group.at, view.group.rebalances.as_ref()?);
+    let interval_ms = i64::from(u32::try_from(view.interval.as_millis()).unwrap_or(u32::MAX));
+    let events = history.events.iter().map(|event| &**event);
+    let events: Vec<_> = events.filter(|event| now - event.at.0 <= WINDOW_SAMPLES * interval_ms).collect();
+    if events.len() < REPLACEMENTS_MIN {
+        return None;
+    }
+    let is_falling_behind = view.group.trend.falling_behind_since().is_some();
+    let loops = [departures(&events, is_falling_behind), replacements(&events), requests(&events)]
+        .into_iter()
+        .flatten();
+    let is_ongoing = |repetitions: &Vec<&RebalanceEvent>| {
+        let [.., first, _, last] = repetitions.as_slice() else { return false };
+        // A loop has ended when three of its latest periods have passed.
+        now - last.at.0 <= ((last.at.0 - first.at.0) / 2 * 3).max(i64::from(BLOCK_SAMPLES) * interval_ms)
+    };
+    let repetitions = loops.filter(is_ongoing).max_by_key(Vec::len)?;
+    let (first, last) = (repetitions.first()?, repetitions.last()?);
+    let member = last.member.as_ref()?;
+    let mut evidence = vec![
+        format!(
+            "It has interrupted the group {} times in the last {}; the last cause was: {}.",
+            repetitions.len(),
+            duration_ms(now - first.at.0),
+            last.cause.text()
+        ),
+        format!("Its last member id was {}, in epoch {}.", quote(&member.id), last.epoch),
+    ];
+    let reason = last.reason.as_deref().filter(|_| view.shows_reasons);
+    evidence.extend(reason.map(|reason| format!("The client's reason was {}.", quote(reason))));
+    let problem = format!("rebalances again and again because of {}", client_of(member));
+    Some(view.finding("rebalance_loop", Severity::Warning, &problem, evidence, remedy(last.cause).to_owned()))
+}
+
+fn client_key(member: &MemberLabel) -> (&str, &str) {
+    (&member.client_id, &member.host)
+}
+
+/// Returns for each client the ends of memberships that began after the previous one had ended.
+fn departures<'a>(events: &[&'a RebalanceEvent], is_falling_behind: bool) -> Vec<Vec<&'a RebalanceEvent>> {
+    let mut joins = BTreeMap::new();
+    // The index of each client's last departure, and its departures.
+    let mut clients = BTreeMap::<_, (usize, Vec<_>)>::new();
+    for (index, &event) in events.iter().enumerate() {
+        let Some(member) = &event.member else { continue };
+        let is_departure = match event.cause {
+            RebalanceCause::MemberJoined => {
+                joins.insert(&member.id, index);
+                false
+            }
+            // A job that runs alone and closes its consumer is harmless while it keeps up. A consumer that
+            // keeps its member id did not close: in the consumer protocol that is `max.poll.interval.ms`.
+            RebalanceCause::MemberLeft => {
+                let has_same_id =
+                    |it: &&&RebalanceEvent| it.member.as_ref().is_some_and(|it| it.id == member.id);
+                event.member_count > 1 || is_falling_behind || events.iter().filter(has_same_id).count() > 3
+            }
+            RebalanceCause::PollTimeout
+            | RebalanceCause::SessionTimeout
+            | RebalanceCause::RebalanceTimeout
+            | RebalanceCause::SyncTimeout => true,
+            _ => false,
+        };
+        let Some(&join_index) = joins.get(&member.id).filter(|_| is_departure) else { continue };
+        let (last_index, departures) = clients.entry(client_key(member)).or_default();
+        // The memberships of a crash loop overlap until each session times out, so only some of them count.
+        if join_index >= *last_index {
+            *last_index = index;
+            departures.push(event);
+        }
+    }
+    clients.into_values().map(|(_, departures)| departures).filter(|it| it.len() >= DEPARTURES_MIN).collect()
+}
+
+/// Returns the replacements of each static member.
+fn replacements<'a>(events: &[&'a RebalanceEvent]) -> Vec<Vec<&'a RebalanceEvent>> {
+    let mut instances = BTreeMap::<_, Vec<_>>::new();
+    for &event in events.iter().filter(|event| event.cause == RebalanceCause::StaticMemberReplaced) {
+        instances.entry(event.member.as_ref().map(|member| &member.instance_id)).or_default().push(event);
+    }
+    instances.into_values().filter(|events| events.len() >= REPLACEMENTS_MIN).collect()
+}
+
+/// Returns each client's requests for a rebalance since the membership last changed. After such a change,
+/// cooperative members rejoin once they have revoked their partitions.
+fn requests<'a>(events: &[&'a RebalanceEvent]) -> Vec<Vec<&'a RebalanceEvent>> {
+    use RebalanceCause::{MemberChanged, MemberRejoined, SubscriptionChanged};
+    let is_request = |event: &&&RebalanceEvent| {
+        matches!(event.cause, MemberRejoined | SubscriptionChanged | MemberChanged)
+    };
+    let mut members = BTreeMap::<_, Vec<_>>::new();
+    for &event in events.iter().rev().take_while(is_request) {
+        members.entry(event.member.as_ref().map(|member| &member.id)).or_default().insert(0, event);
+    }
+    members.into_values().filter(|events| events.len() >= REQUESTS_MIN).collect()
+}
+
+fn remedy(cause: RebalanceCause) -> &'static str {
+    match cause {
+        RebalanceCause::PollTimeout | RebalanceCause::RebalanceTimeout | RebalanceCause::SyncTimeout => {
+            "The client takes too long between two calls of `poll`. Lower `max.poll.records`, raise \
+             `max.poll.interval.ms`, or find the call that blocks."
+        }
+        RebalanceCause::SessionTimeout => {
+            "The client's heartbeats stop. Check whether its process crashes, pauses or loses its network. \
+             If the pauses are expected, raise its session timeout."
+        }
+        RebalanceCause::MemberLeft => {
+            "The client leaves and joins again. Check whether it exceeds `max.poll.interval.ms`, restarts, \
+             or creates a consumer for each task. With `group.instance.id`, a restart causes no rebalance."
+        }
+        RebalanceCause::StaticMemberReplaced => {
+            "Check whether the process restarts repeatedly, or whether two processes have the same \
+             `group.instance.id`."
+        }
+        _ => {
+            "The client requests the rebalances. Check whether it calls `subscribe` or `enforceRebalance` \
+             repeatedly, or subscribes to a pattern whose topics change often."
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! One group in a sample, and the steps that complete its partitions.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_coordinator::group::{GroupSnapshot, MemberLabel, RebalanceHistory};
+
+use super::history::{History, Limits, Trend};
+use super::leaders::RangeRequest;
+use super::partition::{Partition, Position};
+use crate::report::LogRange;
+
+/// Maximum number of timestamps that one sample reads. Each takes a few reads of a segment and its index.
+const LOOKUPS_MAX: usize = 2_000;
+
+/// A group, with its lag and its history.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Group {
+    pub id: Arc<str>,
+    pub kind: &'static str,
+    pub state: &'static str,
+    /// Index of the shard of its coordinator.
+    pub shard: usize,
+    /// `true` if that shard did not respond, so that the group is a copy from an earlier sample.
+    pub is_outdated: bool,
+    pub members: Vec<MemberLabel>,
+    /// Number of committed offsets, including those of deleted topics.
+    pub offset_count: usize,
+    /// The partitions, by topic name and index.
+    pub partitions: Vec<Partition>,
+    pub rebalances: Option<Arc<RebalanceHistory>>,
+    pub trend: Trend,
+    pub history: History,
+    /// The time of the sample.
+    pub at: i64,
+}
+
+/// The sum of the lags of some partitions.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct TotalLag {
+    /// Number of unread records, or `None` if it is unknown for a partition, or if none has an offset.
+    pub records: Option<u64>,
+    /// Age of the oldest unread record in milliseconds, or `None` if it is unknown for a partition.
+    pub age_ms: Option<i64>,
+}
+
+impl TotalLag {
+    /// Returns the total at the time `now`. A partition without an offset does not count unless it is empty.
+    pub fn of<'a>(partitions: impl IntoIterator<Item = &'a Partition>, now: i64) -> Self {
+        let (mut has_offset, mut has_uncounted) = (false, false);
+        let counted = partitions.into_iter().filter(|it| {
+            let is_counted = it.position != Position::None || it.lag().is_some();
+            has_offset |= it.position != Position::None;
+            has_uncounted |= !is_counted;
+            is_counted
+        });
+        let each = counted.map(|partition| Self { records: partition.lag(), age_ms: partition.age_ms(now) });
+        let add = |a: Self, b: Self| Self {
+            records: a.records.zip(b.records).map(|(a, b)| a.saturating_add(b)),
+            age_ms: a.age_ms.zip(b.age_ms).map(|(a, b)| a.max(b)),
+        };
+        let total = each.reduce(add);
+        // Empty partitions alone must not make a group that has never committed look caught up.
+        total.filter(|_| has_offset || !has_uncounted).unwrap_or_default()
+    }
+
+    pub fn seconds(self) -> Option<f64> {
+        self.age_ms.map(|age_ms| age_ms as f64 / 1e3)
+    }
+}
+
+impl Group {
+    /// Creates a group that continues `before`, its state in the previous sample.
+    pub fn new(
+        snapshot: GroupSnapshot,
+        shard: usize,
+        mut partitions: Vec<Partition>,
+        before: Option<&Self>,
+    ) -> Self {
+        let mut earlier = before.iter().flat_map(|group| &group.partitions).peekable();
+        for partition in &mut partitions {
+            while earlier.next_if(|it| it.key() < partition.key()).is_some() {}
+            if let Some(earlier) = earlier.peek().filter(|it| it.id() == partition.id()) {
+                partition.progress = earlier.progress;
+            }
+        }
+        Self {
+            id: snapshot.id,
+            kind: snapshot.kind,
+            state: snapshot.state,
+            shard,
+            is_outdated: false,
+            members: snapshot.members.into_iter().map(|member| member.label).collect(),
+            offset_count: snapshot.offsets.len(),
+            partitions,
+            rebalances: snapshot.rebalances,
+            trend: before.map(|group| group.trend).unwrap_or_default(),
+            history: before.map(|group| group.history.clone()).unwrap_or_default(),
+            at: 0,
+        }
+    }
+
+    /// Returns a copy for a sample in which the group could not be read.
+    pub fn unknown(&self) -> Self {
+        let mut group = Self { is_outdated: true, ..self.clone() };
+        group.partitions.iter_mut().for_each(|partition| partition.position = Position::Unknown);
+        group
+    }
+
+    /// Returns the names of the topics, each with its partitions.
+    pub fn topics(&self) -> impl Iterator<Item = (&str, &[Partition])> {
+        let topics = self.partitions.chunk_by(|a, b| a.topic.id == b.topic.id);
+        topics.filter_map(|partitions| Some((&*partitions.first()?.topic.name, partitions)))
+    }
+
+    /// Returns the member to which `partition` is assigned. In a share group it is one of several.
+    pub fn owner(&self, partition: &Partition) -> Option<&MemberLabel> {
+        self.members.get(usize::try_from(partition.owner?).ok()?)
+    }
+
+    /// Updates the progress of the partitions, the trend and the history, once the sample is complete.
+    pub fn advance(&mut self, now: i64, limits: Limits) {
+        // During a rebalance a partition may have no owner, which must not end its stall.
+        let is_rebalancing = !self.members.is_empty() && self.state != "Stable";
+        let (mut consumed, mut produced) = (0_u64, 0_u64);
+        for partition in &mut self.partitions {
+            let step = partition.advance(now, is_rebalancing);
+            (consumed, produced) = (consumed.saturating_add(step.0), produced.saturating_add(step.1));
+        }
+        let total = TotalLag::of(&self.partitions, now);
+        self.trend.add(now, total.records, consumed, produced);
+        self.history.add(now, total, limits);
+        self.at = now;
+    }
+}
+
+/// Returns the requests for the ranges of all partitions of `groups`, sorted and without duplicates.
+pub(super) fn partitions_of(groups: &[Group]) -> Vec<RangeRequest> {
+    let ids: BTreeSet<_> = groups.iter().flat_map(|group| &group.partitions).map(Partition::id).collect();
+    ids.into_iter().map(|id| (id, None)).collect()
+}
+
+/// Stores the results of the requests from [`partitions_of`].
+pub(super) fn apply_ranges(groups: &mut [Group], requests: &[RangeRequest], ranges: Vec<Option<LogRange>>) {
+    let ranges: Vec<_> = ranges.into_iter().map(|range| range.map(Arc::new)).collect();
+    for partition in groups.iter_mut().flat_map(|group| &mut group.partitions) {
+        let index = requests.binary_search(&(partition.id(), None)).ok();
+        partition.range = index.and_then(|index| ranges.get(index)?.clone());
+    }
+}
+
+/// Returns the requests for the first unread records that are not cached, sorted and without duplicates. The
+/// partitions that have waited longest come within the limit.
+pub(super) fn lookups_of(groups: &[Group]) -> Vec<RangeRequest> {
+    let partitions = groups.iter().flat_map(|group| &group.partitions);
+    let mut needed: Vec<_> = partitions
+        .filter_map(|it| Some((Reverse(it.progress.lookup_wait), (it.id(), Some(it.needed_lookup()?)))))
+        .collect();
+    needed.sort_unstable();
+    needed.dedup_by_key(|(_, request)| *request);
+    let requests: BTreeSet<_> = needed.into_iter().take(LOOKUPS_MAX).map(|(_, request)| request).collect();
+    requests.into_iter().collect()
+}
+
+/// Stores the results of the requests from [`lookups_of`].
+pub(super) fn apply_lookups(groups: &mut [Group], requests: &[RangeRequest], found: &[Option<LogRange>]) {
+    for partition in groups.iter_mut().flat_map(|group| &mut group.partitions) {
+        let Some(offset) = partition.needed_lookup() else { continue };
+        let index = requests.binary_search(&(partition.id(), Some(offset))).ok();
+        partition.set_lookup(offset, index.map(|index| found.get(index).and_then(Option::as_ref)));
+    }
+}

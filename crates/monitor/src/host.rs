@@ -1,0 +1,52 @@
+//! The interface between a monitor and the shell of its node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_broker::message::NodeResponse;
+use ottla_broker::shard::Shard;
+use ottla_client::ConnectionOptions;
+use ottla_protocol::time::Now;
+use tokio::sync::oneshot;
+
+use crate::usage::ConnectionPage;
+
+/// The shell of the node that a monitor samples. No method blocks.
+pub trait Host: Send + Sync {
+    /// Returns the time on the clocks that the shards use.
+    fn now(&self) -> Now;
+
+    /// Sends `request` to the shard `index`, or drops it if that shard has stopped. The data shards come
+    /// first, and then the controller shard, if there is one.
+    fn send(&self, index: usize, request: ShardRequest);
+
+    /// Returns the options, with this node's credentials, for a connection to `listener` of another node.
+    fn connection_options(&self, listener: &str) -> ConnectionOptions;
+
+    /// Returns `true` if this node has the credentials that `listener` of another node needs.
+    fn can_connect(&self, listener: &str) -> bool;
+
+    /// Returns the names of the threads that the watchdog has found blocked.
+    fn blocked_threads(&self) -> Vec<&'static str>;
+
+    /// Returns the number of failed TLS handshakes of each listener.
+    fn failed_handshakes(&self) -> BTreeMap<Arc<str>, u64>;
+}
+
+/// A request of the monitor, which a shard's thread handles between two rounds.
+pub enum ShardRequest {
+    /// Calls the function.
+    Read(Box<ShardReader>),
+    /// Reports a page of the shard's connections.
+    SampleConnections {
+        /// `true` to start a new sample, and `false` for the next page of the current one.
+        is_first: bool,
+        /// The receiver of the page.
+        reply: oneshot::Sender<ConnectionPage>,
+    },
+    /// Sends the response to a query that the shard has received.
+    Respond(NodeResponse),
+}
+
+/// The function of [`ShardRequest::Read`].
+pub type ShardReader = dyn FnOnce(&mut Shard, Now) + Send;

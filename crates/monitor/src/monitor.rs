@@ -1,0 +1,155 @@
+//! The monitor of a node: it samples the shards at a fixed interval, keeps a bounded history, and responds to
+//! queries from that history (docs/decisions/0045).
+//!
+//! It runs on its own thread, with the HTTP listener. A query therefore costs a shard only its framing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_broker::config::CONSUMER_OFFSETS;
+use ottla_broker::message::{NodeRequest, NodeResponse};
+use ottla_broker::request::response::encode_frame;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
+
+use crate::metrics::{self, Writer};
+use crate::queue::QueryReceiver;
+use crate::report::{
+    AnyQuery, ClientsQuery, EventsQuery, FILTER_SIZE_MAX, GroupsQuery, InternalTopics, Query, TopicsQuery,
+};
+use crate::result_size::{RESULT_SIZE_MAX, to_json};
+use crate::sources::Sources;
+use crate::viewer::Viewer;
+use crate::{clients, events, groups, health, logged_errors, partitions, traffic};
+
+/// The samples of a node. Each part replaces its own state when it has taken a sample.
+pub struct Monitor {
+    /// The access to the node.
+    pub sources: Sources,
+    pub(crate) traffic: traffic::Traffic,
+    pub(crate) partitions: partitions::Partitions,
+    pub(crate) groups: groups::Groups,
+    pub(crate) clients: clients::Clients,
+}
+
+impl Monitor {
+    /// Creates a monitor without samples.
+    pub fn new(sources: Sources) -> Arc<Self> {
+        Arc::new(Self {
+            traffic: traffic::Traffic::new(&sources),
+            sources,
+            partitions: Default::default(),
+            groups: Default::default(),
+            clients: Default::default(),
+        })
+    }
+
+    /// Takes samples and responds to `queries`, until the future is dropped.
+    pub async fn run(self: Arc<Self>, queries: QueryReceiver) {
+        let interval = self.sources.config.monitor.interval;
+        // Groups wait for other nodes, which must not delay the samples of this one.
+        tokio::join!(
+            repeat(interval, async || {
+                self.clients.sample(&self).await;
+            }),
+            repeat(interval, async || self.partitions.sample(&self).await),
+            repeat(interval, async || self.groups.sample(&self).await),
+            self.traffic.run(&self.sources),
+            self.serve(queries),
+        );
+    }
+
+    /// Adds the series that come from the latest samples. It may take long, so it must run on a blocking
+    /// thread.
+    pub(crate) fn write_sampled_metrics(&self, out: &mut Writer) {
+        self.partitions.write_metrics(self, out);
+        self.clients.write_metrics(self, out);
+        // Any client can add series of groups, so they are the first that a full scrape omits.
+        self.groups.write_metrics(self, out);
+    }
+
+    /// Responds to one query at a time, on another thread, so that a flood of them delays only queries.
+    async fn serve(self: &Arc<Self>, mut queries: QueryReceiver) {
+        while let Some(NodeRequest { shard, request, context, body, .. }) = queries.recv().await {
+            let monitor = Arc::clone(self);
+            let responding = tokio::task::spawn_blocking(move || {
+                let query = serde_json::from_slice(&body).map_err(|_| ErrorCode::INVALID_REQUEST);
+                let viewer = Viewer::new(&monitor.sources, &context);
+                let response = match query.and_then(|query| monitor.result_of(&viewer, &query)) {
+                    Ok(result) => OttlaQueryResponse { result: result.into(), ..Default::default() },
+                    Err(code) => OttlaQueryResponse::from_error(code),
+                };
+                encode_frame(&context, &response)
+            });
+            let frame = responding.await.ok().flatten();
+            self.sources.respond(NodeResponse { shard, request, frame });
+        }
+    }
+
+    fn result_of(self: &Arc<Self>, viewer: &Viewer<'_>, query: &AnyQuery) -> Result<Vec<u8>, ErrorCode> {
+        fn json<Q: Query>(_: &Q, result: &Q::Result) -> Result<Vec<u8>, ErrorCode> {
+            to_json(result, RESULT_SIZE_MAX)
+        }
+        let Self { traffic, partitions, groups, clients, .. } = &**self;
+        match query {
+            AnyQuery::Events(EventsQuery { filter, .. })
+            | AnyQuery::Topics(TopicsQuery { filter, .. })
+            | AnyQuery::Groups(GroupsQuery { filter, .. })
+            | AnyQuery::Clients(ClientsQuery { filter, .. })
+                if filter.len() > FILTER_SIZE_MAX =>
+            {
+                Err(ErrorCode::INVALID_REQUEST)
+            }
+
+            AnyQuery::Node(query) => json(query, &traffic.node(self, viewer)?),
+            AnyQuery::History(query) => json(query, &traffic.history(viewer, query)?),
+            // Only nodes may send this query. JSON escapes the quotes of each line.
+            AnyQuery::Metrics(_) => {
+                to_json(&metrics::cluster::own_lines(self, viewer)?, 2 * metrics::SCRAPE_SIZE_MAX)
+            }
+
+            AnyQuery::Events(query) => json(query, &events::recent(viewer, query)?),
+
+            AnyQuery::Cluster(query) => json(query, &partitions.cluster(self, viewer)?),
+            AnyQuery::Disks(query) => json(query, &partitions.disks(self, viewer)?),
+            AnyQuery::Topics(query) => json(query, &partitions.topics(self, viewer, query)?),
+            AnyQuery::TopicUsage(query) => json(query, &partitions.usage(self, viewer, query)?),
+            AnyQuery::TieredTopics(query) => json(query, &partitions.tiered_topics(viewer)),
+            AnyQuery::InternalTopics(query) => {
+                let exists = |name| viewer.image.topics.by_name(name).is_some();
+                let (has_consumer_offsets, has_transaction_state) =
+                    (exists(CONSUMER_OFFSETS), exists("__transaction_state"));
+                json(query, &InternalTopics { has_consumer_offsets, has_transaction_state })
+            }
+            AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),
+            AnyQuery::SafeToStop(query) => json(query, &health::query_safe_to_stop(self, viewer, query)?),
+            AnyQuery::Replicas(query) => json(query, &partitions.replicas(self, viewer, query)?),
+
+            AnyQuery::Groups(query) => json(query, &groups.list(viewer, query)),
+            AnyQuery::Group(query) => json(query, &groups.describe(viewer, query)),
+            AnyQuery::LogRanges(query) => json(query, &groups::Groups::log_ranges(self, viewer, query)?),
+
+            AnyQuery::Clients(query) => json(query, &clients.list(viewer, query)?),
+            AnyQuery::Client(query) => json(query, &clients.describe(viewer, query)?),
+
+            AnyQuery::Findings(query) => {
+                let findings = [
+                    partitions.findings(self, viewer),
+                    groups.findings(self, viewer),
+                    clients.findings(self, viewer),
+                    logged_errors::findings(self.sources.config.node.id, viewer),
+                ];
+                json(query, &findings.concat())
+            }
+        }
+    }
+}
+
+async fn repeat(interval: Duration, mut sample: impl AsyncFnMut()) {
+    let mut ticks = tokio::time::interval(interval);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    loop {
+        ticks.tick().await;
+        sample().await;
+    }
+}

@@ -1,0 +1,88 @@
+//! The replicas and disks of this node, and the replication state of the cluster.
+//!
+//! Offsets and sizes come from the latest sample. Leaders and ISRs come from the current metadata image,
+//! which is scanned only when a query or a scrape needs it.
+
+pub(crate) mod affected;
+mod disks;
+mod findings;
+mod forecast;
+mod metrics;
+mod queries;
+pub(crate) mod replicas;
+pub(crate) mod replication;
+mod tiering;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use futures_util::future::join_all;
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::types::PartitionId;
+
+use self::disks::Disks;
+use self::replicas::{Replicas, ShardSample, assigned_partitions};
+use crate::Monitor;
+use crate::sources::Sources;
+
+/// The latest sample of the replicas and disks.
+#[derive(Default)]
+pub(crate) struct Partitions {
+    latest: Mutex<Arc<Replicas>>,
+    assignment: Mutex<Option<Assignment>>,
+    disks: Disks,
+}
+
+/// The partitions of each shard according to an image.
+#[derive(Clone)]
+struct Assignment {
+    image: Arc<MetadataImage>,
+    shards: Vec<Arc<[PartitionId]>>,
+}
+
+impl Partitions {
+    /// Takes a sample of all data shards, and starts a measurement of each disk.
+    pub async fn sample(&self, monitor: &Monitor) {
+        let (sources, started) = (&monitor.sources, Instant::now());
+        if sources.data_shards().is_empty() {
+            return;
+        }
+        let Some(assignment) = self.current_assignment(sources).await else { return };
+        let previous = self.latest();
+        let shards = assignment.shards.into_iter().enumerate().map(|(shard, ids)| {
+            let previous = previous.shards.get(shard).cloned().unwrap_or_default();
+            async move { ShardSample::take(sources, shard, ids, &previous).await.map_or(previous, Arc::new) }
+        });
+        let replicas = Replicas { shards: join_all(shards).await };
+        self.disks.measure(&replicas, &sources.host);
+        let page_time_max = replicas.shards.iter().map(|shard| shard.page_time_max).max().unwrap_or_default();
+        tracing::trace!(elapsed = ?started.elapsed(), ?page_time_max, "sampled the replicas");
+        *lock(&self.latest) = Arc::new(replicas);
+    }
+
+    /// Returns the latest sample. It is empty until the node has started.
+    pub fn latest(&self) -> Arc<Replicas> {
+        Arc::clone(&lock(&self.latest))
+    }
+
+    async fn current_assignment(&self, sources: &Sources) -> Option<Assignment> {
+        let (image, cached) = (sources.image(), lock(&self.assignment).clone());
+        if let Some(cached) = cached.as_ref().filter(|it| Arc::ptr_eq(&it.image, &image)) {
+            return Some(cached.clone());
+        }
+        let (node, shard_count) = (sources.config.node.id, u16::try_from(sources.shard_count).ok()?);
+        let update = move || {
+            // The comparison skips what the images share, and most images differ only in their offset.
+            let unchanged = cached.filter(|it| it.image.topics == image.topics).map(|it| it.shards);
+            let shards = unchanged.unwrap_or_else(|| assigned_partitions(&image, node, shard_count));
+            Assignment { image, shards }
+        };
+        let assignment = tokio::task::spawn_blocking(update).await.ok()?;
+        *lock(&self.assignment) = Some(assignment.clone());
+        Some(assignment)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,46 @@
+//! A bounded summary of the partitions that a problem affects.
+
+use crate::format::{count, plural};
+
+/// Maximum number of partitions that are named.
+const EXAMPLES_MAX: usize = 5;
+
+/// The number of affected partitions, and the names of the first ones.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Affected {
+    pub count: usize,
+    examples: Vec<String>,
+}
+
+impl Affected {
+    /// Counts a partition. `topic` is `None` if its name must not be revealed.
+    pub fn add(&mut self, topic: Option<&str>, index: i32) {
+        self.count += 1;
+        if let Some(topic) = topic.filter(|_| self.examples.len() < EXAMPLES_MAX) {
+            self.examples.push(format!("{topic}-{index}"));
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Returns `1 partition` or `7 partitions`.
+    pub fn total(&self) -> String {
+        plural(self.count, "partition")
+    }
+
+    /// Returns `a-0, a-1 and 5 more`, or `None` if no partition is named.
+    pub fn names(&self) -> Option<String> {
+        let names = Some(self.examples.join(", ")).filter(|names| !names.is_empty())?;
+        match self.count - self.examples.len() {
+            0 => Some(names),
+            rest => Some(format!("{names} and {} more", count(rest))),
+        }
+    }
+
+    /// Returns the names as a sentence for the evidence of a finding.
+    pub fn evidence(&self) -> String {
+        format!("Affected: {}.", self.names().unwrap_or_else(|| self.total()))
+    }
+}

@@ -1,0 +1,153 @@
+//! The rules for uploads to remote storage that fail or are stuck.
+
+use std::time::Duration;
+
+use ottla_metadata::config::BrokerConfig;
+use ottla_protocol::time::Monotonic;
+
+use crate::format::{bytes, duration};
+use crate::partitions::affected::Affected;
+use crate::partitions::replicas::Replicas;
+use crate::partitions::tiering::Tiering;
+use crate::report::{Finding, Severity, Subject, TieringReport};
+use crate::viewer::Viewer;
+
+/// Number of samples after which a failure is reported: a minute at the default interval. Single uploads
+/// fail in normal operation, and a new leader must first read `__remote_log_metadata`.
+const FAILING_SAMPLES: u32 = 12;
+/// Number of samples after which an upload without an error is stuck: 10 minutes at the default interval.
+const STUCK_SAMPLES: u32 = 120;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Problem {
+    Failing,
+    Stuck,
+}
+
+/// Returns a finding if the broker writes nothing to the store, because another cluster owns the prefix.
+pub(super) fn foreign_prefix(config: &BrokerConfig, replicas: &Replicas) -> Option<Finding> {
+    let conflict = replicas.shards.iter().find_map(|shard| shard.remote_storage.claim_conflict.as_ref())?;
+    let (severity, remedy) = if config.remote_storage.is_restore_enabled {
+        (Severity::Warning, "Run `ottla restore`, which takes the prefix over.")
+    } else {
+        let remedy = "If a restored cluster has replaced this one, move the clients there and stop this one. \
+                      Otherwise stop the other cluster before it deletes remote records that this one \
+                      serves, and give each cluster its own `ottla.remote.storage.url`.";
+        (Severity::Critical, remedy)
+    };
+    Some(Finding {
+        kind: "foreign_prefix".to_owned(),
+        severity,
+        subject: Subject::Cluster,
+        summary: "The remote storage belongs to another cluster, so nothing is uploaded or backed up."
+            .to_owned(),
+        evidence: vec![format!("The claim of broker {} failed: {conflict}.", config.node.id)],
+        remedy: remedy.to_owned(),
+    })
+}
+
+/// Returns one finding for each problem that the uploads of the led and visible partitions have.
+pub(super) fn of_uploads(
+    config: &BrokerConfig,
+    viewer: &Viewer<'_>,
+    replicas: &Replicas,
+    now: Monotonic,
+) -> Vec<Finding> {
+    let finding = |problem: Problem| {
+        let (mut affected, mut total, mut error) = (Affected::default(), TieringReport::default(), None);
+        for (id, tiering) in replicas.tiered() {
+            if problem_of(tiering, config.monitor.interval, now) == Some(problem)
+                && let Some(topic) = viewer.image.topics.by_id(id.topic_id)
+                && viewer.sees_topic(&topic.name)
+            {
+                affected.add(Some(&topic.name), id.partition);
+                total.add(&tiering.report);
+                error = error.or(tiering.failure.as_ref());
+            }
+        }
+        let (kind, state, remedy) = problem.texts();
+        let (node, wait) = (config.node.id, duration(total.upload_wait_seconds));
+        let lag = format!(
+            "The upload lag is {}, and the longest wait {wait}. These partitions have {} locally and {} in \
+             remote storage.",
+            bytes(total.upload_lag_bytes),
+            bytes(total.local_bytes),
+            bytes(total.remote_bytes),
+        );
+        // The error names an object or a file, which a restricted viewer must not see.
+        let error = error.filter(|_| viewer.sees_all()).map(|(error, _)| format!("Last error: {error}."));
+        (!affected.is_empty()).then(|| Finding {
+            kind: kind.to_owned(),
+            severity: Severity::Warning,
+            subject: Subject::Broker(node.0),
+            summary: format!(
+                "The uploads of {} from broker {node} {state}, so new records stay on the disks.",
+                affected.total()
+            ),
+            evidence: [affected.evidence(), lag].into_iter().chain(error).collect(),
+            remedy: remedy.to_owned(),
+        })
+    };
+    [Problem::Failing, Problem::Stuck].into_iter().filter_map(finding).collect()
+}
+
+fn problem_of(tiering: &Tiering, interval: Duration, now: Monotonic) -> Option<Problem> {
+    if tiering.failure.as_ref().is_some_and(|(_, since)| now.since(*since) >= interval * FAILING_SAMPLES) {
+        return Some(Problem::Failing);
+    }
+    (tiering.report.upload_wait_seconds >= (interval * STUCK_SAMPLES).as_secs_f64()).then_some(Problem::Stuck)
+}
+
+impl Problem {
+    /// Returns the kind of the finding, the verb of its summary, and its remedy.
+    fn texts(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Self::Failing => (
+                "upload_failing",
+                "fail",
+                "Remove the cause of the error: check the store, the credentials, the network, and that \
+                 `__remote_log_metadata` has leaders. Uploads then resume by themselves. Local retention \
+                 deletes only uploaded segments, so watch the free space meanwhile.",
+            ),
+            Self::Stuck => (
+                "upload_stuck",
+                "are stuck",
+                "Check that `__remote_log_metadata` accepts writes, and the bandwidth to the store. If other \
+                 uploads proceed, raise `remote.log.manager.copy.max.bytes.per.second` or \
+                 `remote.log.manager.copier.thread.pool.size`.",
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_broker::shard::{LogSnapshot, TieringSnapshot};
+
+    use super::*;
+
+    /// Returns the problem after one sample per second, each with or without a failure.
+    fn check(copy_pending_since: Option<Monotonic>, failures: &[(usize, bool)]) -> (Option<Problem>, f64) {
+        let (interval, mut now, mut sample) = (Duration::from_secs(1), Monotonic(0), None);
+        for is_failing in failures.iter().flat_map(|(count, it)| std::iter::repeat_n(*it, *count)) {
+            let copy_failure = is_failing.then(|| "error".into());
+            let tiers = TieringSnapshot { copy_pending_since, copy_failure, ..Default::default() };
+            let log = LogSnapshot { is_leader: true, tiering: Some(tiers.into()), ..Default::default() };
+            now = Monotonic(now.0 + 1_000_000_000);
+            sample = Tiering::of(&log, sample.as_ref(), now);
+        }
+        let sample = sample.unwrap();
+        (problem_of(&sample, interval, now), sample.report.upload_wait_seconds)
+    }
+
+    #[test]
+    fn upload_is_reported_only_after_an_unbroken_failure_or_a_long_wait() {
+        assert_eq!(check(None, &[(200, false)]), (None, 0.0));
+        assert_eq!(check(None, &[(12, true), (1, false), (12, true)]), (None, 11.0));
+        assert_eq!(check(None, &[(13, true)]), (Some(Problem::Failing), 12.0));
+        let due = Some(Monotonic(0));
+        assert_eq!(check(due, &[(119, false)]), (None, 119.0));
+        assert_eq!(check(due, &[(120, false)]), (Some(Problem::Stuck), 120.0));
+        assert_eq!(check(due, &[(120, true)]), (Some(Problem::Failing), 120.0));
+    }
+}

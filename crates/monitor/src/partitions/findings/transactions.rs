@@ -1,0 +1,68 @@
+//! The rule for transactions that hold back `read_committed` consumers.
+
+use std::time::Duration;
+
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::time::Monotonic;
+
+use super::SUBJECTS_MAX;
+use crate::format::{duration, plural};
+use crate::partitions::replicas::{Replicas, TrackedTransaction};
+use crate::report::{Finding, Severity, Subject};
+
+/// Number of samples without a record after which an open transaction is reported: at the default interval,
+/// twice the default `transaction.timeout.ms`.
+const IDLE_SAMPLES: u32 = 24;
+/// Maximum number of transactions in the evidence of one topic.
+const EVIDENCE_MAX: usize = 5;
+
+/// Returns a finding for each of the topics with the oldest hung transactions in the partitions that this
+/// broker leads. A transaction is critical after `aborted_after`, by when its coordinator should have
+/// aborted it.
+pub(super) fn hung(
+    image: &MetadataImage,
+    replicas: &Replicas,
+    aborted_after: Duration,
+    now: Monotonic,
+    is_readable: &dyn Fn(&str) -> bool,
+) -> Vec<Finding> {
+    let is_overdue = |it: &TrackedTransaction| now.since(it.first_seen) > aborted_after;
+    let mut hung: Vec<_> =
+        replicas.transactions().filter(|it| it.idle_samples >= IDLE_SAMPLES || is_overdue(it)).collect();
+    hung.sort_unstable_by_key(|it| (it.first_seen, it.partition));
+    let mut findings: Vec<Finding> = Vec::new();
+    for transaction in hung {
+        let Some(topic) = image.topics.by_id(transaction.partition.topic_id) else { continue };
+        let replica = replicas.get(topic, transaction.partition.partition);
+        let Some(replica) = replica.filter(|it| it.log.is_leader && is_readable(&topic.name)) else {
+            continue;
+        };
+        let (name, index, state) = (&topic.name, transaction.partition.partition, transaction.state);
+        let (producer, offset) = (state.producer_id.0, state.first_offset.0);
+        let age = duration(now.since(transaction.first_seen).as_secs_f64());
+        let evidence = format!(
+            "Producer {producer} has had a transaction open in {name}-{index} for at least {age}. It starts \
+             at offset {offset}, and holds back {}.",
+            plural(replica.log.high_watermark.0.saturating_sub(offset).max(0), "record"),
+        );
+        let subject = Subject::Topic(name.to_string());
+        if let Some(same) = findings.iter_mut().find(|it| it.subject == subject) {
+            same.evidence.push(evidence);
+            same.evidence.truncate(EVIDENCE_MAX);
+        } else if findings.len() < SUBJECTS_MAX {
+            findings.push(Finding {
+                kind: "hung_transaction".to_owned(),
+                severity: if is_overdue(transaction) { Severity::Critical } else { Severity::Warning },
+                subject,
+                summary: format!("A transaction has blocked read_committed consumers of {name} for {age}."),
+                evidence: vec![evidence],
+                remedy: format!(
+                    "`ottla txn list --producer-id {producer}` shows the producer's transactional id. If \
+                     that transaction is ongoing, restart the application, which aborts it. Otherwise run \
+                     `ottla txn abort {name} --partition {index} --start-offset {offset}`."
+                ),
+            });
+        }
+    }
+    findings
+}
