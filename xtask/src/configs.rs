@@ -29,6 +29,7 @@ const READERS: &[&str] = &[
     "crates/config/src/remote_storage",
     "crates/config/src/secure_mode.rs",
     "crates/monitor/src",
+    "crates/operations/src",
     "crates/server/src",
     "crates/ottla/src",
 ];

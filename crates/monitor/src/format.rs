@@ -1,9 +1,13 @@
 //! Numbers and times as text. A value that is unknown or not finite becomes a dash.
 
 use jiff::Timestamp;
+use ottla_protocol::types::BrokerId;
 
 /// The text for an unknown value.
 pub const UNKNOWN: &str = "–";
+
+/// Maximum number of partitions that are listed in one line.
+const LISTED_PARTITIONS_MAX: usize = 10;
 
 /// Formats an integer exactly: `1,234,567`.
 pub fn count(value: impl TryInto<i128>) -> String {
@@ -123,9 +127,39 @@ fn scaled(mut value: f64, base: f64, units: &[&str]) -> String {
     format!("{}{unit}", digits.trim_end_matches('0').trim_end_matches('.'))
 }
 
+/// Formats a count with its noun, without separators that scripts would have to remove: `1 record`,
+/// `2000 records`.
+pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// Formats a count and at most ten names, as in `3 (a-0, a-1, b-0)`.
+pub fn list_partitions(partitions: &[String]) -> String {
+    if partitions.is_empty() {
+        return "0".to_owned();
+    }
+    let shown = partitions[..partitions.len().min(LISTED_PARTITIONS_MAX)].join(", ");
+    let more = if partitions.len() > LISTED_PARTITIONS_MAX { ", ..." } else { "" };
+    format!("{} ({shown}{more})", partitions.len())
+}
+
+/// Formats ids as in `1,2,3`.
+pub fn ids(brokers: &[BrokerId]) -> String {
+    brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_partition_lists_are_truncated() {
+        let names: Vec<String> = (0..12).map(|index| format!("a-{index}")).collect();
+        assert_eq!(list_partitions(&[]), "0");
+        assert_eq!(list_partitions(&names[..2]), "2 (a-0, a-1)");
+        assert!(list_partitions(&names).ends_with("a-9, ...)"));
+    }
 
     #[test]
     fn numbers_are_rounded_into_the_next_unit() {

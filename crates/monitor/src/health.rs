@@ -22,6 +22,9 @@ use crate::partitions::replication::Replication;
 use crate::sources::Sources;
 use crate::viewer::Viewer;
 
+/// The key of the minimum number of in-sync replicas, on topics and brokers.
+pub const MIN_ISR: &str = "min.insync.replicas";
+
 /// Checks that the shards and the control plane run their event loops. O(shards).
 pub fn liveness(sources: &Sources) -> Health {
     let blocked = sources.host.blocked_threads().into_iter();

@@ -7,7 +7,6 @@ mod elections;
 pub mod features;
 mod moves;
 mod outcome;
-mod plan;
 mod problems;
 mod progress;
 mod quorum;
@@ -25,17 +24,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use ottla_client::{Admin, Error, Partition, RequestError, Topic, TopicPartition, UpgradeType};
+use ottla_monitor::health::MIN_ISR;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 
 use super::lookup;
 use crate::cli::{ClusterArgs, ClusterCommand, QuorumCommand, ReassignmentsCommand, TopicPartitions};
-
-/// The key of the minimum number of in-sync replicas, on topics and brokers.
-pub const MIN_ISR: &str = "min.insync.replicas";
-
-/// Maximum number of partitions that are listed in one line.
-const LISTED_PARTITIONS_MAX: usize = 10;
 
 /// Maximum time for a broker to apply a change that the controller has confirmed.
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -158,35 +152,7 @@ fn topic_options<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> St
     Vec::from_iter(options).join(" ")
 }
 
-/// Formats a count and at most [`LISTED_PARTITIONS_MAX`] names, as in `3 (a-0, a-1, b-0)`.
-pub fn list_partitions(partitions: &[String]) -> String {
-    if partitions.is_empty() {
-        return "0".to_owned();
-    }
-    let shown = partitions[..partitions.len().min(LISTED_PARTITIONS_MAX)].join(", ");
-    let more = if partitions.len() > LISTED_PARTITIONS_MAX { ", ..." } else { "" };
-    format!("{} ({shown}{more})", partitions.len())
-}
-
-/// Formats ids as in `1,2,3`.
-pub fn ids(brokers: &[BrokerId]) -> String {
-    brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
-}
-
 /// Returns the ids as numbers, for JSON.
 pub fn raw_ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|broker| broker.0).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_partition_lists_are_truncated() {
-        let names: Vec<String> = (0..12).map(|index| format!("a-{index}")).collect();
-        assert_eq!(list_partitions(&[]), "0");
-        assert_eq!(list_partitions(&names[..2]), "2 (a-0, a-1)");
-        assert!(list_partitions(&names).ends_with("a-9, ...)"));
-    }
 }

@@ -6,10 +6,11 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use ottla_monitor::diagnosis::{Diagnosis, diagnose, tiered_topics};
+use ottla_monitor::format::counted;
 use ottla_monitor::report::{Severity, TieringReport};
 use ottla_monitor::{Cluster, QueryError};
 
-use super::output::{align_right, counted, print_json, print_table, table};
+use super::output::{align_right, print_json, print_table, table};
 use super::tiering;
 use crate::cli::DiagnoseOptions;
 

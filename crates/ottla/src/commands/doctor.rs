@@ -9,6 +9,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use ottla_broker::doctor::{Diagnosis, DirectoryReport, Finding, Severity};
 use ottla_config::{Environment, Options};
+use ottla_monitor::format::counted;
 use ottla_server::diagnose_directories;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::io::{Disk, DiskLock};
@@ -16,7 +17,7 @@ use ottla_storage::layout::LOCK;
 use ottla_storage::log::ScanDepth;
 use serde_json::json;
 
-use super::output::{bytes, counted, print_json};
+use super::output::{bytes, print_json};
 use crate::cli::DoctorOptions;
 
 /// Runs `ottla doctor`. The exit code is 0 if no problem remains.

@@ -3,12 +3,9 @@
 mod check;
 mod connection;
 mod finalize;
-mod program;
 mod roll;
 mod rollback;
 mod status;
-mod survey;
-mod way_back;
 
 use std::process::ExitCode;
 

@@ -67,13 +67,6 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
         .any(|error| error.kind() == ErrorKind::BrokenPipe)
 }
 
-/// Formats a count with its noun, without separators that scripts would have to remove: `1 record`,
-/// `2000 records`.
-pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
-    let count = count.to_string();
-    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
-}
-
 /// Formats a number of bytes with a decimal unit.
 pub fn bytes(count: u64) -> String {
     let mut value = count as f64;

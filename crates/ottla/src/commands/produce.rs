@@ -15,6 +15,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use ottla_client::{AutoCreate, Client, Delivery, ProduceError, Producer, ProducerOptions, Record};
+use ottla_monitor::format::counted;
 use ottla_protocol::error::ErrorCode;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -109,7 +110,7 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         )?;
     } else if !options.quiet {
         let (size, rate) = (output::bytes(bytes), output::bytes((bytes as f64 / seconds.max(1e-9)) as u64));
-        let records = output::counted(delivered, "record");
+        let records = counted(delivered, "record");
         eprintln!("{records} ({size}) delivered to {} in {seconds:.2} s ({rate}/s)", options.topic);
     }
     Ok(ExitCode::SUCCESS)

@@ -1,37 +1,22 @@
 //! `ottla restore`: rebuilds a lost cluster from its remote storage, on a new cluster that is running.
-//!
-//! ```text
-//! read the store ─► check ─► ACLs, configs ─► segment records ─► topics ─► aborts ─► log starts
-//!                                                                  take over ◄─ group offsets ◄─┘
-//! ```
-//!
-//! The new cluster changes no segment or backup until the last step makes it the owner of the prefix. Until
-//! then every run derives the same [`Plan`], and every step can be repeated.
 
-mod lineage;
-mod plan;
 mod report;
-mod target;
-#[cfg(test)]
-mod tests;
 
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, bail, ensure};
-use indicatif::ProgressBar;
+use anyhow::{Context, bail};
+use indicatif::{ProgressBar, ProgressStyle};
 use ottla_client::Client;
 use ottla_config::{Configuration, Environment, Options};
-use ottla_monitor::format::duration;
+use ottla_monitor::format::{counted, duration};
+use ottla_operations::restore::{Plan, Progress, Restore, Selection};
 use ottla_protocol::time::Timestamp;
 use ottla_server::remote_storage::{self, Cancellation};
 use ottla_storage::remote::RemoteStorage;
 use tokio::runtime::Runtime;
 
-use self::plan::{Plan, Selection};
-use self::target::Target;
-use super::output::counted;
 use crate::cli::{Mode, RestoreOptions};
 
 /// Runs `ottla restore`.
@@ -75,7 +60,7 @@ fn read_plan(storage: &RemoteStorage, options: &RestoreOptions) -> anyhow::Resul
         keeps_expired: options.keep_expired,
         skips_acls: options.skip_acls,
     };
-    let plan = Plan::read(storage, selection, now())?;
+    let plan = Plan::read(storage, selection, now(), &ProgressBars::default())?;
     let corrupt_count = plan.partitions().filter(|(_, lineage)| !lineage.errors.is_empty()).count();
     if corrupt_count > 0 && !options.accept_data_loss {
         report::print(&plan, Mode { is_dry_run: true }, options.output)?;
@@ -95,16 +80,9 @@ fn restore(
     storage: &RemoteStorage,
     options: &RestoreOptions,
 ) -> anyhow::Result<Plan> {
-    let target = runtime.block_on(Target::inspect(client))?;
-    ensure!(
-        storage.owner()?.as_ref() != Some(&target.owner),
-        "this cluster already owns the remote storage\n  A restore that has got this far is complete. To \
-         restore again, start a new, empty cluster."
-    );
+    let mut restore = Restore::new(runtime, client, storage)?;
     let mut plan = read_plan(storage, options)?;
-    let missing = runtime.block_on(target.check(&plan))?;
-    check_same_store(storage, &target, options.cluster.timeout.0)?;
-    runtime.block_on(target.adapt_topics(&mut plan))?;
+    restore.prepare(&mut plan, options.cluster.timeout.0, &ProgressBars::default())?;
     if options.confirmation.is_needed() && !options.output.json {
         report::print(&plan, Mode { is_dry_run: true }, options.output)?;
     }
@@ -117,35 +95,30 @@ fn restore(
         age.map(|age| format!(" It wrote its last backup {age} ago.")).unwrap_or_default()
     );
     options.confirmation.confirm(&format!("Restore {}?", counted(plan.topics.len(), "topic")))?;
-    let mut steps = || {
-        plan.put_empty_segments(storage, &missing, now())?;
-        runtime.block_on(target.restore(&mut plan, &missing, now()))?;
-        let offsets_partition_count = runtime.block_on(target.offsets_partition_count(&plan))?;
-        plan.take_over(storage, &target.owner, offsets_partition_count, now())
-    };
-    steps().context("the restore is incomplete, and can be run again")?;
-    Ok(plan)
+    let printed_count = plan.warnings.len();
+    let result = restore.run(&mut plan, now, &ProgressBars::default());
+    plan.warnings[printed_count..].iter().for_each(|warning| eprintln!("warning: {warning}"));
+    result.map(|()| plan)
 }
 
-/// Checks that `target` uses `storage`. A rehearsal on a copy could otherwise take over the original.
-fn check_same_store(storage: &RemoteStorage, target: &Target, timeout: Duration) -> anyhow::Result<()> {
-    let spinner =
-        ProgressBar::new_spinner().with_message("checking that the cluster uses this remote storage");
-    storage.put_probe(&target.owner)?;
-    let start = Instant::now();
-    while storage.has_probe(&target.owner)? {
-        if start.elapsed() > timeout {
-            storage.delete_probe(&target.owner)?;
-            bail!(
-                "the cluster does not use this remote storage, or cannot delete objects in it; nothing was \
-                 changed\n  Give the store of the brokers' ottla.remote.storage.url. If it is this one, read \
-                 their logs, check that they have ottla.remote.storage.restore.enable=true, or raise --timeout."
-            );
-        }
-        spinner.tick();
-        std::thread::sleep(Duration::from_millis(100));
+/// A bar or a spinner for the current step, on a terminal. Dropping it clears the line.
+#[derive(Default)]
+struct ProgressBars(Mutex<Option<ProgressBar>>);
+
+impl Progress for ProgressBars {
+    fn begin(&self, step: &'static str, item_count: Option<usize>) {
+        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *current = None;
+        let bar = item_count.map_or_else(ProgressBar::new_spinner, |count| {
+            let style = ProgressStyle::with_template("{bar:30} {pos} of {len} {msg}  {eta} left");
+            ProgressBar::new(count as u64).with_style(style.expect("the template is valid"))
+        });
+        current.insert(bar.with_message(step)).enable_steady_tick(Duration::from_millis(100));
     }
-    Ok(())
+
+    fn advance(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(|bar| bar.inc(1));
+    }
 }
 
 fn now() -> Timestamp {

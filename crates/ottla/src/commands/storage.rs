@@ -17,8 +17,8 @@ use ottla_client::Timestamp;
 use ottla_config::{Configuration, Environment, InitialController, Options};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::features::MetadataVersion;
+use ottla_operations::random_uuid;
 use ottla_protocol::random::SecretRandom;
-use ottla_protocol::types::Uuid;
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 use serde_json::json;
@@ -194,15 +194,6 @@ fn level(feature: &KeyValue) -> anyhow::Result<(String, i16)> {
     let level =
         value.parse().with_context(|| format!("--feature {key}={value}: the level is not a number"))?;
     Ok((key.clone(), level))
-}
-
-/// Returns a random id that Kafka could have generated.
-pub fn random_uuid() -> anyhow::Result<Uuid> {
-    loop {
-        if let Some(uuid) = Uuid::from_random_bits(u128::from_ne_bytes(random_bytes()?)) {
-            return Ok(uuid);
-        }
-    }
 }
 
 fn random_bytes<const N: usize>() -> anyhow::Result<[u8; N]> {

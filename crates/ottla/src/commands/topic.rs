@@ -15,6 +15,7 @@ use ottla_client::{
     TopicPartition,
 };
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_monitor::format::counted;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
@@ -22,7 +23,7 @@ use serde_json::{Value, json};
 use super::explain::print_error;
 use super::lookup;
 use super::offsets::OffsetReader;
-use super::output::{align_right, counted, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
 use super::tiering::{self, TieringReader, Tiers};
 use crate::cli::{Mode, PartitionFilter, TopicArgs, TopicCommand};
 

@@ -8,12 +8,13 @@ use anyhow::anyhow;
 use ottla_client::{
     Admin, Error, HangingTransaction, TopicPartition, TransactionDescription, TransactionFilter,
 };
+use ottla_monitor::format::counted;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{Offset, ProducerId};
 use serde_json::{Value, json};
 
 use super::explain::print_error;
-use super::output::{align_right, counted, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
 use super::time::format_rfc3339;
 use super::{listing, lookup};
 use crate::cli::{Mode, TxnArgs, TxnCommand};

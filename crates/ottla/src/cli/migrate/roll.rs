@@ -2,6 +2,7 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
+use ottla_operations::migrate::roll;
 
 use crate::cli::{ClusterOptions, Mode, OutputOptions, Seconds};
 
@@ -60,4 +61,13 @@ pub enum Target {
     Ottla,
     /// Apache Kafka.
     Kafka,
+}
+
+impl From<Target> for roll::Target {
+    fn from(target: Target) -> Self {
+        match target {
+            Target::Ottla => Self::Ottla,
+            Target::Kafka => Self::Kafka,
+        }
+    }
 }

@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 
 use ottla_client::{Admin, ConfigChange, ConfigResource, ConfigSource, Error};
+use ottla_operations::planner::Move;
 use ottla_protocol::error::ErrorCode;
-
-use super::plan::Move;
 
 /// The broker configs for the throttle rates. The topic configs below select the throttled replicas.
 const RATES: [&str; 2] = ["follower.replication.throttled.rate", "leader.replication.throttled.rate"];

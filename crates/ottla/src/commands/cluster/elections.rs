@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use ottla_client::{Admin, ElectionType, Topic, TopicPartition};
-use ottla_monitor::format::plural;
+use ottla_monitor::format::{ids, plural};
+use ottla_operations::planner::{self, Move};
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
 
-use super::plan::{self, Move};
-use super::{ClusterAdmin, find_partition, ids, topic_options, wait_for_metadata};
+use super::{ClusterAdmin, find_partition, topic_options, wait_for_metadata};
 use crate::cli::ElectionOptions;
 use crate::commands::broker::optional_bytes;
 use crate::commands::broker::status::{self, BrokerStatus};
@@ -26,7 +26,7 @@ impl ClusterAdmin {
         let selected = self.selected_partitions(&options.topic).await?;
         let topics = self.admin.list_topics().await?;
         let election_type = if options.unclean { ElectionType::Unclean } else { ElectionType::Preferred };
-        let mut plan: Vec<Move> = topics.iter().flat_map(|topic| plan::unchanged(topic)).collect();
+        let mut plan: Vec<Move> = topics.iter().flat_map(|topic| planner::unchanged(topic)).collect();
         plan.retain(|step| selected.is_empty() || selected.contains(&step.partition));
         plan.retain(|step| !is_elected(election_type, step.leader, &step.to));
         if options.unclean {
@@ -80,7 +80,7 @@ impl ClusterAdmin {
 
 /// Returns the partitions that another replica than the preferred one leads.
 pub fn not_preferred(topics: &[Arc<Topic>]) -> impl Iterator<Item = Move> {
-    let all = topics.iter().flat_map(|topic| plan::unchanged(topic));
+    let all = topics.iter().flat_map(|topic| planner::unchanged(topic));
     all.filter(|step| step.leader.zip(step.to.first()).is_some_and(|(leader, first)| leader != *first))
 }
 

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Context, anyhow, bail, ensure};
 use ottla_client::{Error, FeatureDescription, UpgradeType};
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
+use ottla_operations::migrate::level_name;
 use ottla_protocol::error::ErrorCode;
 use serde_json::json;
 
@@ -143,10 +144,4 @@ pub fn add_remedy(error: Error, direction: UpgradeType) -> anyhow::Error {
 /// Returns the finalized level of a feature, which is 0 if it is unknown.
 pub fn level_of(features: &[FeatureDescription], name: &str) -> i16 {
     features.iter().find(|feature| feature.name == name).map_or(0, |feature| feature.level)
-}
-
-/// Formats a level: by name for a known `metadata.version`, and otherwise as a number.
-pub fn level_name(feature: &str, level: i16) -> String {
-    let version = MetadataVersion::from_level(level).filter(|_| feature == METADATA_VERSION);
-    version.map_or_else(|| level.to_string(), |version| version.to_string())
 }

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_client::{Admin, ElectionType, Reassignment, Topic, TopicPartition};
+use ottla_monitor::format::counted;
+use ottla_operations::planner::Move;
 use ottla_protocol::types::BrokerId;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::outcome::Outcome;
-use super::plan::Move;
 use super::progress::Progress;
 use super::{bandwidth, elections, find_partition, wait_for_metadata};
 use crate::cli::MoveOptions;
-use crate::commands::output::counted;
 
 /// Maximum number of partitions in one request. Only moves that copy nothing reach it.
 const BATCH_MAX: usize = 500;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use ottla_operations::planner::Move;
 use serde_json::{Value, json};
 
-use super::plan::Move;
 use super::raw_ids;
 
 /// The result of executing a plan, or the plan itself after a dry run.

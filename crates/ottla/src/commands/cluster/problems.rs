@@ -2,12 +2,13 @@
 //! of `ottla diagnose`.
 
 use ottla_client::{Error, RequestError, TopicPartition};
-use ottla_monitor::format::plural;
+use ottla_monitor::format::{ids, list_partitions, plural};
+use ottla_monitor::health::MIN_ISR;
 use ottla_protocol::error::ErrorCode;
 
 use super::features::level_of;
 use super::status::{Snapshot, loads};
-use super::{MIN_ISR, elections, ids, list_partitions, voters};
+use super::{elections, voters};
 use crate::commands::broker::optional_bytes;
 use crate::commands::broker::status::{BrokerState, BrokerStatus};
 

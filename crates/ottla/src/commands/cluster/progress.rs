@@ -5,10 +5,10 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use ottla_client::{Admin, TopicPartition};
+use ottla_monitor::format::list_partitions;
+use ottla_operations::planner::Move;
 use ottla_protocol::types::BrokerId;
 
-use super::list_partitions;
-use super::plan::Move;
 use crate::commands::output::bytes;
 
 /// Time without a line after which the reassignments in progress are reported.

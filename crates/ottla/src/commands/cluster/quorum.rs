@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ottla_client::{Address, QuorumDescription, QuorumReplica};
+use ottla_monitor::format::ids;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
-use super::{ClusterAdmin, ids, voters};
+use super::{ClusterAdmin, voters};
 use crate::cli::{Mode, NodeOptions};
 use crate::commands::broker::status;
 use crate::commands::output::{align_right, print_json, print_table, table};

@@ -3,10 +3,11 @@
 use std::process::ExitCode;
 
 use ottla_client::Reassignment;
+use ottla_monitor::format::ids;
 use serde_json::{Value, json};
 
 use super::progress::ReplicaSizes;
-use super::{ClusterAdmin, bandwidth, ids, raw_ids};
+use super::{ClusterAdmin, bandwidth, raw_ids};
 use crate::cli::{Mode, TopicPartitions};
 use crate::commands::output::{align_right, bytes, print_json, print_table, table};
 

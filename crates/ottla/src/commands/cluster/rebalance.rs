@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use ottla_client::Topic;
-use ottla_monitor::format::plural;
+use ottla_monitor::format::{ids, list_partitions, plural};
+use ottla_monitor::health::MIN_ISR;
+use ottla_operations::planner::{self, BrokerInfo, Move, TooFewBrokers};
 use ottla_protocol::types::BrokerId;
 
 use super::outcome::Outcome;
-use super::plan::{self, BrokerInfo, Move, TooFewBrokers};
 use super::status::loads;
-use super::{ClusterAdmin, MIN_ISR, cordon, elections, ids, list_partitions, moves};
+use super::{ClusterAdmin, cordon, elections, moves};
 use crate::cli::MoveOptions;
 use crate::commands::broker::status::{self, BrokerState, BrokerStatus};
 use crate::commands::output::{print_json, print_table, table};
@@ -26,7 +27,7 @@ impl ClusterAdmin {
         moves::wait_for_existing(&self.admin, options, None).await?;
         let (brokers, topics) = (self.brokers().await?, self.admin.list_topics().await?);
         let replicas = usize::from(replicas.unwrap_or(0));
-        let mut plan = plan::rebalance(&infos(&brokers), topics.iter().map(Arc::as_ref), replicas)
+        let mut plan = planner::rebalance(&infos(&brokers), topics.iter().map(Arc::as_ref), replicas)
             .map_err(|error| too_few_brokers(&error, &brokers, None, "lower --replicas"))?;
         // Even preferred leaders are not enough: after a restart, other replicas still lead.
         let reassigned: Vec<_> = plan.iter().map(|step| step.partition.clone()).collect();
@@ -129,7 +130,7 @@ impl ClusterAdmin {
         replicas: Option<usize>,
     ) -> anyhow::Result<Vec<Move>> {
         let topics = self.admin.list_topics().await?;
-        let plan = plan::drain(node, &infos(brokers), topics.iter().map(Arc::as_ref), replicas).map_err(
+        let plan = planner::drain(node, &infos(brokers), topics.iter().map(Arc::as_ref), replicas).map_err(
             |error| {
                 let other = match error.possible {
                     0 => format!("delete the topic with `ottla topic delete {}`", error.partition.topic),
@@ -177,7 +178,7 @@ impl ClusterAdmin {
     ) -> anyhow::Result<Outcome> {
         moves::wait_for_existing(&self.admin, options, None).await?;
         let (brokers, topics) = (self.brokers().await?, self.admin.list_topics().await?);
-        let plan = plan::resize(topic, factor, &infos(&brokers), topics.iter().map(Arc::as_ref)).map_err(
+        let plan = planner::resize(topic, factor, &infos(&brokers), topics.iter().map(Arc::as_ref)).map_err(
             |error| {
                 too_few_brokers(
                     &error,

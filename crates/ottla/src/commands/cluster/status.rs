@@ -9,11 +9,12 @@ use anyhow::bail;
 use ottla_client::{
     Error, FeatureDescription, Partition, QuorumDescription, QuorumReplica, Topic, TopicPartition,
 };
+use ottla_monitor::format::{ids, list_partitions};
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
 use super::problems::{self, Problem};
-use super::{ClusterAdmin, elections, ids, list_partitions, raw_ids, voters};
+use super::{ClusterAdmin, elections, raw_ids, voters};
 use crate::commands::broker::optional_bytes;
 use crate::commands::broker::status::{self, BrokerStatus};
 use crate::commands::output::{align_right, print_json, print_table, table};

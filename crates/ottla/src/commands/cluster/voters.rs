@@ -83,7 +83,7 @@ pub fn fault_tolerance(quorum: &QuorumDescription) -> String {
         1 => "1 failure".to_owned(),
         count => format!("{count} failures"),
     };
-    let summary = format!("the quorum of {} survives {survives}", super::ids(&voters));
+    let summary = format!("the quorum of {} survives {survives}", ottla_monitor::format::ids(&voters));
     if voters.len() >= TARGET_VOTER_COUNT {
         return summary;
     }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ottla_client::{ConfigResource, ConfigSource, Error, GroupDescription, GroupMember, TopicPartition};
+use ottla_monitor::format::counted;
 use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
@@ -13,7 +14,7 @@ use super::lag::{self, Lag};
 use super::{Groups, error_json};
 use crate::commands::explain::print_error;
 use crate::commands::offsets::OffsetReader;
-use crate::commands::output::{align_right, counted, print_json, print_table, table};
+use crate::commands::output::{align_right, print_json, print_table, table};
 use crate::commands::{listing, lookup};
 
 /// The result of describing one group ID.

@@ -8,16 +8,18 @@ use anyhow::{Context, bail, ensure};
 use ottla_client::{Admin, ConfigChange, ConfigResource, QuorumReplica, UpgradeType};
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
+use ottla_monitor::format::ids;
+use ottla_operations::migrate::level_name;
+use ottla_operations::migrate::program::Program;
+use ottla_operations::migrate::survey::{Survey, Surveyor};
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
 
 use super::connection::connect;
-use super::program::Program;
-use super::survey::{Survey, Surveyor};
 use crate::cli::FeatureOptions;
 use crate::cli::migrate::finalize::FinalizeOptions;
-use crate::commands::cluster::features::{add_remedy, changes, level_name, level_of};
-use crate::commands::cluster::{self, ClusterAdmin, ids};
+use crate::commands::cluster::features::{add_remedy, changes, level_of};
+use crate::commands::cluster::{self, ClusterAdmin};
 use crate::commands::output::print_json;
 
 /// Maximum time for all nodes to fetch the committed metadata.
@@ -183,7 +185,8 @@ async fn nodes_behind(admin: &Admin) -> anyhow::Result<Vec<BrokerId>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::survey::example::cluster;
+    use ottla_operations::migrate::survey::example::cluster;
+
     use super::*;
 
     #[test]

@@ -1,40 +1,27 @@
 //! `ottla migrate roll`: the replacement of a KRaft cluster's nodes, one at a time, in either direction.
-//!
-//! The command keeps no state between runs. A node that runs the target is done, and a node that is down was
-//! stopped by an interrupted run, so it is only started.
 
-mod limits;
 mod operator;
-mod plan;
-mod safety;
-mod steps;
-#[cfg(test)]
-mod tests;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
 use ottla_client::{Client, ElectionType};
+use ottla_monitor::format::{counted, ids};
+use ottla_operations::migrate::roll::{Baseline, Limits, POLL_INTERVAL, Plan, Roll, Target, describe};
+use ottla_operations::migrate::survey::{Node, Survey, Surveyor};
+use ottla_operations::migrate::way_back::{WayBack, oldest_release};
 use ottla_protocol::types::BrokerId;
 use ottla_security::hide_passwords;
 use serde_json::{Value, json};
 
-use self::limits::Limits;
-use self::plan::Plan;
-use self::safety::Baseline;
-use self::steps::Roll;
+use self::operator::CommandLine;
 use super::connection::connect;
 use super::status::{node_json, nodes_table};
-use super::survey::{Node, Survey, Surveyor};
-use super::way_back::{WayBack, oldest_release};
-use crate::cli::migrate::roll::{RollOptions, Target};
-use crate::commands::cluster::{add_remedy, ids, raw_ids};
+use crate::cli::migrate::roll::RollOptions;
+use crate::commands::cluster::{add_remedy, raw_ids};
 use crate::commands::consume::signals::Signals;
-use crate::commands::output::{counted, print_json};
-
-/// Time between two surveys. A survey that takes longer is followed by a pause of its own duration.
-const POLL_INTERVAL: Duration = Duration::from_millis(300);
+use crate::commands::output::print_json;
 
 /// Time for which a reason not to start is checked again. A node that has just stopped, a leader election or
 /// a new topic causes one for a moment.
@@ -45,7 +32,7 @@ pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
     ensure!(!options.step_timeout.0.is_zero(), "--step-timeout must be greater than 0");
     let client = connect(&options.cluster).await?;
     let plan = Plan {
-        target: options.to,
+        target: options.to.into(),
         selected: options.node.iter().copied().map(BrokerId).collect(),
         accepts_downtime: options.accept_downtime,
         rolled: Vec::new(),
@@ -62,8 +49,18 @@ pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
         options.mode.finish();
         return Ok(ExitCode::SUCCESS);
     }
-    let (signals, started) = (Signals::install()?, Instant::now());
-    let mut roll = Roll { options: &options, client, surveyor, survey, plan, baseline, signals };
+    let mut operator = CommandLine { options: &options, signals: Signals::install()? };
+    let started = Instant::now();
+    let mut roll = Roll {
+        operator: &mut operator,
+        step_timeout: options.step_timeout.0,
+        pause: options.pause.0,
+        client,
+        surveyor,
+        survey,
+        plan,
+        baseline,
+    };
     let result = roll.run().await;
     let Roll { survey, plan, .. } = roll;
     if options.output.json {
@@ -200,17 +197,32 @@ fn way_out(plan: &Plan, survey: &Survey) -> String {
     lines.join("\n")
 }
 
-/// Formats a node as in `node 1 (broker,controller on kafka-1)`.
-fn describe(node: &Node) -> String {
-    let host = node.host().map(|host| format!(" on {}", host.escape_debug())).unwrap_or_default();
-    format!("node {} ({}{host})", node.id, node.roles())
-}
-
 /// Prints a line of progress: to standard error if standard output carries JSON. A closed output is ignored,
 /// because it must not end a roll while a node is stopped.
 fn report(options: &RollOptions, line: &str) {
     match options.output.json {
         true => eprintln!("{line}"),
         false => drop(crate::commands::output::print(&format!("{line}\n"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_operations::migrate::survey::example::{cluster, stop};
+
+    use super::*;
+
+    #[test]
+    fn only_broker_must_be_started_by_hand_after_a_failure() {
+        let plan =
+            Plan { target: Target::Ottla, selected: [].into(), accepts_downtime: false, rolled: Vec::new() };
+        for (programs, expected, wrong) in
+            [("kkk", "starts that node", "by hand"), ("k", "by hand", "next run")]
+        {
+            let mut survey = cluster(programs);
+            stop(&mut survey, 1);
+            let text = way_out(&plan, &survey);
+            assert!(text.contains(expected) && !text.contains(wrong), "{text}");
+        }
     }
 }

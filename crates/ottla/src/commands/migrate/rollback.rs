@@ -8,11 +8,12 @@ use anyhow::{Context, bail, ensure};
 use ottla_config::{Configuration, Environment, Options};
 use ottla_migration::ensemble::{Ensemble, EnsembleConfig};
 use ottla_migration::rollback::{self, LocalNode, NodeConfig, NodeReport, Report, Rollback, Step};
+use ottla_monitor::format::counted;
 use ottla_storage::io::posix::PosixDisk;
 
 use crate::cli::Mode;
 use crate::cli::migrate::rollback::RollbackOptions;
-use crate::commands::output::{counted, print_json};
+use crate::commands::output::print_json;
 
 /// Runs `ottla migrate rollback`. The exit code is 0 also if other nodes remain.
 pub async fn run(options: RollbackOptions) -> anyhow::Result<ExitCode> {

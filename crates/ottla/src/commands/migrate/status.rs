@@ -4,17 +4,18 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use comfy_table::Table;
+use ottla_monitor::format::ids;
+use ottla_operations::migrate::level_name;
+use ottla_operations::migrate::program::Program;
+use ottla_operations::migrate::survey::{Node, Survey, Surveyor};
+use ottla_operations::migrate::way_back::{WayBack, oldest_release};
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
 use super::connection::connect;
 use super::finalize::raises_levels;
-use super::program::Program;
-use super::survey::{Node, Survey, Surveyor};
-use super::way_back::{WayBack, oldest_release};
 use crate::cli::migrate::status::StatusOptions;
-use crate::commands::cluster::features::level_name;
-use crate::commands::cluster::{ids, raw_ids};
+use crate::commands::cluster::raw_ids;
 use crate::commands::output::{print, print_json, print_table, table};
 
 /// Runs `ottla migrate status`.
@@ -171,7 +172,8 @@ fn next_step(survey: &Survey, way_back: &WayBack) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::survey::example::{cluster, finalized, stop};
+    use ottla_operations::migrate::survey::example::{cluster, finalized, stop};
+
     use super::*;
 
     #[test]

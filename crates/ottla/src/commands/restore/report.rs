@@ -3,12 +3,12 @@
 use std::io::{self, Write};
 
 use ottla_metadata::restore::RESTORE_ENABLE;
+use ottla_monitor::format::counted;
+use ottla_operations::restore::{Lineage, Plan, TopicPlan};
 use serde_json::{Value, json};
 
-use super::lineage::Lineage;
-use super::plan::{Plan, TopicPlan};
 use crate::cli::{Mode, OutputOptions};
-use crate::commands::output::{align_right, bytes, counted, print_json, print_table, table};
+use crate::commands::output::{align_right, bytes, print_json, print_table, table};
 use crate::commands::time::format_rfc3339;
 
 /// Prints the report.

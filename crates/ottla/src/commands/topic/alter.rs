@@ -6,12 +6,13 @@ use std::process::ExitCode;
 use anyhow::{bail, ensure};
 use ottla_client::{ConfigChange, ConfigResource};
 use ottla_metadata::topic_name;
+use ottla_monitor::health::MIN_ISR;
 use serde_json::json;
 
 use super::Topics;
 use crate::cli::TopicAlterOptions;
 use crate::commands::broker::status;
-use crate::commands::cluster::{ClusterAdmin, MIN_ISR};
+use crate::commands::cluster::ClusterAdmin;
 use crate::commands::lookup;
 use crate::commands::output::print_json;
 

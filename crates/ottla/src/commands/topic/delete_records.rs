@@ -8,11 +8,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, ensure};
 use comfy_table::Table;
 use ottla_client::{IsolationLevel, Offset, OffsetSpec, Timestamp, TopicPartition};
+use ottla_monitor::format::counted;
 use serde_json::{Value, json};
 
 use super::{Topics, error_json};
 use crate::cli::{DeleteRecordsOptions, RecordBound, TopicPartitions};
-use crate::commands::output::{align_right, counted, print_json, print_table, table};
+use crate::commands::output::{align_right, print_json, print_table, table};
 use crate::commands::{explain, lookup};
 
 /// The planned change of one partition.

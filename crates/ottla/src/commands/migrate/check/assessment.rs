@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
 use ottla_migration::import::Summary;
 use ottla_migration::problem::Problem;
+use ottla_monitor::format::counted;
+use ottla_operations::migrate::program::Program;
+use ottla_operations::migrate::survey::{Node, Survey};
 use ottla_protocol::types::BrokerId;
 use ottla_security::hide_passwords;
 use ottla_server::preflight::{Inspection, LocalNode, Progress, ZooKeeperState};
@@ -15,9 +18,6 @@ use super::report::{NodeRow, Report, Verdict};
 use super::settings::{self, Known};
 use super::{abbreviated, health, identity};
 use crate::commands::migrate::finalize::raises_levels;
-use crate::commands::migrate::program::Program;
-use crate::commands::migrate::survey::{Node, Survey};
-use crate::commands::output::counted;
 
 const OLD_CLIENTS: &str = "Clients older than Kafka 2.1 cannot connect to Ottla, as with Kafka 4 (KIP-896).";
 const ZOOKEEPER_TOOLS: &str = "Tools that read ZooKeeper will see the state at the takeover, and no brokers.";
@@ -251,10 +251,10 @@ fn nodes(ids: &[impl std::fmt::Display]) -> String {
 mod tests {
     use ottla_client::Address;
     use ottla_metadata::config::StaticConfig;
+    use ottla_operations::migrate::survey::example::{cluster, finalized};
 
     use super::super::inventory::NodeConfigs;
     use super::*;
-    use crate::commands::migrate::survey::example::{cluster, finalized};
 
     /// Returns the facts on node 1 of a healthy cluster. `stored_id` is `None` for a check without a file.
     fn facts(programs: &str, stored_id: Option<&str>) -> Facts {

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use ottla_client::TopicPartition;
 use ottla_migration::problem::Problem;
+use ottla_monitor::format::counted;
+use ottla_operations::migrate::survey::{PartitionState, Survey};
 
 use super::abbreviated;
 use super::inventory::Inventory;
-use crate::commands::migrate::survey::{PartitionState, Survey};
-use crate::commands::output::counted;
 
 /// Returns the states that make the move unsafe until they have passed.
 pub fn blockers(survey: &Survey) -> Vec<Problem> {
@@ -83,11 +83,11 @@ fn of_partitions(partitions: &[&TopicPartition], noun: &str, remedy: &str) -> Op
 
 #[cfg(test)]
 mod tests {
+    use ottla_operations::migrate::survey::Node;
     use ottla_protocol::types::BrokerId;
 
     use super::super::inventory::TopicConfigs;
     use super::*;
-    use crate::commands::migrate::survey::Node;
 
     /// Returns a survey of running voters, with partitions of `(topic, replicas, isr)`.
     fn survey(node_count: i32, partitions: &[(&str, &[i32], &[i32])]) -> Survey {

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use ottla_client::Address;
 use ottla_migration::problem::Problem;
+use ottla_operations::migrate::program::Program;
+use ottla_operations::migrate::survey::Survey;
 use ottla_server::preflight::{LocalNode, Progress};
 
 use super::abbreviated;
 use super::assessment::LiveCluster;
-use crate::commands::migrate::program::Program;
-use crate::commands::migrate::survey::Survey;
 
 /// Returns a blocker if Ottla would not start as a node that the running cluster has.
 pub fn mismatch(node: &LocalNode, live: &LiveCluster) -> Option<Problem> {

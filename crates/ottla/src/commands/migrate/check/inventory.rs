@@ -9,6 +9,9 @@ use ottla_client::{
     Acl, AclFilter, ApiError, Client, ConfigSource, Connection, ConnectionOptions, TopicPartition,
 };
 use ottla_migration::problem::Problem;
+use ottla_monitor::health::MIN_ISR;
+use ottla_operations::migrate::program::{Program, Release};
+use ottla_operations::migrate::survey::{BROKER_RESOURCE, Node, Survey, Surveyor, TOPIC_RESOURCE};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_protocol::messages::describe_configs_response::{
@@ -22,9 +25,6 @@ use ottla_protocol::types::BrokerId;
 use ottla_server::preflight::ReportedValues;
 
 use super::abbreviated;
-use crate::commands::cluster::MIN_ISR;
-use crate::commands::migrate::program::{Program, Release};
-use crate::commands::migrate::survey::{BROKER_RESOURCE, Node, Survey, Surveyor, TOPIC_RESOURCE};
 
 /// Maximum number of topics in one DescribeConfigs request.
 const TOPIC_COUNT_MAX: usize = 200;

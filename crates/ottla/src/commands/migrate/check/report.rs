@@ -5,11 +5,12 @@ use std::fmt;
 
 use ottla_migration::import::Summary;
 use ottla_migration::problem::Problem;
+use ottla_monitor::format::counted;
+use ottla_operations::migrate::level_name;
 use serde::Serialize;
 
 use super::plan::Step;
-use crate::commands::cluster::features::level_name;
-use crate::commands::output::{counted, table};
+use crate::commands::output::table;
 
 /// The result of the check. No field contains a secret.
 #[derive(Debug, Default, Serialize)]

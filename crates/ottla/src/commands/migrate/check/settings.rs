@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use ottla_metadata::config::{ConfigType, StaticConfig, Status, broker_def};
 use ottla_migration::problem::Problem;
 use ottla_migration::review;
+use ottla_operations::migrate::program::{Program, Release};
+use ottla_operations::migrate::survey::Survey;
 use ottla_protocol::types::BrokerId;
 use ottla_server::preflight::{self, ReportedValues};
 
 use super::abbreviated;
 use super::inventory::{Inventory, NodeConfigs};
-use crate::commands::migrate::program::{Program, Release};
-use crate::commands::migrate::survey::Survey;
 
 /// The prefixes of the keys that have no effect while a feature is at level 0.
 const FEATURE_PREFIXES: [(&str, &str); 4] = [
@@ -165,9 +165,10 @@ fn located(problem: Problem, noun: &str, places: &[impl std::fmt::Display]) -> P
 
 #[cfg(test)]
 mod tests {
+    use ottla_operations::migrate::survey::example::{cluster, node};
+
     use super::super::inventory::TopicConfigs;
     use super::*;
-    use crate::commands::migrate::survey::example::{cluster, node};
 
     fn values(text: &str) -> ReportedValues {
         let pairs = text.split_whitespace().map(|item| item.split_once('=').unwrap());

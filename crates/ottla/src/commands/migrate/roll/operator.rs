@@ -6,14 +6,59 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use futures_util::future::LocalBoxFuture;
+use ottla_operations::migrate::roll::{Action, Operator, describe};
+use ottla_operations::migrate::survey::Node;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::time::{Instant, sleep};
 
+use crate::cli::migrate::roll::RollOptions;
 use crate::commands::consume::signals::Signals;
-use crate::commands::migrate::survey::Node;
 
 const HOST_VARIABLE: &str = "ROLL_NODE_HOST";
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The operator of `ottla migrate roll`.
+pub struct CommandLine<'a> {
+    pub options: &'a RollOptions,
+    pub signals: Signals,
+}
+
+impl Operator for CommandLine<'_> {
+    fn perform<'a>(
+        &'a mut self,
+        action: Action,
+        node: &'a Node,
+        program: &'a str,
+    ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(async move {
+            let (name, verb, command) = match action {
+                Action::Stop => ("stop", "Stop", &self.options.stop),
+                Action::Start => ("start", "Start", &self.options.start),
+            };
+            let Some(command) = command else {
+                return prompt(&format!("{verb} {program} on {} now", describe(node)), &mut self.signals)
+                    .await;
+            };
+            let result = run(command, node, self.options.step_timeout.0, &mut self.signals).await;
+            result.with_context(|| format!("the {name} command failed for node {}", node.id))?;
+            ensure!(!self.signals.has_received, "interrupted after the {name} command for node {}", node.id);
+            Ok(())
+        })
+    }
+
+    fn interruption(&mut self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(self.signals.receive())
+    }
+
+    fn report(&self, line: &str) {
+        super::report(self.options, line);
+    }
+
+    fn report_wait(&self, condition: &str, reason: &str) {
+        eprintln!("waiting: until {condition}: {reason}");
+    }
+}
 
 /// Returns `template` with the placeholders of `node` replaced. `${id}` and `${host}` belong to the shell.
 ///
@@ -57,12 +102,7 @@ pub fn expand(template: &str, node: &Node) -> anyhow::Result<String> {
 /// started in the background. The first of `signals` is only recorded.
 ///
 /// Errors: the command fails, or is killed after `timeout` or a second signal.
-pub async fn run(
-    template: &str,
-    node: &Node,
-    timeout: Duration,
-    signals: &mut Signals,
-) -> anyhow::Result<()> {
+async fn run(template: &str, node: &Node, timeout: Duration, signals: &mut Signals) -> anyhow::Result<()> {
     let mut child = Command::new("sh")
         .args(["-c", &expand(template, node)?])
         .env("ROLL_NODE_ID", node.id.to_string())
@@ -105,7 +145,7 @@ pub fn can_prompt() -> bool {
 /// Prints `instruction`, and waits for the Enter key.
 ///
 /// Errors: the input ends, or one of `signals` arrives.
-pub async fn prompt(instruction: &str, signals: &mut Signals) -> anyhow::Result<()> {
+async fn prompt(instruction: &str, signals: &mut Signals) -> anyhow::Result<()> {
     eprintln!("{instruction}, then press Enter.");
     tokio::select! {
         read = tokio::task::spawn_blocking(|| io::stdin().read_line(&mut String::new())) => {

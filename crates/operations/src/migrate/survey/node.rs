@@ -7,7 +7,7 @@ use ottla_client::{Address, ApiVersions};
 use ottla_protocol::types::BrokerId;
 
 use super::probe::Failure;
-use crate::commands::migrate::program::Program;
+use crate::migrate::program::Program;
 
 /// A broker, a controller, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]

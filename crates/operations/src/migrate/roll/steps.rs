@@ -4,16 +4,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use ottla_client::{AutoCreate, Client, ElectionType};
+use ottla_monitor::format::list_partitions;
 use ottla_protocol::types::BrokerId;
 
 use super::limits::Limits;
 use super::plan::Plan;
 use super::safety::{self, Baseline};
-use super::{POLL_INTERVAL, describe, operator, report};
-use crate::cli::migrate::roll::RollOptions;
-use crate::commands::cluster::list_partitions;
-use crate::commands::consume::signals::Signals;
-use crate::commands::migrate::survey::{Node, Survey, Surveyor};
+use super::{Action, Operator, POLL_INTERVAL, describe};
+use crate::migrate::survey::{Node, Survey, Surveyor};
 
 /// Time after which a sign of trouble that may be transient ends the roll. No wait ends while it lasts.
 const TROUBLE_DURATION_MAX: Duration = Duration::from_secs(15);
@@ -23,14 +21,22 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A roll in progress.
 pub struct Roll<'a> {
-    pub options: &'a RollOptions,
+    /// The side that stops and starts the programs.
+    pub operator: &'a mut dyn Operator,
+    /// Maximum time of one wait.
+    pub step_timeout: Duration,
+    /// Time for which the cluster is watched between two nodes.
+    pub pause: Duration,
+    /// The client that elects the preferred leaders.
     pub client: Client,
+    /// The source of `survey`.
     pub surveyor: Surveyor,
     /// The latest survey.
     pub survey: Survey,
+    /// The goal, and the nodes that are done.
     pub plan: Plan,
+    /// The state that must not get worse.
     pub baseline: Baseline,
-    pub signals: Signals,
 }
 
 /// The result of checking a condition on the latest survey.
@@ -64,17 +70,17 @@ impl Roll<'_> {
             self.baseline.release(id, &self.survey);
             if node.is_running() {
                 let program = node.program.as_ref().map_or("its program".to_owned(), ToString::to_string);
-                report(self.options, &format!("{prefix}: safe to stop; stopping {program}"));
-                self.act("stop", self.options.stop.as_deref(), &node, &format!("Stop {program}")).await?;
+                self.operator.report(&format!("{prefix}: safe to stop; stopping {program}"));
+                self.act(Action::Stop, &node, &program).await?;
             }
             self.wait_until_stopped(id).await?;
-            report(self.options, &format!("{prefix}: stopped; starting {target}"));
-            self.act("start", self.options.start.as_deref(), &node, &format!("Start {target}")).await?;
+            self.operator.report(&format!("{prefix}: stopped; starting {target}"));
+            self.act(Action::Start, &node, target).await?;
             let program = self.wait_until_back(id).await?;
             self.plan.rolled.push(id);
-            report(self.options, &format!("{prefix}: runs {program}; waiting for full ISRs"));
+            self.operator.report(&format!("{prefix}: runs {program}; waiting for full ISRs"));
             self.wait_until_restored().await?;
-            report(self.options, &format!("{prefix}: in sync after {} s", started.elapsed().as_secs()));
+            self.operator.report(&format!("{prefix}: in sync after {} s", started.elapsed().as_secs()));
             self.pause().await?;
         }
         // An earlier run may have been interrupted after its last start.
@@ -113,25 +119,13 @@ impl Roll<'_> {
         .await
     }
 
-    /// Runs one of the operator's commands, or prompts with `instruction`.
-    async fn act(
-        &mut self,
-        name: &str,
-        command: Option<&str>,
-        node: &Node,
-        instruction: &str,
-    ) -> anyhow::Result<()> {
-        let Some(command) = command else {
-            return operator::prompt(&format!("{instruction} on {} now", describe(node)), &mut self.signals)
-                .await;
-        };
-        let result = operator::run(command, node, self.options.step_timeout.0, &mut self.signals).await;
-        if result.is_err() || self.signals.has_received {
+    /// Lets the operator perform `action`. After a failure, the survey shows the state that it has left.
+    async fn act(&mut self, action: Action, node: &Node, program: &str) -> anyhow::Result<()> {
+        let result = self.operator.perform(action, node, program).await;
+        if result.is_err() {
             self.survey = self.surveyor.survey().await;
         }
-        result.with_context(|| format!("the {name} command failed for node {}", node.id))?;
-        ensure!(!self.signals.has_received, "interrupted after the {name} command for node {}", node.id);
-        Ok(())
+        result
     }
 
     async fn wait_until_stopped(&mut self, id: BrokerId) -> anyhow::Result<()> {
@@ -199,11 +193,12 @@ impl Roll<'_> {
 
     /// Watches the cluster for the time of `--pause`, unless no node is left.
     async fn pause(&mut self) -> anyhow::Result<()> {
-        let (pause, started) = (self.options.pause.0, Instant::now());
+        let pause = self.pause;
+        let started = Instant::now();
         if pause.is_zero() || self.plan.remaining(&self.survey).is_empty() {
             return Ok(());
         }
-        report(self.options, &format!("pausing for {pause:?}"));
+        self.operator.report(&format!("pausing for {pause:?}"));
         while started.elapsed() < pause {
             self.wait("the pause has ended", OnTrouble::Fail, async |_| Ok(Poll::Ready(()))).await?;
             self.sleep(pause.saturating_sub(started.elapsed()).min(Duration::from_secs(1))).await?;
@@ -218,7 +213,8 @@ impl Roll<'_> {
         on_trouble: OnTrouble,
         check: impl AsyncFn(&mut Self) -> anyhow::Result<Poll<T>>,
     ) -> anyhow::Result<T> {
-        let (started, timeout) = (Instant::now(), self.options.step_timeout.0);
+        let started = Instant::now();
+        let timeout = self.step_timeout;
         let (mut reported_at, mut trouble_since) = (started, None);
         loop {
             let polled_at = Instant::now();
@@ -242,7 +238,7 @@ impl Roll<'_> {
                 "timed out after {timeout:?} (--step-timeout) while waiting until {condition}: {reason}"
             );
             if reported_at.elapsed() > REPORT_INTERVAL {
-                eprintln!("waiting: until {condition}: {reason}");
+                self.operator.report_wait(condition, &reason);
                 reported_at = Instant::now();
             }
             self.sleep(POLL_INTERVAL.max(polled_at.elapsed().min(REPORT_INTERVAL))).await?;
@@ -253,7 +249,7 @@ impl Roll<'_> {
     async fn sleep(&mut self, duration: Duration) -> anyhow::Result<()> {
         tokio::select! {
             biased;
-            () = self.signals.receive() => bail!("interrupted"),
+            () = self.operator.interruption() => bail!("interrupted"),
             () = tokio::time::sleep(duration) => Ok(()),
         }
     }

@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 
 use anyhow::{bail, ensure};
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
+use ottla_monitor::format::{ids, list_partitions};
 use ottla_protocol::types::BrokerId;
 
 use super::limits::Limits;
-use crate::cli::migrate::roll::Target;
-use crate::commands::cluster::features::level_name;
-use crate::commands::cluster::{ids, list_partitions};
-use crate::commands::migrate::program::Program;
-use crate::commands::migrate::survey::{Node, Survey};
-use crate::commands::migrate::way_back::WayBack;
+use crate::migrate::level_name;
+use crate::migrate::program::Program;
+use crate::migrate::survey::{Node, Survey};
+use crate::migrate::way_back::WayBack;
 
 /// The goal of a roll. The position in it follows from a survey.
 #[derive(Clone, Debug)]
@@ -25,6 +24,15 @@ pub struct Plan {
     pub accepts_downtime: bool,
     /// The nodes that this run has replaced, in their order.
     pub rolled: Vec<BrokerId>,
+}
+
+/// The program to which a cluster is rolled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// Ottla.
+    Ottla,
+    /// Apache Kafka.
+    Kafka,
 }
 
 impl Target {

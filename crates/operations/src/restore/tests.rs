@@ -154,7 +154,7 @@ impl Bucket {
     }
 
     fn plan(&self, selection: Selection) -> Plan {
-        Plan::read(&self.storage, selection, NOW).unwrap()
+        Plan::read(&self.storage, selection, NOW, &()).unwrap()
     }
 }
 
@@ -209,7 +209,7 @@ fn interrupted_upload_is_ignored_but_missing_object_and_outage_are_not() {
     let plans = (0..50).map(|_| {
         // Without the cache of earlier attempts.
         let storage = RemoteStorage::new(Arc::new(bucket.store.clone()), bucket.storage.prefix(), 1 << 20);
-        Plan::read(&storage, Selection::default(), NOW)
+        Plan::read(&storage, Selection::default(), NOW, &())
     });
     let points: Vec<_> =
         plans.flatten().map(|plan| plan.topics["orders"].partitions[0].recovery_point).collect();
@@ -220,7 +220,7 @@ fn interrupted_upload_is_ignored_but_missing_object_and_outage_are_not() {
 fn expired_topic_is_reported_and_can_be_kept() {
     let bucket = Bucket::new();
     bucket.put(&partition("orders", 100, 0), 0, 10);
-    let later = |selection| Plan::read(&bucket.storage, selection, Timestamp(NOW.0 + 2000)).unwrap();
+    let later = |selection| Plan::read(&bucket.storage, selection, Timestamp(NOW.0 + 2000), &()).unwrap();
     assert!(later(Selection::default()).warnings[0].contains("--keep-expired"));
     let plan = later(Selection { keeps_expired: true, ..Selection::default() });
     assert_eq!((plan.warnings.len(), &*plan.topics["orders"].configs["retention.ms"]), (0, "-1"));
@@ -235,7 +235,7 @@ fn new_owner_has_backups_with_clamped_offsets_at_once() {
     let backup = OffsetsBackup { timestamp_ms: 1, groups: [("billing".to_owned(), topics)].into() };
     bucket.storage.put_backup(&owner("old"), (Series::Offsets(49), 9), &backup).unwrap();
     let first = bucket.plan(Selection::default());
-    first.take_over(&bucket.storage, &owner("new"), 2, NOW).unwrap();
+    first.take_over(&bucket.storage, &owner("new"), 2, NOW, &()).unwrap();
     assert_eq!(bucket.storage.owner().unwrap(), Some(owner("new")));
     bucket.put(&partition("orders", 100, 1), 1004, 30);
     let second = bucket.plan(Selection::default());
@@ -250,13 +250,13 @@ fn prefix_is_not_taken_from_cluster_that_still_writes() {
     let bucket = Bucket::new();
     let plan = bucket.plan(Selection::default());
     bucket.put(&partition("orders", 100, 0), 0, 10);
-    let error = plan.take_over(&bucket.storage, &owner("new"), 1, NOW).unwrap_err();
+    let error = plan.take_over(&bucket.storage, &owner("new"), 1, NOW, &()).unwrap_err();
     assert!(error.to_string().contains("still writing"));
     assert_eq!(bucket.storage.owner().unwrap(), Some(owner("old")));
     // Another restore has finished first.
     let plan = bucket.plan(Selection::default());
     bucket.storage.take_over(&owner("other")).unwrap();
-    assert!(plan.take_over(&bucket.storage, &owner("new"), 1, NOW).is_err());
+    assert!(plan.take_over(&bucket.storage, &owner("new"), 1, NOW, &()).is_err());
 }
 
 #[test]
@@ -271,14 +271,14 @@ fn newest_backup_is_used_if_owner_is_lost_or_later_backup_is_deleted() {
     bucket.store.set("tiers/a-_ottla/owner.json", None);
     let key = format!("tiers/a-_ottla/old/cluster/{:020}.json", 10);
     bucket.store.set(&key, Some(Bytes::from_static(b"{")));
-    let error = Plan::read(&bucket.storage, Selection::default(), NOW).unwrap_err().to_string();
+    let error = Plan::read(&bucket.storage, Selection::default(), NOW, &()).unwrap_err().to_string();
     assert!(error.contains(&key) && error.contains("Or delete it"), "{error}");
 
     bucket.store.set(&key, None);
     let plan = bucket.plan(Selection::default());
     assert_eq!(plan.topics.keys().collect::<Vec<_>>(), ["late", "local", "orders"]);
     assert!(plan.warnings[0].contains("owner.json is missing"));
-    plan.take_over(&bucket.storage, &owner("new"), 1, NOW).unwrap();
+    plan.take_over(&bucket.storage, &owner("new"), 1, NOW, &()).unwrap();
 }
 
 #[test]

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, anyhow, ensure};
-use indicatif::{ProgressBar, ProgressStyle};
 use ottla_client::TopicPartition;
 use ottla_coordinator::partitioner::partition_for;
 use ottla_metadata::config::validate::is_true;
@@ -17,8 +16,9 @@ use ottla_storage::remote::{
     ListedPartition, ListedSegment, RemoteError, RemoteErrorKind, RemotePartition, RemoteStorage,
 };
 
+use super::Progress;
 use super::lineage::{Found, Lineage};
-use crate::commands::storage::random_uuid;
+use crate::random_uuid;
 
 /// Number of concurrent requests to the store.
 const THREAD_COUNT: usize = 64;
@@ -117,7 +117,12 @@ impl Plan {
     /// Reads the backups, and the manifest of every segment of the topics to restore.
     ///
     /// Errors: the store fails, a backup is corrupt, or there is nothing to restore.
-    pub fn read(storage: &RemoteStorage, selection: Selection, now: Timestamp) -> anyhow::Result<Self> {
+    pub fn read(
+        storage: &RemoteStorage,
+        selection: Selection,
+        now: Timestamp,
+        progress: &dyn Progress,
+    ) -> anyhow::Result<Self> {
         let mut plan = Self::default();
         let offsets = plan.read_backups(storage).map_err(|error| match error.kind {
             RemoteErrorKind::Corrupt => anyhow!(
@@ -134,13 +139,14 @@ impl Plan {
             plan.topics.insert(name, topic);
         }
         let mut listing = Listing::new();
-        for (partition, listed) in list_partitions(storage)? {
+        progress.begin("listing the remote storage", None);
+        for (partition, listed) in storage.list_partitions()? {
             plan.segment_ids.extend(listed.segments.iter().filter(|it| it.has_manifest()).map(|it| it.id));
             let topic = (partition.topic.to_string(), partition.id.topic_id);
             listing.entry(topic).or_default().push((partition, listed));
         }
         let unlisted = plan.select_topics(&mut listing, selection);
-        for (partition, lineage) in read_lineages(storage, &listing, &unlisted)? {
+        for (partition, lineage) in read_lineages(storage, &listing, &unlisted, progress)? {
             let topic = plan.topics.get_mut(&*partition.topic).expect("only selected topics are read");
             let index = partition.id.partition.unsigned_abs() as usize;
             // Partitions may have been added after the backup.
@@ -317,8 +323,10 @@ impl Plan {
         target: &Owner,
         offsets_partition_count: i32,
         now: Timestamp,
+        progress: &dyn Progress,
     ) -> anyhow::Result<()> {
-        let mut segments = list_partitions(storage)?.into_iter().flat_map(|(_, listed)| listed.segments);
+        progress.begin("listing the remote storage", None);
+        let mut segments = storage.list_partitions()?.into_iter().flat_map(|(_, listed)| listed.segments);
         ensure!(
             segments.all(|it| !it.has_manifest() || self.segment_ids.contains(&it.id))
                 && storage.owner()? == self.owner,
@@ -359,17 +367,12 @@ impl Plan {
     }
 }
 
-fn list_partitions(storage: &RemoteStorage) -> Result<Vec<(RemotePartition, ListedPartition)>, RemoteError> {
-    let spinner = ProgressBar::new_spinner().with_message("listing the remote storage");
-    spinner.enable_steady_tick(std::time::Duration::from_millis(100));
-    storage.list_partitions()
-}
-
 /// Downloads the manifests of the listed partitions, and selects their logs.
 fn read_lineages<'a>(
     storage: &RemoteStorage,
     listing: &'a Listing,
     unlisted: &BTreeSet<TopicId>,
+    progress: &dyn Progress,
 ) -> Result<Vec<(&'a RemotePartition, Lineage)>, RemoteError> {
     let mut partitions = BTreeMap::new();
     let mut segments = Vec::new();
@@ -380,7 +383,7 @@ fn read_lineages<'a>(
         partitions.insert(partition.id, (partition, Found { log_start_offset, ..Found::default() }));
         segments.extend(listed.segments.iter().filter(|it| it.has_manifest()).map(|it| (partition, it)));
     }
-    let described = map_in_parallel("segments", segments, |(partition, listed)| {
+    let described = map_in_parallel(progress, "segments", segments, |(partition, listed)| {
         let segment = match storage.describe(partition, listed) {
             Ok(_) if !listed.is_complete() => Err(format!("an object of {} is missing", listed.key_stem)),
             Ok(segment) => Ok(Arc::new(segment)),
@@ -396,20 +399,19 @@ fn read_lineages<'a>(
             Err(error) => found.corrupt.push((start_offset, error)),
         }
     }
-    map_in_parallel("partitions", partitions.into_values().collect(), |(partition, found)| {
+    map_in_parallel(progress, "partitions", partitions.into_values().collect(), |(partition, found)| {
         Ok((partition, Lineage::select(found, |segment| storage.start_after(segment))?))
     })
 }
 
-/// Maps `items` in order, and shows the progress on a terminal. Stops at the first error.
+/// Maps `items` in order, and reports the progress. Stops at the first error.
 fn map_in_parallel<T: Send, R: Send>(
+    progress: &dyn Progress,
     noun: &'static str,
     items: Vec<T>,
     map: impl Fn(T) -> Result<R, RemoteError> + Sync,
 ) -> Result<Vec<R>, RemoteError> {
-    let style = ProgressStyle::with_template("{bar:30} {pos} of {len} {msg}  {eta} left");
-    let bar = ProgressBar::new(items.len() as u64).with_style(style.expect("the template is valid"));
-    bar.set_message(noun);
+    progress.begin(noun, Some(items.len()));
     let thread_count = THREAD_COUNT.min(items.len());
     let (queue, has_failed) = (Mutex::new(items.into_iter().enumerate()), AtomicBool::new(false));
     let take = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
@@ -418,7 +420,7 @@ fn map_in_parallel<T: Send, R: Send>(
         let results = items.map(|(index, item)| {
             let result = map(item);
             has_failed.fetch_or(result.is_err(), Ordering::Relaxed);
-            bar.inc(1);
+            progress.advance();
             (index, result)
         });
         results.collect::<Vec<_>>()

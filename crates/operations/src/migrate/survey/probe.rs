@@ -21,6 +21,7 @@ use super::PartitionState;
 
 /// `ResourceType` of DescribeConfigs.
 pub const TOPIC_RESOURCE: i8 = 2;
+/// The resource type of a broker in DescribeConfigs.
 pub const BROKER_RESOURCE: i8 = 4;
 
 /// The result of the probe of each broker address.

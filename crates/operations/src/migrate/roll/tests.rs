@@ -1,10 +1,13 @@
 //! Tests of the decisions of a roll.
 
 use ottla_client::TopicPartition;
+use ottla_protocol::types::BrokerId;
 
 use super::safety::{not_preferred, sign_of_running};
 use super::*;
-use crate::commands::migrate::survey::example::{cluster, node, set_partition, stop};
+use crate::migrate::survey::Survey;
+use crate::migrate::survey::example::{cluster, node, set_partition, stop};
+use crate::migrate::way_back::WayBack;
 
 fn plan(target: Target, selected: &[i32]) -> Plan {
     let selected = selected.iter().copied().map(BrokerId).collect();
@@ -44,17 +47,6 @@ fn order_is_unhealthy_nodes_then_brokers_then_controllers_then_the_active_one() 
     set_partition(&mut survey, "t", &[1, 3], &[1]);
     stop(&mut survey, 4);
     assert_eq!(order(&to_ottla, &survey), [4, 3, 5, 2, 1]);
-}
-
-#[test]
-fn only_broker_must_be_started_by_hand_after_a_failure() {
-    for (programs, expected, wrong) in [("kkk", "starts that node", "by hand"), ("k", "by hand", "next run")]
-    {
-        let mut survey = cluster(programs);
-        stop(&mut survey, 1);
-        let text = way_out(&plan(Target::Ottla, &[]), &survey);
-        assert!(text.contains(expected) && !text.contains(wrong), "{text}");
-    }
 }
 
 #[test]

@@ -13,6 +13,7 @@ use ottla_client::{
 };
 use ottla_metadata::restore::RestoredTopic;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_monitor::format::counted;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -23,8 +24,7 @@ use ottla_storage::remote::backup::{AclBackup, Owner};
 use ottla_storage::remote::record::{SegmentEvent, SegmentState, metadata_partition};
 
 use super::plan::Plan;
-use crate::commands::output::counted;
-use crate::commands::storage::random_uuid;
+use crate::random_uuid;
 
 /// Maximum number of metadata records that one request generates, unless a single topic has more.
 const REQUEST_RECORDS_MAX: usize = 2000;
@@ -90,7 +90,7 @@ impl Target {
         Ok(missing)
     }
 
-    /// Applies `plan`, and prints and adds further warnings. `missing` is the result of [`Self::check`].
+    /// Applies `plan`, and adds further warnings. `missing` is the result of [`Self::check`].
     pub async fn restore(
         &self,
         plan: &mut Plan,
@@ -105,10 +105,7 @@ impl Target {
         let groups = groups.map(|(group, configs)| (ConfigResource::Group(group.clone()), configs));
         let brokers = (ConfigResource::BrokerDefault, &plan.backup.broker_configs);
         for (resource, configs) in [brokers].into_iter().chain(groups) {
-            for warning in self.set_configs(&resource, configs).await? {
-                eprintln!("warning: {warning}");
-                plan.warnings.push(warning);
-            }
+            plan.warnings.extend(self.set_configs(&resource, configs).await?);
         }
         // A new leader looks for remote segments only once, so their records must be committed first.
         self.produce_segments(plan, missing, now).await?;

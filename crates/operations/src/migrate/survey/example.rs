@@ -5,7 +5,7 @@ use ottla_metadata::features::MetadataVersion;
 use ottla_protocol::types::BrokerId;
 
 use super::{Node, PartitionState, Survey};
-use crate::commands::migrate::program::{Program, Release};
+use crate::migrate::program::{Program, Release};
 
 /// Returns a healthy cluster of combined nodes, with one letter for each: `o` for Ottla and `k` for Kafka.
 /// Node 1 is the active controller, and partition `t-0` has a replica on every node.

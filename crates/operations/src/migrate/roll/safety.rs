@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 
 use ottla_client::TopicPartition;
+use ottla_monitor::format::list_partitions;
 use ottla_protocol::types::BrokerId;
 
 use super::limits::Limits;
 use super::plan::Plan;
-use crate::commands::cluster::list_partitions;
-use crate::commands::migrate::survey::{Node, Survey};
+use crate::migrate::survey::{Node, Survey};
 
 /// The state of the cluster that a roll must not make worse.
 #[derive(Clone, Debug, Default)]

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
+use ottla_monitor::health::MIN_ISR;
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 
-use crate::commands::cluster::MIN_ISR;
-use crate::commands::migrate::survey::{Survey, Surveyor, TOPIC_RESOURCE, configs_request, resource};
+use crate::migrate::survey::{Survey, Surveyor, TOPIC_RESOURCE, configs_request, resource};
 
 /// The limits of all topics.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 //! A survey sends its requests to every broker and merges the responses, so it depends on no single broker:
 //! neither on its availability nor on the age of its metadata.
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod example;
 mod merge;
 mod node;

@@ -1,0 +1,14 @@
+//! The move of a KRaft cluster from Apache Kafka to Ottla, and back (docs/decisions/0050).
+
+pub mod program;
+pub mod roll;
+pub mod survey;
+pub mod way_back;
+
+use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
+
+/// Formats a level: by name for a known `metadata.version`, and otherwise as a number.
+pub fn level_name(feature: &str, level: i16) -> String {
+    let version = MetadataVersion::from_level(level).filter(|_| feature == METADATA_VERSION);
+    version.map_or_else(|| level.to_string(), |version| version.to_string())
+}
