@@ -291,7 +291,7 @@ def replace_voter(run):
         "the stopped voter is reported",
         cluster.wait(lambda: run.status()["quorum"]["voters_unavailable"] == [leaving]),
     )
-    run.expect_output("the status reports it as a problem", [], 1, f"voter {leaving} is away")
+    run.expect_output("the status reports it as a problem", [], 1, f"Voter {leaving} is away")
     run.expect_output(
         "a voter that the majority needs is not removed", ["remove", second.node_id], 1, "no majority"
     )

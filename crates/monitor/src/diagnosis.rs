@@ -2,21 +2,16 @@
 
 mod skew;
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use ottla_client::QuorumDescription;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
-use crate::format::{duration, plural};
+use crate::format::plural;
+use crate::health::{self, FETCH_TIMEOUT, Quorum};
 use crate::report::{Finding, FindingsQuery, NodeQuery, Severity, Subject, TieredTopicsQuery, TieringReport};
 use crate::{Cluster, QueryError, Unavailable};
-
-/// Time without a fetch after which a voter is missing. A healthy one fetches twice a second.
-const VOTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The findings about a cluster.
 #[derive(Clone, Debug, Serialize)]
@@ -66,8 +61,9 @@ pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
     let mut findings = deduplicate(all.results);
     findings.extend(skewed);
     findings.extend(all.unavailable.iter().map(missing_node));
-    findings.extend(quorum.and_then(|quorum| missing_voters(&quorum, &findings)));
-    findings.sort_by_cached_key(|it| (Reverse(it.severity), it.subject.clone(), it.kind.clone()));
+    findings
+        .extend(quorum.and_then(|it| health::quorum::missing_voters(&Quorum::described(&it, FETCH_TIMEOUT))));
+    health::sort(&mut findings);
     Ok(Diagnosis { health: health(&findings, all.unavailable.len(), is_restricted), findings })
 }
 
@@ -106,45 +102,17 @@ fn is_apache_kafka(node: &Unavailable) -> bool {
 
 fn missing_node(missing: &Unavailable) -> Finding {
     let Unavailable { node, reason } = missing;
-    let (kind, severity, state, remedy) = if is_apache_kafka(missing) {
-        ("undiagnosed_node", Severity::Notice, "runs Apache Kafka", "Monitor it with Kafka's own tools.")
-    } else {
-        let remedy = "Check that its process runs, and that its advertised address is reachable.";
-        ("unreachable_node", Severity::Warning, "does not respond", remedy)
-    };
-    Finding {
-        kind: kind.into(),
-        severity,
-        subject: Subject::Broker(*node),
-        summary: format!("Broker {node} {state}, so its partitions, groups and disks were not checked."),
-        evidence: vec![format!("The query for its findings failed: {}.", reason.trim_end_matches('.'))],
-        remedy: remedy.into(),
+    if !is_apache_kafka(missing) {
+        return health::brokers::unreachable(BrokerId(*node), reason);
     }
-}
-
-/// Finds voters that do not fetch from the leader, except brokers that are reported already.
-fn missing_voters(quorum: &QuorumDescription, findings: &[Finding]) -> Option<Finding> {
-    let is_reported = |id: BrokerId| findings.iter().any(|it| it.subject == Subject::Broker(id.0));
-    let followers = quorum.voters.iter().filter(|it| Some(it.id) != quorum.leader && !is_reported(it.id));
-    let missing = followers.filter(|voter| voter.since_fetch.is_none_or(|since| since > VOTER_TIMEOUT));
-    let evidence: Vec<_> = missing
-        .map(|voter| match voter.since_fetch.map(|since| duration(since.as_secs_f64())) {
-            Some(since) => format!("Controller {} has not fetched for {since}.", voter.id),
-            None => format!("Controller {} has not fetched since the last election.", voter.id),
-        })
-        .collect();
-    (!evidence.is_empty()).then(|| Finding {
-        kind: "missing_voter".into(),
-        severity: Severity::Warning,
-        subject: Subject::Cluster,
-        summary: format!(
-            "The quorum lacks {} of its {}, so it survives fewer failures.",
-            evidence.len(),
-            plural(quorum.voters.len(), "voter")
-        ),
-        evidence,
-        remedy: "Start the controller, or check its connection to the quorum's leader.".into(),
-    })
+    Finding::new(
+        "undiagnosed_node",
+        Severity::Notice,
+        Subject::Broker(*node),
+        format!("Broker {node} runs Apache Kafka, so its partitions, groups and disks were not checked."),
+        vec![format!("The query for its findings failed: {reason}.")],
+        "Monitor it with Kafka's own tools.",
+    )
 }
 
 fn health(findings: &[Finding], missing_count: usize, is_restricted: bool) -> Health {

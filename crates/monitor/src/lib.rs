@@ -25,6 +25,7 @@ mod logged_errors;
 pub mod metrics;
 mod monitor;
 mod partitions;
+pub mod probes;
 mod process;
 pub mod queue;
 pub mod recent_lines;

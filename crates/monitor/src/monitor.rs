@@ -20,7 +20,7 @@ use crate::report::{
 use crate::result_size::{RESULT_SIZE_MAX, to_json};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
-use crate::{clients, events, groups, health, logged_errors, partitions, traffic};
+use crate::{clients, events, groups, logged_errors, partitions, probes, traffic};
 
 /// The samples of a node. Each part replaces its own state when it has taken a sample.
 pub struct Monitor {
@@ -122,7 +122,7 @@ impl Monitor {
                 json(query, &InternalTopics { has_consumer_offsets, has_transaction_state })
             }
             AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),
-            AnyQuery::SafeToStop(query) => json(query, &health::query_safe_to_stop(self, viewer, query)?),
+            AnyQuery::SafeToStop(query) => json(query, &probes::query_safe_to_stop(self, viewer, query)?),
             AnyQuery::Replicas(query) => json(query, &partitions.replicas(self, viewer, query)?),
 
             AnyQuery::Groups(query) => json(query, &groups.list(viewer, query)),

@@ -3,7 +3,6 @@
 //! Offsets and sizes come from the latest sample. Leaders and ISRs come from the current metadata image,
 //! which is scanned only when a query or a scrape needs it.
 
-pub(crate) mod affected;
 mod disks;
 mod findings;
 mod forecast;

@@ -6,7 +6,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use ottla_broker::node::status::NodeState;
-use ottla_monitor::{Sources, health};
+use ottla_monitor::{Sources, probes};
 use sd_notify::NotifyState;
 
 /// The status that was sent last, or `None` if notifications are disabled.
@@ -43,7 +43,7 @@ pub(crate) fn report_readiness(sources: &Sources) {
     if node.state == NodeState::Starting && node.quorum.leader.is_none() {
         return report_status("waiting for a majority of the controllers");
     }
-    report_status(health::readiness(sources).reasons.first().map_or(SERVING, |reason| &reason.message));
+    report_status(probes::readiness(sources).reasons.first().map_or(SERVING, |reason| &reason.message));
 }
 
 fn send(event: Option<NotifyState<'_>>, status: &str) {

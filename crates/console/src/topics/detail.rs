@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
+use ottla_monitor::health::Partition;
 use ottla_monitor::report::{TieringReport, TopicSummary, TopicUsageQuery};
 use ottla_monitor::{Cluster, Unavailable};
-use ottla_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
+use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
 use super::metadata;
@@ -62,16 +64,26 @@ pub(super) async fn load(
     name: &str,
     topic: &MetadataResponseTopic,
 ) -> Result<TopicDetail, HttpError> {
-    let count = |is_counted: fn(&&MetadataResponsePartition) -> bool| {
-        topic.partitions.iter().filter(is_counted).count()
+    let count = |is_counted: fn(&Partition<'_>) -> bool| {
+        let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
+        let counted = topic.partitions.iter().filter(|each| {
+            let leader = Some(BrokerId(each.leader_id)).filter(|id| id.0 >= 0);
+            is_counted(&Partition {
+                leader,
+                replicas: &ids(&each.replica_nodes),
+                isr: &ids(&each.isr_nodes),
+                ..Partition::default()
+            })
+        });
+        counted.count()
     };
     let summary = TopicSummary {
         name: name.to_owned(),
         is_internal: topic.is_internal,
         partition_count: topic.partitions.len(),
         replication_factor: topic.partitions.first().map_or(0, |first| first.replica_nodes.len()),
-        under_replicated_count: count(|each| each.isr_nodes.len() < each.replica_nodes.len()),
-        offline_count: count(|each| each.leader_id < 0),
+        under_replicated_count: count(|each| each.is_under_replicated()),
+        offline_count: count(|each| each.is_offline()),
     };
     let (mut usages, unavailable) = load_usage(cluster, vec![name.to_owned()]).await?;
     let row = TopicRow { summary, usage: usages.remove(name).unwrap_or_default() };

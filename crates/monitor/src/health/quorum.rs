@@ -1,122 +1,228 @@
-//! The state of the metadata quorum, from its leader. No other node knows which voters keep up.
+//! The state of the controller quorum, and its rules.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::Context;
-use ottla_client::{Address, Connection, ConnectionOptions};
-use ottla_metadata::image::MetadataImage;
-use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
-use ottla_protocol::types::{BrokerId, Offset};
+use ottla_client::{QuorumDescription, QuorumReplica};
+use ottla_protocol::types::BrokerId;
 
-use crate::sources::Sources;
+use crate::format::{ids, plural};
+use crate::report::{Finding, Severity, Subject};
 
-/// Maximum time to wait for the active controller.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time to wait until this node has applied what the controller has committed.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(700);
-
-/// The quorum, as its leader reports it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QuorumState {
-    /// The voters.
-    pub voters: Vec<BrokerId>,
-    /// The voters and observers that were caught up within `controller.quorum.fetch.timeout.ms`. Brokers are
-    /// observers or voters, so a frozen one is missing here long before it is fenced.
-    pub caught_up: BTreeSet<BrokerId>,
-    /// The end of the committed metadata.
-    pub high_watermark: Offset,
-    /// The end of the metadata that this node had applied before the request. It is ahead of the image if
-    /// the last records changed nothing, as after an election or a change of the voters.
-    pub applied: Offset,
-}
-
-impl QuorumState {
-    /// Returns the number of committed records that `image` lacks.
-    pub fn lag_of(&self, image: &MetadataImage) -> i64 {
-        let applied = self.applied.max(image.provenance.last_contained_offset.next());
-        self.high_watermark.0.saturating_sub(applied.0).max(0)
-    }
-}
-
-/// Returns a future that sends DescribeQuorum to the active controller, and then waits briefly until this
-/// node's image has reached the high watermark.
+/// Time without a fetch after which a node is away. The leader holds a fetch for at most 500 ms.
 ///
-/// Errors: a message, if there is no active controller or it does not respond.
-pub fn describe_quorum(sources: &Sources) -> impl Future<Output = Result<QuorumState, String>> + use<> {
-    let (quorum, image, config) = (sources.node_status().quorum, sources.image(), &sources.config);
-    // A single node has no thread for a controller listener, and needs no request.
-    let is_alone = quorum.voters.iter().map(|voter| voter.id).eq([config.node.id])
-        && image.cluster.brokers.keys().all(|id| *id == config.node.id);
-    let applied = quorum.high_watermark.unwrap_or(Offset::ZERO);
-    let alone = is_alone.then(|| QuorumState {
-        voters: vec![config.node.id],
-        caught_up: BTreeSet::from([config.node.id]),
-        high_watermark: image.provenance.last_contained_offset.next(),
-        applied,
-    });
-    let target = quorum.leader.map(|id| (id, controller_address(sources, &image, id)));
-    let lag_ms_max = i64::from(config.quorum.fetch_timeout_ms);
-    let mut images = sources.images.clone();
-    async move {
-        if let Some(state) = alone {
-            return Ok(state);
-        }
-        let (id, address) = target.ok_or("the quorum has no leader")?;
-        let (address, options) = address.ok_or_else(|| format!("controller {id} has not registered yet"))?;
-        let state = match tokio::time::timeout(REQUEST_TIMEOUT, request(&address, options, lag_ms_max)).await
+/// Source: the default of Kafka's `controller.quorum.fetch.timeout.ms`.
+pub const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum number of voters that tolerates one failure. Joining nodes become voters until it is reached.
+pub const TARGET_VOTER_COUNT: usize = 3;
+/// The remedy for voters that are away or lagging.
+pub const VOTER_REMEDY: &str =
+    "Start the node, or check its disk and network. If it is gone for good, run `ottla cluster remove NODE`.";
+
+/// The controller quorum.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Quorum {
+    /// The voters, or none if they are unknown.
+    pub voters: Vec<BrokerId>,
+    /// The leader's report.
+    pub status: QuorumStatus,
+}
+
+/// The report of the quorum's leader. No other node knows which voters keep up.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum QuorumStatus {
+    /// No report was requested, or the cluster uses ZooKeeper.
+    #[default]
+    NotChecked,
+    /// The state of each voter and observer.
+    Described(BTreeMap<BrokerId, ReplicaState>),
+    /// No leader can be reached, for this reason.
+    NoLeader(String),
+    /// The user may not describe the quorum. The text is the error.
+    Denied(String),
+    /// The request has failed with another error.
+    Failed(String),
+}
+
+/// The state of a replica of the metadata log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicaState {
+    /// It fetches, and has the whole log, or had it within the fetch timeout.
+    Up,
+    /// It fetches, but is behind.
+    Lagging,
+    /// It has not fetched within the fetch timeout. A frozen broker is away long before it is fenced.
+    Away,
+}
+
+impl ReplicaState {
+    /// Returns the state of a voter or an observer of `quorum`, with the default [`FETCH_TIMEOUT`].
+    #[must_use]
+    pub fn of(quorum: &QuorumDescription, replica: &QuorumReplica) -> Self {
+        Self::with_timeout(quorum, replica, FETCH_TIMEOUT)
+    }
+
+    fn with_timeout(quorum: &QuorumDescription, replica: &QuorumReplica, fetch_timeout: Duration) -> Self {
+        let is_recent = |since: Option<Duration>| since.is_some_and(|since| since <= fetch_timeout);
+        if quorum.leader == Some(replica.id) && quorum.voters.contains(replica) {
+            Self::Up
+        } else if !is_recent(replica.since_fetch) {
+            Self::Away
+        } else if replica.log_end_offset >= Some(quorum.high_watermark) || is_recent(replica.since_caught_up)
         {
-            Ok(Ok(state)) => QuorumState { applied, ..state },
-            Ok(Err(error)) => {
-                // The error names addresses, and the probe needs no login.
-                tracing::debug!(%address, error = format!("{error:#}"), "failed to describe the quorum");
-                return Err(format!("controller {id} is unreachable or no longer active"));
-            }
-            Err(_) => return Err(format!("controller {id} did not respond within {REQUEST_TIMEOUT:?}")),
-        };
-        // The caller reports an image that is still behind.
-        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, images.wait_for(|it| state.lag_of(it) == 0)).await;
-        Ok(state)
+            Self::Up
+        } else {
+            Self::Lagging
+        }
+    }
+
+    /// Returns `up`, `lagging` or `away`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Lagging => "lagging",
+            Self::Away => "away",
+        }
     }
 }
 
-fn controller_address(
-    sources: &Sources,
-    image: &MetadataImage,
-    id: BrokerId,
-) -> Option<(Address, ConnectionOptions)> {
-    let listener = sources.config.node.controller_listener_names.first()?;
-    let configured = sources.config.quorum.voters.iter().find(|voter| voter.id == id);
-    let address = configured.map(|voter| Address::new(&*voter.host, voter.port)).or_else(|| {
-        let endpoints = &image.cluster.controllers.get(&id)?.endpoints;
-        let endpoint = endpoints.iter().find(|endpoint| endpoint.listener == *listener)?;
-        Some(Address::new(&*endpoint.host, endpoint.port))
-    })?;
-    Some((address, sources.host.connection_options(listener)))
+impl Quorum {
+    /// Evaluates a leader's report. `fetch_timeout` is `controller.quorum.fetch.timeout.ms`.
+    #[must_use]
+    pub fn described(quorum: &QuorumDescription, fetch_timeout: Duration) -> Self {
+        let mut states = BTreeMap::new();
+        // A node with a new disk is listed twice. A voter counts only with the disk that has the vote, and an
+        // observer with the disk that fetches.
+        for replica in &quorum.observers {
+            let state = ReplicaState::with_timeout(quorum, replica, fetch_timeout);
+            if state != ReplicaState::Away || !states.contains_key(&replica.id) {
+                states.insert(replica.id, state);
+            }
+        }
+        for voter in &quorum.voters {
+            states.insert(voter.id, ReplicaState::with_timeout(quorum, voter, fetch_timeout));
+        }
+        Self {
+            voters: quorum.voters.iter().map(|it| it.id).collect(),
+            status: QuorumStatus::Described(states),
+        }
+    }
+
+    /// Returns the state of the node `id`, or `None` without a report of the leader.
+    #[must_use]
+    pub fn state_of(&self, id: BrokerId) -> Option<ReplicaState> {
+        let QuorumStatus::Described(states) = &self.status else { return None };
+        Some(states.get(&id).copied().unwrap_or(ReplicaState::Away))
+    }
+
+    /// Returns the voters in `state`.
+    #[must_use]
+    pub fn voters_in(&self, state: ReplicaState) -> Vec<BrokerId> {
+        self.voters.iter().copied().filter(|id| self.state_of(*id) == Some(state)).collect()
+    }
+
+    /// Returns the number of voters that elect a leader and commit a record.
+    #[must_use]
+    pub fn majority(&self) -> usize {
+        self.voters.len() / 2 + 1
+    }
+
+    /// Returns `true` if the quorum has no leader whenever one voter is stopped.
+    #[must_use]
+    pub fn needs_all_voters(&self) -> bool {
+        (1..TARGET_VOTER_COUNT).contains(&self.voters.len())
+    }
+
+    /// Returns a phrase such as `the quorum of 1,2,3 survives 1 failure`.
+    #[must_use]
+    pub fn fault_tolerance(&self) -> String {
+        let survives = match self.voters_in(ReplicaState::Up).len().saturating_sub(self.majority()) {
+            0 => "no failure".to_owned(),
+            count => plural(count, "failure"),
+        };
+        format!("the quorum of {} survives {survives}", ids(&self.voters))
+    }
 }
 
-async fn request(
-    address: &Address,
-    options: ConnectionOptions,
-    lag_ms_max: i64,
-) -> anyhow::Result<QuorumState> {
-    let partitions = vec![PartitionData { partition_index: 0 }];
-    let topics = vec![TopicData { topic_name: "__cluster_metadata".into(), partitions }];
-    let response =
-        Connection::connect(address, options).await?.send(&DescribeQuorumRequest { topics }).await?;
-    let partition = response.topics.iter().flat_map(|topic| &topic.partitions).next();
-    let partition = partition.with_context(|| ErrorCode(response.error_code).to_string())?;
-    anyhow::ensure!(partition.error_code == 0, "{}", ErrorCode(partition.error_code));
-    anyhow::ensure!(partition.high_watermark >= 0, "the leader has not committed a record in its epoch");
-    // The leader reports itself as caught up at its current time, so this node's clock does not matter.
-    let replicas = || partition.current_voters.iter().chain(&partition.observers);
-    let now = replicas().map(|it| it.last_caught_up_timestamp).max().unwrap_or(0);
-    let caught_up = replicas().filter(|it| it.last_caught_up_timestamp >= now.saturating_sub(lag_ms_max));
-    Ok(QuorumState {
-        voters: partition.current_voters.iter().map(|it| BrokerId(it.replica_id)).collect(),
-        caught_up: caught_up.map(|it| BrokerId(it.replica_id)).collect(),
-        high_watermark: Offset(partition.high_watermark),
-        applied: Offset::ZERO,
-    })
+/// Finds a quorum without a leader. The metadata then no longer changes, so no other rule can detect a failure.
+pub(super) fn no_controller(quorum: &Quorum) -> Option<Finding> {
+    let QuorumStatus::NoLeader(reason) = &quorum.status else { return None };
+    let mut evidence = vec![format!("Cause: {reason}.")];
+    if !quorum.voters.is_empty() {
+        evidence.push(format!(
+            "The quorum needs {} of {}.",
+            quorum.majority(),
+            plural(quorum.voters.len(), "voter")
+        ));
+    }
+    let summary = "No active controller can be reached, so failed leaders are not replaced.";
+    let remedy = "Start the stopped controllers. If a majority runs, check the network to their listeners.";
+    Some(Finding::new("no_controller", Severity::Critical, Subject::Cluster, summary, evidence, remedy))
+}
+
+/// Returns the findings about the voters.
+pub(super) fn findings(quorum: &Quorum, is_single_node: bool) -> impl Iterator<Item = Finding> {
+    let unknown = |severity, error: &str, remedy: &str| {
+        let evidence = vec![format!("The request failed: {error}.")];
+        Finding::new(
+            "quorum_unknown",
+            severity,
+            Subject::Cluster,
+            "The quorum was not checked.",
+            evidence,
+            remedy,
+        )
+    };
+    let status = match &quorum.status {
+        QuorumStatus::Denied(error) => Some(unknown(
+            Severity::Notice,
+            error,
+            "For a complete check, use a principal with Describe and DescribeConfigs on the cluster.",
+        )),
+        QuorumStatus::Failed(error) => {
+            Some(unknown(Severity::Warning, error, "Check the logs of the controllers."))
+        }
+        _ => missing_voters(quorum),
+    };
+    let size = quorum.needs_all_voters().then(|| if is_single_node { single_node() } else { small(quorum) });
+    status.into_iter().chain(size)
+}
+
+/// Finds voters that are away or lagging.
+pub(crate) fn missing_voters(quorum: &Quorum) -> Option<Finding> {
+    let states = [ReplicaState::Away, ReplicaState::Lagging].map(|state| (state, quorum.voters_in(state)));
+    let (state, first) = states.iter().find(|(_, voters)| !voters.is_empty())?;
+    let (noun, verb) = if first.len() == 1 { ("Voter", "is") } else { ("Voters", "are") };
+    let summary = format!("{noun} {} {verb} {}; {}.", ids(first), state.name(), quorum.fault_tolerance());
+    let [(_, away), (_, lagging)] = &states;
+    let away = away.iter().map(|id| format!("Controller {id} does not fetch from the leader."));
+    let lagging = lagging.iter().map(|id| format!("Controller {id} is behind the leader's log."));
+    let evidence = away.chain(lagging).collect();
+    Some(Finding::new("missing_voter", Severity::Warning, Subject::Cluster, summary, evidence, VOTER_REMEDY))
+}
+
+fn single_node() -> Finding {
+    Finding::new(
+        "single_node",
+        Severity::Notice,
+        Subject::Cluster,
+        "The cluster has one node, so it cannot survive a failure.",
+        vec!["One broker is registered, and the quorum has one voter.".to_owned()],
+        "For production, start two more nodes with `ottla serve --join HOST:PORT`, and then run \
+         `ottla cluster rebalance --replicas 3`.",
+    )
+}
+
+fn small(quorum: &Quorum) -> Finding {
+    let voters = plural(quorum.voters.len(), "voter");
+    Finding::new(
+        "small_quorum",
+        Severity::Notice,
+        Subject::Cluster,
+        "The cluster has no active controller if one voter fails.",
+        vec![format!("The quorum has {voters}, and needs all of them for a majority.")],
+        "Add controllers until there are three, for example with `ottla serve --join HOST:PORT`. \
+         `ottla cluster quorum` names the next step.",
+    )
 }

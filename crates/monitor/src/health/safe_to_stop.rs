@@ -1,52 +1,55 @@
-//! The decision whether a node is safe to stop: a pure function of the metadata image and the quorum's state.
+//! The decision whether a node is safe to stop.
 
-use ottla_metadata::image::{LeaderRecoveryState, MetadataImage};
 use ottla_protocol::types::BrokerId;
 
-use super::QuorumState;
+use super::affected::Affected;
+use super::{QuorumStatus, ReplicaState, Snapshot};
 use crate::format::plural;
-use crate::partitions::affected::Affected;
-use crate::partitions::replication::Replication;
 use crate::report::Reason;
 
-/// Returns the reasons not to stop `node`, which are none if that is safe. `quorum` is an error message if
-/// there is no active controller. O(partitions).
-///
-/// All partitions are counted, but only topics for which `may_name` returns `true` are named.
-pub(super) fn obstacles(
-    node: BrokerId,
-    replication: Replication<'_>,
-    quorum: Result<&QuorumState, &str>,
-    may_name: &dyn Fn(&str) -> bool,
-) -> Vec<Reason> {
-    let mut reasons = Vec::new();
-    match quorum {
-        Ok(quorum) => {
-            let lag = quorum.lag_of(replication.image);
-            if lag > 0 {
-                let message = format!("this node's metadata is {} behind", plural(lag, "record"));
-                reasons.push(Reason::new("stale_metadata", message));
-            }
-            reasons.extend(lost_majority(node, quorum, replication.image));
-        }
-        Err(error) => reasons.push(Reason::new("no_controller", format!("no active controller: {error}"))),
-    }
-    // The ISR still contains a broker that has just failed.
-    let is_available = |id: BrokerId| {
-        replication.image.cluster.is_active(id) && quorum.ok().is_none_or(|it| it.caught_up.contains(&id))
-    };
-    reasons.extend(harmed_partitions(node, replication, &is_available, may_name));
-    reasons
+/// The operator's choice about downtime that no waiting avoids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Downtime {
+    /// Any downtime is a reason not to stop.
+    Rejected,
+    /// A partition or a quorum that needs all its members may be unavailable, if all others are in sync.
+    Accepted,
 }
 
-fn lost_majority(node: BrokerId, quorum: &QuorumState, image: &MetadataImage) -> Option<Reason> {
-    let (count, majority) = (quorum.voters.len(), quorum.voters.len() / 2 + 1);
+impl Downtime {
+    /// Returns the number of members, of `member_count`, that must remain if `required` keep the service up.
+    fn needed(self, required: usize, member_count: usize) -> usize {
+        match self {
+            Self::Rejected => required,
+            Self::Accepted => required.min(member_count.saturating_sub(1)),
+        }
+    }
+}
+
+/// Returns the reasons not to stop `node`, which are none if that is safe. O(partitions).
+///
+/// All partitions are counted, but only those of visible topics are named.
+#[must_use]
+pub fn stop_reasons(cluster: &Snapshot<'_>, node: BrokerId, downtime: Downtime) -> Vec<Reason> {
+    let of_quorum = match &cluster.quorum.status {
+        QuorumStatus::Described(_) => lost_majority(cluster, node, downtime),
+        QuorumStatus::NoLeader(error) | QuorumStatus::Denied(error) | QuorumStatus::Failed(error) => {
+            Some(Reason::new("no_controller", format!("no active controller: {error}")))
+        }
+        QuorumStatus::NotChecked => None,
+    };
+    of_quorum.into_iter().chain(harmed_partitions(cluster, node, downtime)).collect()
+}
+
+fn lost_majority(cluster: &Snapshot<'_>, node: BrokerId, downtime: Downtime) -> Option<Reason> {
+    let quorum = &cluster.quorum;
     // A voter that has just stopped still counts as caught up, but its broker is fenced at once.
-    let has_stopped = |id: BrokerId| image.cluster.broker(id).is_some_and(|broker| !broker.is_active());
-    let others = quorum.voters.iter().filter(|id| **id != node && quorum.caught_up.contains(id));
-    let remaining = others.filter(|id| !has_stopped(**id)).count();
-    (quorum.voters.contains(&node) && remaining < majority).then(|| {
-        let voters = plural(count, "voter");
+    let has_stopped = |id: BrokerId| cluster.brokers.contains_key(&id) && !cluster.is_up(id);
+    let up = quorum.voters_in(ReplicaState::Up);
+    let remaining = up.into_iter().filter(|id| *id != node && !has_stopped(*id)).count();
+    let majority = quorum.majority();
+    (quorum.voters.contains(&node) && remaining < downtime.needed(majority, quorum.voters.len())).then(|| {
+        let voters = plural(quorum.voters.len(), "voter");
         Reason::new(
             "quorum_majority",
             format!("the quorum needs {majority} of {voters}, and {remaining} would remain"),
@@ -54,30 +57,27 @@ fn lost_majority(node: BrokerId, quorum: &QuorumState, image: &MetadataImage) ->
     })
 }
 
-fn harmed_partitions(
-    node: BrokerId,
-    replication: Replication<'_>,
-    is_available: &dyn Fn(BrokerId) -> bool,
-    may_name: &dyn Fn(&str) -> bool,
-) -> Vec<Reason> {
+fn harmed_partitions(cluster: &Snapshot<'_>, node: BrokerId, downtime: Downtime) -> Vec<Reason> {
+    // The ISR still contains a broker that has just failed.
+    let is_available = |id: BrokerId| {
+        cluster.is_up(id) && cluster.quorum.state_of(id).is_none_or(|it| it == ReplicaState::Up)
+    };
     let [mut offline, mut under_min_isr, mut reassigning, mut recovering] = <[Affected; 4]>::default();
-    for topic in replication.image.topics.iter() {
-        let name = Some(&*topic.name).filter(|name| may_name(name));
-        for partition in replication.partitions(topic).filter(|it| it.registration.replicas.contains(&node)) {
-            let (registration, index) = (partition.registration, partition.index);
-            if registration.is_reassigning() {
-                reassigning.add(name, index);
+    for topic in &cluster.topics {
+        let name = Some(topic.name).filter(|name| (cluster.is_visible)(name));
+        for partition in topic.partitions.iter().filter(|it| it.replicas.contains(&node)) {
+            if partition.is_reassigning {
+                reassigning.add(name, partition.index);
             }
-            if registration.leader == node
-                && registration.leader_recovery_state != LeaderRecoveryState::Recovered
-            {
-                recovering.add(name, index);
+            if partition.leader == Some(node) && partition.is_recovering {
+                recovering.add(name, partition.index);
             }
-            if registration.isr.contains(&node) && !partition.is_offline() {
-                match registration.isr.iter().filter(|id| **id != node && is_available(**id)).count() {
-                    0 => offline.add(name, index),
-                    remaining if remaining < partition.min_isr => under_min_isr.add(name, index),
-                    _ => {}
+            if partition.isr.contains(&node) && !partition.is_offline() {
+                let needed = downtime.needed(partition.min_isr().max(1), partition.replicas.len());
+                match partition.isr.iter().filter(|id| **id != node && is_available(**id)).count() {
+                    remaining if remaining >= needed => {}
+                    0 => offline.add(name, partition.index),
+                    _ => under_min_isr.add(name, partition.index),
                 }
             }
         }
@@ -97,37 +97,38 @@ fn harmed_partitions(
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::types::Offset;
-
     use super::*;
+    use crate::health::Quorum;
 
-    fn check(node: i32, quorum: Result<&QuorumState, &str>) -> Vec<String> {
-        let replication = Replication { image: &MetadataImage::default(), default_min_isr: 1 };
-        obstacles(BrokerId(node), replication, quorum, &|_| true).into_iter().map(|it| it.kind).collect()
+    fn check(node: i32, quorum: Quorum) -> Vec<String> {
+        let cluster = Snapshot {
+            brokers: [].into(),
+            quorum,
+            topics: Vec::new(),
+            has_share_groups: true,
+            is_visible: &|_| true,
+        };
+        stop_reasons(&cluster, BrokerId(node), Downtime::Rejected).into_iter().map(|it| it.kind).collect()
     }
 
-    fn quorum(voter_count: i32, caught_up: &[i32]) -> QuorumState {
-        let (voters, caught_up) = ((1..=voter_count).map(BrokerId), caught_up.iter().copied().map(BrokerId));
-        let (high_watermark, applied) = (Offset(0), Offset(0));
-        QuorumState { voters: voters.collect(), caught_up: caught_up.collect(), high_watermark, applied }
+    fn quorum(voter_count: i32, caught_up: &[i32]) -> Quorum {
+        let states = caught_up.iter().map(|id| (BrokerId(*id), ReplicaState::Up)).collect();
+        Quorum { voters: (1..=voter_count).map(BrokerId).collect(), status: QuorumStatus::Described(states) }
     }
 
     #[test]
     fn voter_is_safe_to_stop_if_the_other_caught_up_voters_are_a_majority() {
-        assert!(check(1, Ok(&quorum(3, &[1, 2, 3]))).is_empty());
-        assert!(check(1, Ok(&quorum(5, &[1, 2, 3, 4]))).is_empty());
-        assert!(check(3, Ok(&quorum(3, &[1, 2]))).is_empty(), "the voter that is down already");
-        assert!(check(4, Ok(&quorum(3, &[1, 2, 4]))).is_empty(), "an observer");
-        assert_eq!(check(1, Ok(&quorum(3, &[1, 2, 4]))), ["quorum_majority"]);
-        assert_eq!(check(1, Ok(&quorum(2, &[1, 2]))), ["quorum_majority"]);
+        assert!(check(1, quorum(3, &[1, 2, 3])).is_empty());
+        assert!(check(1, quorum(5, &[1, 2, 3, 4])).is_empty());
+        assert!(check(3, quorum(3, &[1, 2])).is_empty(), "the voter that is down already");
+        assert!(check(4, quorum(3, &[1, 2, 4])).is_empty(), "an observer");
+        assert_eq!(check(1, quorum(3, &[1, 2, 4])), ["quorum_majority"]);
+        assert_eq!(check(1, quorum(2, &[1, 2])), ["quorum_majority"]);
     }
 
     #[test]
-    fn no_node_is_safe_to_stop_without_a_controller_or_with_stale_metadata() {
-        assert_eq!(check(4, Err("timed out")), ["no_controller"]);
-        let ahead = QuorumState { high_watermark: Offset(1), ..quorum(3, &[1, 2, 3]) };
-        assert_eq!(check(4, Ok(&ahead)), ["stale_metadata"]);
-        // A control record, such as a change of the voters, is applied without a new image.
-        assert!(check(4, Ok(&QuorumState { applied: Offset(1), ..ahead })).is_empty());
+    fn no_node_is_safe_to_stop_without_a_controller() {
+        let status = QuorumStatus::NoLeader("timed out".to_owned());
+        assert_eq!(check(4, Quorum { status, ..quorum(3, &[]) }), ["no_controller"]);
     }
 }

@@ -6,7 +6,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::{Metric, Writer};
 use crate::counters::Reading;
-use crate::health::broker_state;
+use crate::probes::broker_state;
 use crate::{Monitor, process};
 
 /// Adds the series of `now`. Quantiles and rates cover the time since `window_start`.

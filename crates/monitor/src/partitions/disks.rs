@@ -5,17 +5,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use ottla_storage::io::posix::PosixDisk;
-use ottla_storage::io::{Disk, DiskSpace};
+use ottla_storage::io::{Disk as _, DiskSpace};
 
 use super::forecast::Forecast;
 use super::lock;
 use super::replicas::Replicas;
+use crate::health::Disk;
 use crate::host::Host;
-use crate::report::DiskReport;
 use crate::sources::Sources;
-
-/// The reserve is at most the size of the file system divided by this number, as on the shards.
-const RESERVE_DIVISOR: u64 = 20;
 
 /// The measurements of each log directory, by path.
 #[derive(Default)]
@@ -27,20 +24,6 @@ struct Measurements {
     /// The latest result, or `None` if the measurement has failed.
     space: Option<DiskSpace>,
     forecast: Forecast,
-}
-
-/// The state of one log directory, over all shards.
-#[derive(Clone, Debug, Default)]
-pub(super) struct DiskState {
-    /// The values for the console. The sizes of the file system are 0 while they are unknown.
-    pub report: DiskReport,
-    /// `true` if a job in the directory is overdue.
-    pub is_stalled: bool,
-    /// The free bytes below which produced records are rejected.
-    pub reserve: u64,
-    /// Bytes per second by which the free space keeps shrinking.
-    pub shrink_rate: Option<f64>,
-    pub uncleanable_count: usize,
 }
 
 impl Disks {
@@ -74,8 +57,8 @@ impl Disks {
     }
 
     /// Returns the state of each log directory.
-    pub fn states(&self, replicas: &Replicas, sources: &Sources) -> Vec<DiskState> {
-        let mut states = BTreeMap::<&PathBuf, DiskState>::new();
+    pub fn states(&self, replicas: &Replicas, sources: &Sources) -> Vec<Disk> {
+        let mut states = BTreeMap::<&PathBuf, Disk>::new();
         for (dir, usage) in replicas.shards.iter().flat_map(|it| it.log_manager.dirs.iter().zip(&it.dirs)) {
             let state = states.entry(&dir.path).or_default();
             state.report.is_offline |= dir.is_offline;
@@ -87,22 +70,22 @@ impl Disks {
         let reserve = dynamic.as_ref().unwrap_or(&sources.config).log_manager.disk_reserve_bytes;
         let disks = lock(&self.0);
         for (path, state) in &mut states {
+            state.sample_interval = sources.config.monitor.interval;
             state.report.path = path.display().to_string();
             if let Some(measurements) = disks.get(*path).filter(|_| !state.report.is_offline) {
-                state.add_space(&lock(measurements), reserve);
+                add_space(state, &lock(measurements), reserve);
             }
         }
         states.into_values().collect()
     }
 }
 
-impl DiskState {
-    fn add_space(&mut self, measurements: &Measurements, reserve: u64) {
-        let Some(DiskSpace { total, usable }) = measurements.space else { return };
-        (self.report.total_bytes, self.report.free_bytes) = (total, usable);
-        self.reserve = reserve.min(total / RESERVE_DIVISOR);
-        self.shrink_rate = measurements.forecast.shrink_rate();
-        let available = usable.saturating_sub(self.reserve);
-        self.report.seconds_until_full = self.shrink_rate.map(|rate| available as f64 / rate);
-    }
+fn add_space(disk: &mut Disk, measurements: &Measurements, reserve: u64) {
+    let Some(DiskSpace { total, usable }) = measurements.space else { return };
+    disk.report.total_bytes = total;
+    disk.report.free_bytes = usable;
+    disk.reserve = Disk::reserve(reserve, total);
+    disk.shrink_rate = measurements.forecast.shrink_rate();
+    let available = usable.saturating_sub(disk.reserve);
+    disk.report.seconds_until_full = disk.shrink_rate.map(|rate| available as f64 / rate);
 }

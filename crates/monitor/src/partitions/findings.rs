@@ -1,32 +1,38 @@
-//! The diagnosis rules for replicas, disks, uploads and transactions. Each is a pure function of a sample or
-//! an image, and returns a bounded number of findings.
+//! The findings about partitions: those of the health rules, and the rules for uploads and transactions, which
+//! need this node's samples. Each returns a bounded number of findings.
 
-mod control_plane;
-mod disks;
-mod redundancy;
-mod replication;
 mod tiering;
 mod transactions;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_metadata::authorizer::{AclOperation, ResourceType};
+use ottla_metadata::config::{ConfigValue, broker_def};
+use ottla_metadata::image::MetadataImage;
 
 use super::Partitions;
 use super::replication::Replication;
-use crate::Monitor;
+use crate::format::duration;
+use crate::health::{self, CONFIG_KEYS, Config, Quorum, QuorumStatus, SUBJECTS_MAX};
 use crate::report::Finding;
 use crate::viewer::Viewer;
-
-/// Maximum number of findings of one kind that are each about one topic or broker.
-const SUBJECTS_MAX: usize = 10;
+use crate::{Monitor, Sources};
 
 impl Partitions {
     pub fn findings(&self, monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
-        let (sources, replicas) = (&monitor.sources, self.latest());
-        let (config, replication) = (&sources.config, Replication::new(sources, &viewer.image));
+        let sources = &monitor.sources;
+        let config = &sources.config;
+        let replicas = self.latest();
         let is_visible = |topic: &str| viewer.sees_topic(topic);
-        let mut findings = replication::of_partitions(replication, &is_visible);
+        let mut cluster = Replication::new(sources, &viewer.image).snapshot(quorum(sources), &is_visible);
+        if let Some(own) = cluster.brokers.get_mut(&config.node.id) {
+            own.disks = self.disks.states(&replicas, sources);
+            own.configs = own_configs(sources, &viewer.image);
+        }
+        let may_describe_cluster = viewer.check_cluster(AclOperation::Describe).is_ok();
+        let mut findings =
+            if may_describe_cluster { health::findings(&cluster) } else { health::client_findings(&cluster) };
 
         // DescribeProducers needs the same right to reveal producer ids.
         let is_readable = |topic: &str| viewer.is_allowed(AclOperation::Read, ResourceType::Topic, topic);
@@ -36,31 +42,38 @@ impl Partitions {
         let now = sources.host.now().mono;
         findings.extend(transactions::hung(&viewer.image, &replicas, aborted_after, now, &is_readable));
 
-        let may_describe_cluster = viewer.check_cluster(AclOperation::Describe).is_ok();
         // A foreign prefix is the cause of all failing uploads, and has a remedy of its own.
         match tiering::foreign_prefix(config, &replicas).filter(|_| may_describe_cluster) {
             Some(finding) => findings.push(finding),
             None => findings.extend(tiering::of_uploads(config, viewer, &replicas, now)),
         }
-
-        let status = sources.node_status();
-        findings.extend(control_plane::no_controller(config.node.id, &status, now));
-        findings.extend(control_plane::no_offsets_topic(config, &viewer.image));
-
-        let voter_count = status.quorum.voters.len();
-        let is_single_node = viewer.image.cluster.brokers.len() <= 1 && voter_count <= 1;
-        if !is_single_node {
-            findings.extend(redundancy::of_partitions(replication, &is_visible));
-        }
-        if may_describe_cluster {
-            findings.extend(match is_single_node {
-                true => Some(redundancy::single_node()),
-                false => redundancy::of_quorum(voter_count),
-            });
-            findings.extend(replication::fenced_brokers(&viewer.image));
-            let disks = self.disks.states(&replicas, sources);
-            findings.extend(disks::of_broker(config.node.id, &disks, config.monitor.interval));
-        }
         findings
     }
+}
+
+/// Returns the voters. The quorum has no leader, for this node, once its session has expired.
+fn quorum(sources: &Sources) -> Quorum {
+    let node = sources.node_status();
+    let now = sources.host.now().mono;
+    let status = node.session_expires_at.filter(|at| *at <= now).map_or(QuorumStatus::NotChecked, |at| {
+        QuorumStatus::NoLeader(format!(
+            "the session of broker {} expired {} ago, and its metadata may be outdated",
+            sources.config.node.id,
+            duration(now.since(at).as_secs_f64())
+        ))
+    });
+    Quorum { voters: node.quorum.voters.iter().map(|voter| voter.id).collect(), status }
+}
+
+fn own_configs(sources: &Sources, image: &MetadataImage) -> BTreeMap<&'static str, Config> {
+    let layers = sources.config_resolver.layers(image);
+    let config = |key| {
+        let value = match layers.value(broker_def(key)?)? {
+            ConfigValue::Int(value) => usize::try_from(value).ok()?,
+            ConfigValue::Short(value) => usize::try_from(value).ok()?,
+            _ => return None,
+        };
+        Some((key, Config { value, is_default: layers.set_in(key).next().is_none() }))
+    };
+    CONFIG_KEYS.into_iter().filter_map(config).collect()
 }

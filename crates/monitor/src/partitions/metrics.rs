@@ -8,10 +8,10 @@ use ottla_metadata::image::TopicImage;
 use ottla_protocol::time::Monotonic;
 
 use super::Partitions;
-use super::disks::DiskState;
 use super::replicas::{Replica, Replicas};
-use super::replication::{PartitionState, Replication};
+use super::replication::Replication;
 use crate::Monitor;
+use crate::health::{Disk, Partition};
 use crate::metrics::{Metric, Writer};
 use crate::sources::Sources;
 
@@ -57,15 +57,15 @@ fn write_assignments(sources: &Sources, replication: Replication<'_>, replicas: 
     let [mut assigned, mut led, mut under_replicated, mut under_min_isr, mut at_min_isr, mut reassigning] =
         [0_usize; 6];
     for topic in replication.image.topics.iter() {
-        for partition in replication.partitions(topic).filter(|it| it.registration.replicas.contains(&node)) {
-            let is_leader = partition.registration.leader == node;
+        for partition in replication.partitions(topic).filter(|it| it.replicas.contains(&node)) {
+            let is_leader = partition.leader == Some(node);
             assigned += 1;
             if is_leader {
                 led += 1;
                 under_replicated += usize::from(partition.is_under_replicated());
                 under_min_isr += usize::from(partition.is_under_min_isr());
                 at_min_isr += usize::from(partition.is_at_min_isr());
-                reassigning += usize::from(partition.registration.is_reassigning());
+                reassigning += usize::from(partition.is_reassigning);
             }
             if wants_partitions {
                 let replica = replicas.get(topic, partition.index);
@@ -86,16 +86,16 @@ fn write_assignments(sources: &Sources, replication: Replication<'_>, replicas: 
 fn write_replica(
     topic: &TopicImage,
     index: i32,
-    led: Option<PartitionState<'_>>,
+    led: Option<Partition<'_>>,
     replica: Option<&Replica>,
     out: &mut Writer,
 ) {
     let labels: [&dyn std::fmt::Display; 2] = [&topic.name, &index];
-    out.add(Metric::UnderMinIsr, &labels, u8::from(led.is_some_and(PartitionState::is_under_min_isr)));
-    out.add(Metric::AtMinIsr, &labels, u8::from(led.is_some_and(PartitionState::is_at_min_isr)));
-    out.add(Metric::UnderReplicated, &labels, u8::from(led.is_some_and(PartitionState::is_under_replicated)));
-    out.add(Metric::ReplicasCount, &labels, led.map_or(0, PartitionState::replication_factor));
-    out.add(Metric::InSyncReplicasCount, &labels, led.map_or(0, |it| it.registration.isr.len()));
+    out.add(Metric::UnderMinIsr, &labels, u8::from(led.is_some_and(|it| it.is_under_min_isr())));
+    out.add(Metric::AtMinIsr, &labels, u8::from(led.is_some_and(|it| it.is_at_min_isr())));
+    out.add(Metric::UnderReplicated, &labels, u8::from(led.is_some_and(|it| it.is_under_replicated())));
+    out.add(Metric::ReplicasCount, &labels, led.map_or(0, |it| it.replication_factor()));
+    out.add(Metric::InSyncReplicasCount, &labels, led.map_or(0, |it| it.isr.len()));
     let Some(Replica { log, .. }) = replica else { return };
     out.add(
         Metric::LastStableOffsetLag,
@@ -131,9 +131,9 @@ fn write_sample_totals(sources: &Sources, replicas: &Replicas, now: Monotonic, o
     out.add(Metric::DeadThreadCount, &[], 0);
 }
 
-fn write_disks(disks: &[DiskState], out: &mut Writer) {
+fn write_disks(disks: &[Disk], out: &mut Writer) {
     out.add(Metric::OfflineLogDirectoryCount, &[], disks.iter().filter(|it| it.report.is_offline).count());
-    for DiskState { report, uncleanable_count, .. } in disks {
+    for Disk { report, uncleanable_count, .. } in disks {
         out.add(Metric::LogDirectoryOffline, &[&report.path], u8::from(report.is_offline));
         out.add(Metric::UncleanablePartitionsCount, &[&report.path], uncleanable_count);
         if report.total_bytes > 0 {
@@ -196,7 +196,7 @@ fn write_led_partitions(
         return;
     }
     for topic in replication.image.topics.iter() {
-        let led = replication.partitions(topic).filter(|it| it.registration.leader == sources.config.node.id);
+        let led = replication.partitions(topic).filter(|it| it.leader == Some(sources.config.node.id));
         for partition in led {
             write_topic_partition(topic, partition, out);
             if let Some(Replica { log, .. }) = replicas.get(topic, partition.index) {
@@ -208,14 +208,13 @@ fn write_led_partitions(
     }
 }
 
-fn write_topic_partition(topic: &TopicImage, partition: PartitionState<'_>, out: &mut Writer) {
+fn write_topic_partition(topic: &TopicImage, partition: Partition<'_>, out: &mut Writer) {
     let labels: [&dyn std::fmt::Display; 2] = [&topic.name, &partition.index];
-    let registration = partition.registration;
-    let is_preferred = registration.leader == registration.preferred_leader();
-    let lacks_replica = registration.isr.len() < registration.replicas.len();
-    out.add(Metric::TopicPartitionLeader, &labels, registration.leader.0);
-    out.add(Metric::TopicPartitionReplicas, &labels, registration.replicas.len());
-    out.add(Metric::TopicPartitionInSyncReplica, &labels, registration.isr.len());
+    let is_preferred = !partition.is_offline() && !partition.has_other_leader();
+    let lacks_replica = partition.isr.len() < partition.replicas.len();
+    out.add(Metric::TopicPartitionLeader, &labels, partition.leader.map_or(-1, |id| id.0));
+    out.add(Metric::TopicPartitionReplicas, &labels, partition.replicas.len());
+    out.add(Metric::TopicPartitionInSyncReplica, &labels, partition.isr.len());
     out.add(Metric::TopicPartitionLeaderIsPreferred, &labels, u8::from(is_preferred));
     out.add(Metric::TopicPartitionUnderReplicated, &labels, u8::from(lacks_replica));
 }

@@ -39,11 +39,11 @@ impl Partitions {
                 report.under_replicated_count += usize::from(partition.is_under_replicated());
                 report.under_min_isr_count += usize::from(partition.is_under_min_isr());
                 report.offline_count += usize::from(partition.is_offline());
-                report.reassigning_count += usize::from(partition.registration.is_reassigning());
-                for id in &partition.registration.replicas {
+                report.reassigning_count += usize::from(partition.is_reassigning);
+                for id in partition.replicas {
                     if let Some(broker) = brokers.get_mut(id) {
                         broker.replica_count += 1;
-                        broker.leader_count += usize::from(partition.registration.leader == *id);
+                        broker.leader_count += usize::from(partition.leader == Some(*id));
                     }
                 }
             }

@@ -1,7 +1,11 @@
 //! The replication state of partitions according to a metadata image.
 
-use ottla_metadata::image::{ConfigResource, MetadataImage, PartitionRegistration, TopicImage};
+use ottla_metadata::image::{
+    BrokerRegistration, ConfigResource, LeaderRecoveryState, MetadataImage, TopicImage,
+};
+use ottla_metadata::topic_name;
 
+use crate::health::{Broker, BrokerState, MIN_ISR, Partition, Quorum, Snapshot, Topic};
 use crate::sources::Sources;
 
 /// An image, with the default of `min.insync.replicas` that it lacks.
@@ -9,16 +13,6 @@ use crate::sources::Sources;
 pub(crate) struct Replication<'a> {
     pub image: &'a MetadataImage,
     pub default_min_isr: usize,
-}
-
-/// One partition, with its topic's `min.insync.replicas`.
-#[derive(Clone, Copy)]
-pub(crate) struct PartitionState<'a> {
-    pub index: i32,
-    pub registration: &'a PartitionRegistration,
-    /// The effective minimum, which is at most the number of replicas. Source: Kafka
-    /// `Partition.effectiveMinIsr`.
-    pub min_isr: usize,
 }
 
 impl<'a> Replication<'a> {
@@ -30,55 +24,45 @@ impl<'a> Replication<'a> {
     }
 
     /// Returns the partitions of a topic, by index.
-    pub fn partitions(self, topic: &'a TopicImage) -> impl Iterator<Item = PartitionState<'a>> {
+    pub fn partitions(self, topic: &'a TopicImage) -> impl Iterator<Item = Partition<'a>> {
         let overrides = self.image.configs.get(&ConfigResource::topic(&topic.name));
-        let own = overrides.and_then(|it| it.get("min.insync.replicas")?.trim().parse().ok());
-        let configured: usize = own.unwrap_or(self.default_min_isr);
-        topic.partitions.iter().map(move |(index, registration)| PartitionState {
+        let own = overrides.and_then(|it| it.get(MIN_ISR)?.trim().parse().ok());
+        let configured_min_isr = own.unwrap_or(self.default_min_isr);
+        topic.partitions.iter().map(move |(index, registration)| Partition {
             index: *index,
-            registration,
-            min_isr: configured.min(registration.replicas.len()),
+            leader: registration.has_leader().then_some(registration.leader),
+            replicas: &registration.replicas,
+            isr: &registration.isr,
+            adding: &registration.adding_replicas,
+            is_reassigning: registration.is_reassigning(),
+            is_recovering: registration.leader_recovery_state != LeaderRecoveryState::Recovered,
+            configured_min_isr,
         })
     }
 
-    /// Returns the partitions for which `applies` returns `true`, in the topics for which `is_visible` does.
-    pub fn select(
-        self,
-        applies: impl Fn(PartitionState<'_>) -> bool + Copy,
-        is_visible: &dyn Fn(&str) -> bool,
-    ) -> impl Iterator<Item = (&'a TopicImage, PartitionState<'a>)> {
-        // A healthy topic needs no look at the ACLs.
-        let topics = self.image.topics.iter().map(|topic| &**topic);
-        let affected =
-            topics.filter(move |topic| self.partitions(topic).any(applies) && is_visible(&topic.name));
-        affected.flat_map(move |topic| {
-            self.partitions(topic).filter(move |it| applies(*it)).map(move |it| (topic, it))
-        })
-    }
-}
-
-impl PartitionState<'_> {
-    /// Returns the number of replicas, without those that a reassignment is adding.
-    pub fn replication_factor(self) -> usize {
-        self.registration.replicas.len().saturating_sub(self.registration.adding_replicas.len())
-    }
-
-    pub fn is_offline(self) -> bool {
-        !self.registration.has_leader()
-    }
-
-    /// Returns `true` if the partition has a leader, and an ISR smaller than its replication factor. Source:
-    /// Kafka `Partition.isUnderReplicated`.
-    pub fn is_under_replicated(self) -> bool {
-        !self.is_offline() && self.registration.isr.len() < self.replication_factor()
-    }
-
-    /// Returns `true` if the partition has a leader that rejects writes with `acks=all`.
-    pub fn is_under_min_isr(self) -> bool {
-        !self.is_offline() && self.registration.isr.len() < self.min_isr
-    }
-
-    pub fn is_at_min_isr(self) -> bool {
-        !self.is_offline() && self.registration.isr.len() == self.min_isr
+    /// Returns the cluster as the image shows it, without disks and configs. O(partitions).
+    pub fn snapshot(self, quorum: Quorum, is_visible: &'a dyn Fn(&str) -> bool) -> Snapshot<'a> {
+        let broker = |registration: &BrokerRegistration| Broker {
+            state: match (registration.fenced, registration.in_controlled_shutdown) {
+                (true, has_shut_down) => BrokerState::Fenced { has_shut_down },
+                (false, true) => BrokerState::ShuttingDown,
+                (false, false) => BrokerState::Up,
+            },
+            is_cordoned: !registration.has_uncordoned_dir(),
+            rack: registration.rack.as_deref().map(str::to_owned),
+            ..Broker::default()
+        };
+        let topic = |topic: &'a TopicImage| Topic {
+            name: &topic.name,
+            is_internal: topic_name::is_internal(&topic.name),
+            partitions: self.partitions(topic).collect(),
+        };
+        Snapshot {
+            brokers: self.image.cluster.brokers.values().map(|it| (it.id, broker(it))).collect(),
+            quorum,
+            topics: self.image.topics.iter().map(|it| topic(it)).collect(),
+            has_share_groups: self.image.features.level("share.version") > 0,
+            is_visible,
+        }
     }
 }

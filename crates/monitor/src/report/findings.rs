@@ -23,6 +23,33 @@ pub struct Finding {
     pub remedy: String,
 }
 
+impl Finding {
+    /// Creates a finding.
+    pub fn new(
+        kind: &str,
+        severity: Severity,
+        subject: Subject,
+        summary: impl Into<String>,
+        evidence: Vec<String>,
+        remedy: impl Into<String>,
+    ) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            severity,
+            subject,
+            summary: summary.into(),
+            evidence,
+            remedy: remedy.into(),
+        }
+    }
+
+    /// Returns `true` for a warning or worse. The commands then exit with 1.
+    #[must_use]
+    pub fn is_problem(&self) -> bool {
+        self.severity >= Severity::Warning
+    }
+}
+
 /// The urgency of a finding, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

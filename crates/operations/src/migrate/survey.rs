@@ -15,6 +15,10 @@ use std::time::Duration;
 
 use anyhow::Context;
 use ottla_client::{Address, Client, Connection, ConnectionOptions, TopicPartition};
+use ottla_metadata::topic_name::is_internal;
+use ottla_monitor::health::{
+    Broker, BrokerState, Partition, Quorum, QuorumStatus, ReplicaState, Snapshot, Topic,
+};
 use ottla_protocol::messages::Request;
 use ottla_protocol::types::BrokerId;
 use tokio::task::JoinSet;
@@ -71,6 +75,51 @@ impl Survey {
     /// Returns the names of the topics.
     pub fn topics(&self) -> BTreeSet<&str> {
         self.partitions.keys().map(|partition| &*partition.topic).collect()
+    }
+
+    /// Returns the input of the health rules. `min_isr` returns `min.insync.replicas` of a topic.
+    ///
+    /// A survey does not show reassignments, so a replica that one adds counts as out of sync.
+    pub fn snapshot(&self, min_isr: &dyn Fn(&str) -> usize) -> Snapshot<'_> {
+        let broker = |node: &Node| {
+            let state =
+                if node.is_up() { BrokerState::Up } else { BrokerState::Fenced { has_shut_down: false } };
+            (node.id, Broker { state, ..Broker::default() })
+        };
+        let replica = |node: &Node| match (node.is_ready(), node.is_fetching) {
+            (true, _) => (node.id, ReplicaState::Up),
+            (false, true) => (node.id, ReplicaState::Lagging),
+            (false, false) => (node.id, ReplicaState::Away),
+        };
+        let status = match &self.quorum_error {
+            Some(error) => QuorumStatus::NoLeader(error.clone()),
+            None if self.is_zookeeper_mode => QuorumStatus::NotChecked,
+            None => QuorumStatus::Described(self.nodes.values().map(replica).collect()),
+        };
+        let mut topics: Vec<Topic<'_>> = Vec::new();
+        for (TopicPartition { topic: name, partition: index }, state) in &self.partitions {
+            let partition = Partition {
+                index: *index,
+                leader: state.leaders.first().copied(),
+                replicas: &state.replicas,
+                isr: &state.isr,
+                configured_min_isr: min_isr(name),
+                ..Partition::default()
+            };
+            match topics.last_mut().filter(|topic| topic.name == &**name) {
+                Some(topic) => topic.partitions.push(partition),
+                None => {
+                    topics.push(Topic { name, is_internal: is_internal(name), partitions: vec![partition] })
+                }
+            }
+        }
+        Snapshot {
+            brokers: self.nodes.values().filter(|node| node.is_broker).map(broker).collect(),
+            quorum: Quorum { voters: self.ids(|node| node.is_voter), status },
+            topics,
+            has_share_groups: self.features.get("share.version").is_some_and(|level| *level > 0),
+            is_visible: &|_| true,
+        }
     }
 
     /// Returns the addresses of all brokers, as a value for `--bootstrap-server`.

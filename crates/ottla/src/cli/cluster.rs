@@ -35,7 +35,7 @@ pub struct ClusterArgs {
 /// Subcommands of `ottla cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Show the brokers and their load, and every problem with its remedy. Exits with 1 if there is one.
+    /// Show the brokers and their load, and the findings with their remedies. Exits with 1 on a warning.
     Status,
     /// Spread replicas and leaderships evenly over the brokers and their racks.
     #[command(after_help = "\

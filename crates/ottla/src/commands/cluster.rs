@@ -7,7 +7,6 @@ mod elections;
 pub mod features;
 mod moves;
 mod outcome;
-mod problems;
 mod progress;
 mod quorum;
 mod reassignments;

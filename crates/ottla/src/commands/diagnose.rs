@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::bail;
 use ottla_monitor::diagnosis::{Diagnosis, diagnose, tiered_topics};
 use ottla_monitor::format::counted;
-use ottla_monitor::report::{Severity, TieringReport};
+use ottla_monitor::report::{Finding, Severity, TieringReport};
 use ottla_monitor::{Cluster, QueryError};
 
 use super::output::{align_right, print_json, print_table, table};
@@ -68,7 +68,13 @@ fn print_tiered(topics: &BTreeMap<String, TieringReport>) -> io::Result<()> {
 }
 
 fn write_text(out: &mut impl Write, diagnosis: &Diagnosis) -> io::Result<()> {
-    for finding in &diagnosis.findings {
+    write_findings(out, &diagnosis.findings)?;
+    writeln!(out, "{}", diagnosis.health.summary)
+}
+
+/// Writes each finding with its evidence and its remedy, followed by an empty line.
+pub fn write_findings(out: &mut impl Write, findings: &[Finding]) -> io::Result<()> {
+    for finding in findings {
         let severity = match finding.severity {
             Severity::Notice => "notice",
             Severity::Warning => "warning",
@@ -80,7 +86,7 @@ fn write_text(out: &mut impl Write, diagnosis: &Diagnosis) -> io::Result<()> {
         }
         writeln!(out, "  Remedy: {}\n", printable(&finding.remedy))?;
     }
-    writeln!(out, "{}", diagnosis.health.summary)
+    Ok(())
 }
 
 /// Replaces control characters. Clients choose their own ids, and must not be able to control the terminal.

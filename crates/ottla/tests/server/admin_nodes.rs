@@ -19,7 +19,7 @@ async fn node_is_replaced_by_following_the_error_messages() {
     cluster.run("cluster drain 3");
     cluster.nodes[2].stop(Signal::TERM).await;
     cluster.wait_for("cluster", |status| status["brokers"][2]["state"] == "fenced").await;
-    cluster.shell.fails("cluster", "broker 3 is down");
+    cluster.shell.fails("cluster", "Broker 3 is fenced");
     cluster.shell.fails("broker alter 3 --log-level debug", "broker 3 is down");
     cluster.wait_for("cluster quorum", |quorum| quorum.to_string().contains("away")).await;
     cluster.shell.fails("cluster quorum", "ottla cluster remove");

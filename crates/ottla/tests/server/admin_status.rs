@@ -4,19 +4,23 @@ use serde_json::{Value, json};
 
 use crate::admin::{Cluster, column, node};
 
-/// Waits until the problems, without the warnings, are of these `kinds`, and checks the exit code.
+/// Waits until the problems, without the notices, are of these `kinds`, and checks the exit code.
 async fn wait_for_problems(cluster: &Cluster, kinds: Value) {
     let problems = |status: &Value| -> Value {
         status["problems"]
             .as_array()
             .unwrap()
             .iter()
-            .filter(|it| it["severity"] == "problem")
+            .filter(|it| it["severity"] != "notice")
             .cloned()
             .collect()
     };
     cluster.wait_for("cluster", |status| column(&problems(status), "kind") == kinds).await;
     assert_eq!(cluster.shell.run("cluster", "").is_ok(), kinds == json!([]));
+    // The same rules run on the nodes' own metadata.
+    let status = cluster.wait_for("cluster", |status| column(&problems(status), "kind") == kinds).await;
+    cluster.wait_for("diagnose", |diagnosis| diagnosis["findings"] == status["problems"]).await;
+    assert_eq!(cluster.shell.run("diagnose", "").is_ok(), kinds == json!([]));
 }
 
 #[tokio::test]
@@ -34,7 +38,7 @@ async fn status_fails_while_internal_topic_cannot_be_created_or_has_too_few_repl
     let configured = || node().set("offsets.topic.replication.factor", "2");
     let mut cluster = Cluster::start([configured()]).await;
     wait_for_problems(&cluster, json!(["cannot_create_topic"])).await;
-    cluster.shell.fails("cluster", "Start more brokers, or set offsets.topic.replication.factor=1");
+    cluster.shell.fails("cluster", "Start more brokers, or set `offsets.topic.replication.factor=1`");
     cluster.add(configured()).await;
     wait_for_problems(&cluster, json!([])).await;
 
@@ -42,10 +46,10 @@ async fn status_fails_while_internal_topic_cannot_be_created_or_has_too_few_repl
     wait_for_problems(&cluster, json!(["min_isr_above_replicas"])).await;
     cluster.create("orders", "--replication-factor 1").await;
     cluster.shell.prints("group reset billing --topic orders --to-earliest --dry-run", "", "orders").await;
-    cluster.shell.fails("cluster", "internal topics with fewer replicas than min.insync.replicas");
+    cluster.shell.fails("cluster", "of internal topics than min.insync.replicas");
     cluster.run("broker alter --all --set min.insync.replicas=1");
     wait_for_problems(&cluster, json!([])).await;
-    cluster.prints("cluster", "warning: partitions with only one replica: 1 (orders-0)");
+    cluster.prints("cluster", "notice: There is only one replica of 1 partition");
 
     cluster.shell.prints("topic alter __consumer_offsets --replication-factor 1", "", "altered").await;
     wait_for_problems(&cluster, json!(["single_replica"])).await;

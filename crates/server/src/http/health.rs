@@ -12,7 +12,7 @@ use axum::{Json, Router};
 use ottla_broker::node::status::NodeState;
 use ottla_metadata::image::SecurityProtocol;
 use ottla_monitor::report::{Health, Reason};
-use ottla_monitor::{Monitor, health};
+use ottla_monitor::{Monitor, probes};
 use serde_json::json;
 use tokio::sync::watch;
 
@@ -49,7 +49,7 @@ pub(super) fn startup_routes(wait_reason: watch::Receiver<Option<String>>) -> Ro
         let message = wait_reason.borrow().clone().unwrap_or_else(|| "the node is starting".to_owned());
         std::future::ready(respond(Health::from_iter([Reason::new("starting", message)])))
     };
-    let state = async || Json(json!({ "brokerState": health::broker_state(NodeState::Starting) }));
+    let state = async || Json(json!({ "brokerState": probes::broker_state(NodeState::Starting) }));
     Router::new()
         .route("/livez", get(async || respond(Health::from_iter([]))))
         .route("/readyz", get(starting.clone()))
@@ -59,43 +59,43 @@ pub(super) fn startup_routes(wait_reason: watch::Receiver<Option<String>>) -> Ro
 }
 
 async fn livez(State(monitor): State<Arc<Monitor>>) -> Response {
-    respond(health::liveness(&monitor.sources))
+    respond(probes::liveness(&monitor.sources))
 }
 
 async fn readyz(State(monitor): State<Arc<Monitor>>) -> Response {
-    respond(health::readiness(&monitor.sources))
+    respond(probes::readiness(&monitor.sources))
 }
 
 async fn strimzi_ready(State(monitor): State<Arc<Monitor>>) -> Response {
-    match health::readiness(&monitor.sources) {
+    match probes::readiness(&monitor.sources) {
         Health { is_ok: true, .. } => StatusCode::NO_CONTENT.into_response(),
         health => respond(health),
     }
 }
 
 async fn strimzi_broker_state(State(monitor): State<Arc<Monitor>>) -> Response {
-    Json(json!({ "brokerState": health::broker_state(monitor.sources.node_status().state) })).into_response()
+    Json(json!({ "brokerState": probes::broker_state(monitor.sources.node_status().state) })).into_response()
 }
 
 /// Passes while the node is ready, once it has caught up. A later lag does not count, because under overload
 /// it could take all brokers out of service at once.
 async fn in_sync(monitor: Arc<Monitor>, state: Arc<CatchUp>) -> Response {
-    let readiness = health::readiness(&monitor.sources);
+    let readiness = probes::readiness(&monitor.sources);
     if !readiness.is_ok || state.is_complete.load(Ordering::Relaxed) {
         return respond(readiness);
     }
-    let health = shared(&state.latest, on_blocking_thread(move || health::catch_up(&monitor.sources))).await;
+    let health = shared(&state.latest, on_blocking_thread(move || probes::catch_up(&monitor.sources))).await;
     state.is_complete.fetch_or(health.is_ok, Ordering::Relaxed);
     respond(health)
 }
 
 async fn safe_to_stop(monitor: Arc<Monitor>, latest: Arc<LatestCheck>) -> Response {
     let check = async move {
-        let quorum = health::describe_quorum(&monitor.sources).await;
+        let quorum = probes::describe_quorum(&monitor.sources).await;
         let decide = move || {
             let config = &monitor.sources.config;
             let (quorum, may_name) = (quorum.as_ref().map_err(String::as_str), !is_secured(&monitor));
-            health::safety_of_stop(&monitor, config.node.id, quorum, &|_| may_name)
+            probes::safety_of_stop(&monitor, config.node.id, quorum, &|_| may_name)
         };
         on_blocking_thread(decide).await
     };

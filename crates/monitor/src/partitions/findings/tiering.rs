@@ -6,7 +6,7 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::time::Monotonic;
 
 use crate::format::{bytes, duration};
-use crate::partitions::affected::Affected;
+use crate::health::affected::Affected;
 use crate::partitions::replicas::Replicas;
 use crate::partitions::tiering::Tiering;
 use crate::report::{Finding, Severity, Subject, TieringReport};

@@ -172,15 +172,10 @@ impl Plan {
     pub fn downtime(&self, survey: &Survey, limits: &Limits) -> Vec<String> {
         let to_stop = self.remaining(survey).into_iter().filter(|node| node.is_running());
         let to_stop: BTreeSet<_> = to_stop.map(|node| node.id).collect();
-        let (mut offline, mut read_only) = (Vec::new(), Vec::new());
-        for (partition, state) in &survey.partitions {
-            match state.replicas.len() {
-                _ if !state.replicas.iter().any(|id| to_stop.contains(id)) => {}
-                1 => offline.push(partition.to_string()),
-                count if count <= limits.min_isr(&partition.topic) => read_only.push(partition.to_string()),
-                _ => {}
-            }
-        }
+        let cluster = survey.snapshot(&|topic| limits.min_isr(topic));
+        let is_stopped = |replicas: &[BrokerId]| replicas.iter().any(|id| to_stop.contains(id));
+        let offline = cluster.names(&|it| is_stopped(it.replicas) && it.has_single_replica());
+        let read_only = cluster.names(&|it| is_stopped(it.replicas) && it.needs_all_replicas());
         let mut sentences = Vec::new();
         if !offline.is_empty() {
             sentences.push(format!("partitions with one replica go offline: {}", list_partitions(&offline)));
@@ -191,10 +186,10 @@ impl Plan {
                 list_partitions(&read_only)
             ));
         }
-        let voters = survey.ids(|node| node.is_voter);
-        if voters.len() < 3 && voters.iter().any(|id| to_stop.contains(id)) {
+        let voters = &cluster.quorum.voters;
+        if cluster.quorum.needs_all_voters() && is_stopped(voters) {
             sentences
-                .push(format!("the quorum needs all of its voters ({}), and loses its leader", ids(&voters)));
+                .push(format!("the quorum needs all of its voters ({}), and loses its leader", ids(voters)));
         }
         sentences
     }

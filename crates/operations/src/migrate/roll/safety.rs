@@ -1,12 +1,13 @@
 //! The conditions that a roll waits for, and the signs of trouble that end it. Pure functions.
 //!
-//! The rule for stopping a node is that of `ottla health --safe-to-stop`, on a survey instead of a node's own
-//! metadata. It is stricter: all other replicas must be in sync, which also waits for reassignments.
+//! A node is stopped only if the rule of `ottla health --safe-to-stop` allows it, and if all other replicas are
+//! in sync, which also waits for reassignments.
 
 use std::collections::BTreeSet;
 
 use ottla_client::TopicPartition;
 use ottla_monitor::format::list_partitions;
+use ottla_monitor::health::{Downtime, stop_reasons};
 use ottla_protocol::types::BrokerId;
 
 use super::limits::Limits;
@@ -92,29 +93,10 @@ impl Baseline {
         if let Some(lag) = self.lag(survey, Some(id)) {
             return Some(lag);
         }
-        // The ISR still contains a broker that has just failed.
-        let remaining = |members: &[BrokerId]| {
-            members.iter().filter(|it| **it != id && survey.nodes.get(it).is_some_and(Node::is_ready)).count()
-        };
-        let needed = |needed: usize, members: &[BrokerId]| match plan.accepts_downtime {
-            true => needed.min(members.len() - 1),
-            false => needed,
-        };
-        let voters = survey.ids(|node| node.is_voter);
-        let (count, majority) = (remaining(&voters), voters.len() / 2 + 1);
-        if voters.contains(&id) && count < needed(majority, &voters) {
-            return Some(format!("the quorum needs {majority} of its voters, and {count} would remain"));
-        }
-        if let Some(topic) = limits.hidden_topics.first() {
-            return Some(format!("topic {topic} cannot be described"));
-        }
-        let harmed = survey.partitions.iter().filter(|(partition, state)| {
-            state.replicas.contains(&id)
-                && remaining(&state.isr) < needed(limits.min_isr(&partition.topic), &state.replicas)
-        });
-        let harmed: Vec<String> = harmed.map(|(partition, _)| partition.to_string()).collect();
-        let list = list_partitions(&harmed);
-        (!harmed.is_empty()).then(|| format!("partitions would fall below min.insync.replicas: {list}"))
+        let downtime = if plan.accepts_downtime { Downtime::Accepted } else { Downtime::Rejected };
+        let reasons = stop_reasons(&survey.snapshot(&|topic| limits.min_isr(topic)), id, downtime);
+        let hidden = || Some(format!("topic {} cannot be described", limits.hidden_topics.first()?));
+        reasons.into_iter().next().map(|reason| reason.message).or_else(hidden)
     }
 }
 

@@ -67,12 +67,12 @@ fn node_that_is_down_and_not_selected_counts_neither_as_voter_nor_as_replica() {
     let accepting = Plan { accepts_downtime: true, ..plan(Target::Ottla, &[2]) };
     let mut three = cluster("kkk");
     stop(&mut three, 3);
-    assert_eq!(obstacle(&accepting, &three, 1, 2), "the quorum needs 2 of its voters, and 1 would remain");
+    assert_eq!(obstacle(&accepting, &three, 1, 2), "the quorum needs 2 of 3 voters, and 1 would remain");
     let mut five = cluster("kkkkk");
     stop(&mut five, 3);
     set_partition(&mut five, "t", &[1, 2, 3], &[1, 2, 3]);
     assert_eq!(obstacle(&accepting, &five, 1, 2), "");
-    assert_eq!(obstacle(&accepting, &five, 2, 2), "partitions would fall below min.insync.replicas: 1 (t-0)");
+    assert_eq!(obstacle(&accepting, &five, 2, 2), "1 partition would fall below min.insync.replicas: t-0");
 }
 
 #[test]

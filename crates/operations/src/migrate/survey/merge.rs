@@ -2,17 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::time::Duration;
 
 use ottla_client::{Address, QuorumDescription, TopicPartition};
+use ottla_monitor::health::ReplicaState;
 use ottla_protocol::types::BrokerId;
 
 use super::probe::{BrokerView, Responses};
 use super::{Node, PartitionState, Survey};
-
-/// Maximum time between two fetches of a running node from the active controller, which holds a fetch for at
-/// most 500 ms. It is the default of `controller.quorum.fetch.timeout.ms`.
-const FETCH_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 type Nodes = BTreeMap<BrokerId, Node>;
 
@@ -101,7 +97,6 @@ fn add_listed_nodes(nodes: &mut Nodes, view: &BrokerView, has_quorum: bool) {
 
 fn add_quorum(nodes: &mut Nodes, quorum: &QuorumDescription) {
     nodes.values_mut().for_each(|node| node.is_voter = false);
-    let is_recent = |since: Option<Duration>| since.is_some_and(|since| since <= FETCH_INTERVAL_MAX);
     // A node with a new disk is listed twice. As a voter it counts only with the disk that has the vote.
     for voter in &quorum.voters {
         let node = node(nodes, voter.id);
@@ -112,13 +107,10 @@ fn add_quorum(nodes: &mut Nodes, quorum: &QuorumDescription) {
         if replica.id.0 < 0 {
             continue;
         }
-        let (node, is_leader) = (node(nodes, replica.id), is_voter && quorum.leader == Some(replica.id));
-        let is_fetching = is_leader || is_recent(replica.since_fetch);
-        let has_log = is_leader
-            || replica.log_end_offset >= Some(quorum.high_watermark)
-            || is_recent(replica.since_caught_up);
-        node.is_fetching |= is_fetching;
-        node.is_caught_up |= is_fetching && has_log && is_voter == node.is_voter;
+        let node = node(nodes, replica.id);
+        let state = ReplicaState::of(quorum, replica);
+        node.is_fetching |= state != ReplicaState::Away;
+        node.is_caught_up |= state == ReplicaState::Up && is_voter == node.is_voter;
     }
 }
 
@@ -170,6 +162,8 @@ fn merge_partitions(views: &[&BrokerView]) -> BTreeMap<TopicPartition, Partition
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use ottla_client::{Offset, QuorumReplica};
     use ottla_protocol::types::LeaderEpoch;
 

@@ -4,6 +4,8 @@ use anyhow::{anyhow, bail};
 use ottla_client::{
     Address, Admin, AutoCreate, BrokerDescription, ConfigEntry, ConfigResource, ConfigSource, Error, LogDir,
 };
+use ottla_monitor::health;
+use ottla_monitor::report::DiskReport;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -103,6 +105,18 @@ pub fn dir_size(dir: &LogDir) -> i64 {
     dir.replicas.iter().fold(0, |sum: i64, replica| sum.saturating_add(replica.size_bytes.max(0)))
 }
 
+fn disk_report(dir: &LogDir) -> DiskReport {
+    let (total_bytes, free_bytes) = dir.total_bytes.zip(dir.usable_bytes).unwrap_or_default();
+    DiskReport {
+        path: dir.path.clone(),
+        is_offline: dir.error.is_some(),
+        log_bytes: dir_size(dir).unsigned_abs(),
+        total_bytes: total_bytes.max(0).unsigned_abs(),
+        free_bytes: free_bytes.max(0).unsigned_abs(),
+        seconds_until_full: None,
+    }
+}
+
 impl BrokerStatus {
     async fn fetch(&mut self, admin: &Admin) -> Result<(), Error> {
         let dirs = match admin.describe_log_dirs(self.id).await {
@@ -122,6 +136,36 @@ impl BrokerStatus {
             (Some(dirs), _) if is_cordoned(dirs) => BrokerState::Cordoned,
             (None, Some(error)) if error.code().is_none() => BrokerState::Unreachable,
             _ => BrokerState::Up,
+        }
+    }
+
+    /// Returns the broker as the health rules read it.
+    pub fn health(&self) -> health::Broker {
+        let state = match (self.state(), &self.error) {
+            (BrokerState::Fenced, _) => health::BrokerState::Fenced { has_shut_down: false },
+            (BrokerState::Unreachable, Some(error)) => health::BrokerState::Unreachable(error.to_string()),
+            _ => health::BrokerState::Up,
+        };
+        // Kafka has no reserve.
+        let reserve = self.value("ottla.disk.reserve.bytes").unwrap_or(0);
+        let disk = |dir: &LogDir| {
+            let report = disk_report(dir);
+            health::Disk {
+                reserve: health::Disk::reserve(reserve, report.total_bytes),
+                report,
+                ..health::Disk::default()
+            }
+        };
+        let config = |key| {
+            let is_default = self.config(key)?.source == ConfigSource::Default;
+            Some((key, health::Config { value: self.value(key)?, is_default }))
+        };
+        health::Broker {
+            state,
+            is_cordoned: self.state() == BrokerState::Cordoned,
+            rack: self.rack.clone(),
+            disks: self.dirs.iter().flatten().map(disk).collect(),
+            configs: health::CONFIG_KEYS.into_iter().filter_map(config).collect(),
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use ottla_client::{Address, QuorumDescription, QuorumReplica};
 use ottla_monitor::format::ids;
+use ottla_monitor::health::{ReplicaState, VOTER_REMEDY};
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
@@ -35,7 +36,7 @@ impl ClusterAdmin {
         }
         let is_healthy = voters::unavailable(&quorum).is_empty() && voters::lagging(&quorum).is_empty();
         if !is_healthy {
-            eprintln!("error: a voter is away or lagging\n  {}", voters::REMEDY);
+            eprintln!("error: a voter is away or lagging\n  {}", VOTER_REMEDY);
         }
         Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
@@ -54,7 +55,7 @@ impl ClusterAdmin {
             let row = [
                 Some(replica.id.to_string()),
                 Some(if is_leader { "leader" } else { role }.to_owned()),
-                Some(voters::state(replica).to_owned()),
+                Some(ReplicaState::of(quorum, replica).name().to_owned()),
                 replica.log_end_offset.map(|offset| offset.to_string()),
                 lag(quorum, replica).map(|lag| lag.to_string()),
                 replica.since_fetch.map(|since| format!("{:.1} s ago", since.as_secs_f64())),
@@ -75,7 +76,10 @@ impl ClusterAdmin {
         let (node, mode) = (BrokerId(options.node), options.mode);
         let quorum = self.admin.describe_quorum().await?;
         ensure!(quorum.voters.iter().all(|it| it.directory_id.is_some()), voters::STATIC_QUORUM);
-        let observer = quorum.observers.iter().find(|it| it.id == node && voters::is_caught_up(it));
+        let observer = quorum
+            .observers
+            .iter()
+            .find(|it| it.id == node && ReplicaState::of(&quorum, it) == ReplicaState::Up);
         if quorum.voters.iter().any(|voter| voter.id == node) {
             ensure!(
                 observer.is_none() || !voters::unavailable(&quorum).contains(&node),
@@ -124,7 +128,7 @@ impl ClusterAdmin {
             return self.report_voter(node, "is not a voter", false, mode).await;
         };
         voters::check_voter_demotable(&quorum, node)?;
-        if voters::state(voter) != "away" {
+        if ReplicaState::of(&quorum, voter) != ReplicaState::Away {
             let brokers = status::of_cluster(&self.admin).await?;
             if brokers.iter().any(|broker| broker.id == node && broker.value(AUTO_JOIN) == Some(true)) {
                 bail!(
@@ -170,7 +174,7 @@ fn to_json(quorum: &QuorumDescription, replica: &QuorumReplica) -> Value {
     json!({
         "id": replica.id.0,
         "directory_id": replica.directory_id.map(|id| id.to_string()),
-        "state": voters::state(replica),
+        "state": ReplicaState::of(quorum, replica).name(),
         "log_end_offset": replica.log_end_offset.map(|offset| offset.0),
         "lag": lag(quorum, replica),
         "since_fetch_ms": replica.since_fetch.map(millis),

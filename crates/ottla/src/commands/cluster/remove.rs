@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use anyhow::bail;
 use ottla_client::{BrokerDescription, QuorumDescription};
 use ottla_monitor::format::plural;
+use ottla_monitor::health::FETCH_TIMEOUT;
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
 
@@ -95,7 +96,7 @@ impl ClusterAdmin {
                 );
             }
             // The node may have been stopped so recently that its last fetch has not timed out yet.
-            tokio::time::sleep(voters::FETCH_TIMEOUT * 5 / 4).await;
+            tokio::time::sleep(FETCH_TIMEOUT * 5 / 4).await;
             has_waited = true;
         }
     }

@@ -1,4 +1,4 @@
-//! `ottla cluster status`: the brokers with their load, and the problems of the cluster.
+//! `ottla cluster status`: the brokers with their load, and the findings of the health rules.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -7,20 +7,24 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use ottla_client::{
-    Error, FeatureDescription, Partition, QuorumDescription, QuorumReplica, Topic, TopicPartition,
+    Error, FeatureDescription, QuorumDescription, QuorumReplica, RequestError, Topic, TopicPartition,
 };
 use ottla_monitor::format::{ids, list_partitions};
+use ottla_monitor::health::{self, FETCH_TIMEOUT, Quorum, QuorumStatus, Snapshot};
+use ottla_monitor::report::Finding;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
-use super::problems::{self, Problem};
-use super::{ClusterAdmin, elections, raw_ids, voters};
-use crate::commands::broker::optional_bytes;
-use crate::commands::broker::status::{self, BrokerStatus};
+use super::features::level_of;
+use super::{ClusterAdmin, raw_ids, voters};
+use crate::commands::broker::status::BrokerStatus;
+use crate::commands::broker::{self, optional_bytes};
+use crate::commands::diagnose;
 use crate::commands::output::{align_right, print_json, print_table, table};
 
 /// The state of a cluster, as far as the client may describe it.
-pub struct Snapshot {
+pub struct Status {
     /// The cluster id.
     pub cluster_id: String,
     /// The registered brokers.
@@ -50,20 +54,21 @@ pub struct Load {
 
 impl ClusterAdmin {
     pub(super) async fn status(&self) -> anyhow::Result<ExitCode> {
-        let snapshot = self.snapshot().await?;
-        let problems = problems::find(&snapshot);
+        let status = self.describe().await?;
+        let snapshot = status.snapshot();
+        let findings = health::findings(&snapshot);
         if self.is_json {
-            print_json(&snapshot.to_json(&problems))?;
+            print_json(&status.to_json(&snapshot, &findings))?;
         } else {
-            snapshot.print(&problems)?;
+            status.print(&snapshot, &findings)?;
         }
-        if let Err(Error::TimedOut { .. }) = snapshot.quorum {
+        if let Err(Error::TimedOut { .. }) = status.quorum {
             bail!("no controller responded: metadata changes need a running majority of the voters");
         }
-        Ok(if problems.iter().all(|it| it.is_warning) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if findings.iter().any(Finding::is_problem) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }
 
-    async fn snapshot(&self) -> anyhow::Result<Snapshot> {
+    async fn describe(&self) -> anyhow::Result<Status> {
         let cluster = self.admin.describe_cluster().await?;
         let topics = self.admin.list_topics().await?;
         // The requests run concurrently, so that unresponsive nodes cost only one timeout in total. Those
@@ -72,13 +77,13 @@ impl ClusterAdmin {
         let (quorum, moves, brokers, min_isrs, features) = tokio::join!(
             self.admin.describe_quorum(),
             self.admin.list_reassignments(),
-            status::of_brokers(&self.admin, cluster.brokers),
+            broker::status::of_brokers(&self.admin, cluster.brokers),
             local.min_isrs(&topics),
             local.admin.describe_features(),
         );
         let adding = moves.into_iter().flatten().map(|it| (it.partition, it.adding)).collect();
         let (min_isrs, features) = (min_isrs.unwrap_or_default(), features.ok());
-        Ok(Snapshot { cluster_id: cluster.cluster_id, brokers, topics, quorum, adding, min_isrs, features })
+        Ok(Status { cluster_id: cluster.cluster_id, brokers, topics, quorum, adding, min_isrs, features })
     }
 }
 
@@ -96,42 +101,53 @@ pub fn loads(topics: &[Arc<Topic>]) -> BTreeMap<BrokerId, Load> {
     loads
 }
 
-impl Snapshot {
-    /// Returns the partitions for which `applies` returns `true`. It receives the topic, the partition and
-    /// its replicas without those that a reassignment is still copying.
-    pub fn select(&self, applies: impl Fn(&Topic, &Partition, &[BrokerId]) -> bool) -> Vec<TopicPartition> {
-        let mut selected = Vec::new();
-        for topic in &self.topics {
-            for partition in &topic.partitions {
-                let name = TopicPartition::new(Arc::clone(&topic.name), partition.index);
-                let mut replicas = partition.replicas.clone();
-                replicas.retain(|id| self.adding.get(&name).is_none_or(|adding| !adding.contains(id)));
-                if applies(topic, partition, &replicas) {
-                    selected.push(name);
-                }
-            }
+impl Status {
+    /// Returns the input of the health rules.
+    fn snapshot(&self) -> Snapshot<'_> {
+        let mut brokers: BTreeMap<_, _> = self.brokers.iter().map(|it| (it.id, it.health())).collect();
+        // Kafka 3 does not list a fenced broker.
+        for id in loads(&self.topics).into_keys() {
+            let state = health::BrokerState::Fenced { has_shut_down: false };
+            brokers.entry(id).or_insert(health::Broker { state, ..health::Broker::default() });
         }
-        selected
+        let has_share_groups = self.features.as_ref().is_none_or(|all| level_of(all, "share.version") > 0);
+        let topics = self.topics.iter().map(|topic| self.topic_health(topic)).collect();
+        Snapshot { brokers, quorum: self.quorum_health(), topics, has_share_groups, is_visible: &|_| true }
     }
 
-    /// Returns the partitions without a leader.
-    pub fn offline(&self) -> Vec<TopicPartition> {
-        self.select(|_, partition, _| partition.leader.is_none())
+    fn topic_health<'a>(&'a self, topic: &'a Topic) -> health::Topic<'a> {
+        let configured_min_isr = self.min_isrs.get(&*topic.name).copied().unwrap_or(1);
+        let partitions = topic.partitions.iter().map(|partition| {
+            let adding = self.adding.get(&TopicPartition::new(Arc::clone(&topic.name), partition.index));
+            health::Partition {
+                index: partition.index,
+                leader: partition.leader,
+                replicas: &partition.replicas,
+                isr: &partition.isr,
+                adding: adding.map_or(&[], Vec::as_slice),
+                is_reassigning: adding.is_some(),
+                is_recovering: false,
+                configured_min_isr,
+            }
+        });
+        health::Topic { name: &topic.name, is_internal: topic.is_internal, partitions: partitions.collect() }
     }
 
-    /// Returns the partitions with replicas that are not in the ISR.
-    pub fn under_replicated(&self) -> Vec<TopicPartition> {
-        self.select(|_, partition, replicas| replicas.iter().any(|id| !partition.isr.contains(id)))
+    fn quorum_health(&self) -> Quorum {
+        let status = match &self.quorum {
+            Ok(quorum) => return Quorum::described(quorum, FETCH_TIMEOUT),
+            // Kafka with ZooKeeper has no quorum.
+            Err(Error::Request(RequestError::UnsupportedVersion { .. })) => QuorumStatus::NotChecked,
+            Err(error @ Error::TimedOut { .. }) => QuorumStatus::NoLeader(error.to_string()),
+            Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+                QuorumStatus::Denied(error.to_string())
+            }
+            Err(error) => QuorumStatus::Failed(error.to_string()),
+        };
+        Quorum { voters: Vec::new(), status }
     }
 
-    /// Returns the names of the offline, the under-replicated and the wrongly led partitions.
-    fn unhealthy(&self) -> [Vec<String>; 3] {
-        let not_preferred = elections::not_preferred(&self.topics).map(|step| step.partition).collect();
-        [self.offline(), self.under_replicated(), not_preferred]
-            .map(|partitions| partitions.iter().map(ToString::to_string).collect())
-    }
-
-    fn print(&self, problems: &[Problem]) -> std::io::Result<()> {
+    fn print(&self, snapshot: &Snapshot<'_>, findings: &[Finding]) -> std::io::Result<()> {
         let mut out = std::io::stdout();
         writeln!(out, "cluster {}", self.cluster_id)?;
         if let Ok(quorum) = &self.quorum {
@@ -164,7 +180,7 @@ impl Snapshot {
         print_table(&table)?;
         writeln!(out)?;
         let labels = ["offline", "under-replicated", "not led by the preferred replica"];
-        for (label, partitions) in labels.iter().zip(self.unhealthy()) {
+        for (label, partitions) in labels.iter().zip(unhealthy(snapshot)) {
             writeln!(out, "partitions {label}: {}", list_partitions(&partitions))?;
         }
         if !self.adding.is_empty() {
@@ -174,12 +190,11 @@ impl Snapshot {
                 self.adding.len()
             )?;
         }
-        problems
-            .iter()
-            .try_for_each(|it| writeln!(out, "\n{}: {}\n  {}", it.severity(), it.summary, it.remedy))
+        writeln!(out)?;
+        diagnose::write_findings(&mut out, findings)
     }
 
-    fn to_json(&self, problems: &[Problem]) -> Value {
+    fn to_json(&self, snapshot: &Snapshot<'_>, findings: &[Finding]) -> Value {
         let loads = loads(&self.topics);
         let broker = |broker: &BrokerStatus| {
             let (mut json, load) = (broker.to_json(), loads.get(&broker.id).copied().unwrap_or_default());
@@ -199,11 +214,7 @@ impl Snapshot {
                 "observers": raw_ids(&nodes(&quorum.observers)),
             })
         });
-        let problem = |it: &Problem| {
-            let Problem { kind, summary, remedy, .. } = it;
-            json!({ "kind": kind, "severity": it.severity(), "summary": summary, "remedy": remedy })
-        };
-        let [offline, under_replicated, not_preferred] = self.unhealthy();
+        let [offline, under_replicated, not_preferred] = unhealthy(snapshot);
         json!({
             "cluster_id": self.cluster_id,
             "quorum": quorum,
@@ -212,11 +223,20 @@ impl Snapshot {
             "under_replicated": under_replicated,
             "not_led_by_preferred": not_preferred,
             "moving": self.adding.len(),
-            "problems": problems.iter().map(problem).collect::<Value>(),
+            "problems": findings,
         })
     }
 }
 
 fn nodes(replicas: &[QuorumReplica]) -> Vec<BrokerId> {
     replicas.iter().map(|replica| replica.id).collect()
+}
+
+/// Returns the names of the offline, the under-replicated and the wrongly led partitions.
+fn unhealthy(snapshot: &Snapshot<'_>) -> [Vec<String>; 3] {
+    [
+        snapshot.names(&|it| it.is_offline()),
+        snapshot.names(&|it| it.is_under_replicated()),
+        snapshot.names(&|it| it.has_other_leader()),
+    ]
 }

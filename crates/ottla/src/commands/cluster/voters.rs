@@ -1,42 +1,30 @@
-//! Evaluates a quorum description, without I/O: unavailable and lagging voters, whether a voter can be
-//! removed, and fault tolerance.
-
-use std::time::Duration;
+//! The checks before a change of the voters, and the advice on the next one. Pure functions.
 
 use anyhow::bail;
 use ottla_client::{QuorumDescription, QuorumReplica};
+use ottla_monitor::health::{FETCH_TIMEOUT, Quorum, ReplicaState, TARGET_VOTER_COUNT};
 use ottla_protocol::types::BrokerId;
-
-/// Time without a fetch after which a node counts as unavailable.
-///
-/// Source: the default of Kafka's `controller.quorum.fetch.timeout.ms`.
-pub const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time since it was last caught up after which a voter counts as lagging.
-const LAG_MAX: Duration = Duration::from_secs(10);
-/// Minimum number of voters that tolerates one failure. Joining nodes become voters until it is reached.
-pub const TARGET_VOTER_COUNT: usize = 3;
-
-/// The remedy for unavailable and lagging voters.
-pub const REMEDY: &str =
-    "Start the node, or check its disk and network. If it is gone for good, run `ottla cluster remove NODE`.";
 /// The error for a change of the voters of a static quorum.
 pub const STATIC_QUORUM: &str = "the quorum is static (controller.quorum.voters)\n  \
     Run `ottla cluster upgrade --feature kraft.version=1` to make it dynamic.";
 
-/// Returns the voters that have not fetched within [`FETCH_TIMEOUT`].
+/// Returns the voters that are away.
 pub fn unavailable(quorum: &QuorumDescription) -> Vec<BrokerId> {
-    quorum.voters.iter().filter(|voter| !is_available(voter)).map(|voter| voter.id).collect()
+    Quorum::described(quorum, FETCH_TIMEOUT).voters_in(ReplicaState::Away)
 }
 
-/// Returns the voters that fetch, but have not caught up within [`LAG_MAX`].
+/// Returns the voters that fetch, but are behind.
 pub fn lagging(quorum: &QuorumDescription) -> Vec<BrokerId> {
-    let lagging = quorum.voters.iter().filter(|voter| is_available(voter) && !is_caught_up(voter));
-    lagging.map(|voter| voter.id).collect()
+    Quorum::described(quorum, FETCH_TIMEOUT).voters_in(ReplicaState::Lagging)
 }
 
 /// Returns `true` if `node` fetches the metadata log, as a voter or an observer.
 pub fn is_fetching(quorum: &QuorumDescription, node: BrokerId) -> bool {
-    quorum.voters.iter().chain(&quorum.observers).any(|replica| replica.id == node && is_available(replica))
+    quorum
+        .voters
+        .iter()
+        .chain(&quorum.observers)
+        .any(|replica| replica.id == node && is_available(quorum, replica))
 }
 
 /// Checks that `node` can be stopped and then removed from the quorum.
@@ -44,13 +32,13 @@ pub fn is_fetching(quorum: &QuorumDescription, node: BrokerId) -> bool {
 /// Errors: it is the last voter, the quorum is static, or the other caught-up voters are not a majority of
 /// the current voters.
 pub fn check_voter_removable(quorum: &QuorumDescription, node: BrokerId) -> anyhow::Result<()> {
-    check_others(quorum, node, majority(quorum.voters.len()))
+    check_others(quorum, node, quorum.voters.len() / 2 + 1)
 }
 
 /// Like [`check_voter_removable`], for a node that is not stopped first. Then a majority of the other voters
 /// is enough, because the removal takes effect before it is committed.
 pub fn check_voter_demotable(quorum: &QuorumDescription, node: BrokerId) -> anyhow::Result<()> {
-    check_others(quorum, node, majority(quorum.voters.len().saturating_sub(1)))
+    check_others(quorum, node, quorum.voters.len().saturating_sub(1) / 2 + 1)
 }
 
 /// Checks that the voters can change, and that `needed` of them other than `node` are caught up.
@@ -63,7 +51,11 @@ fn check_others(quorum: &QuorumDescription, node: BrokerId, needed: usize) -> an
     if voter.directory_id.is_none() {
         bail!(STATIC_QUORUM);
     }
-    let others = quorum.voters.iter().filter(|voter| voter.id != node && is_caught_up(voter)).count();
+    let others = quorum
+        .voters
+        .iter()
+        .filter(|voter| voter.id != node && ReplicaState::of(quorum, voter) == ReplicaState::Up)
+        .count();
     if others < needed {
         bail!(
             "without node {node} only {others} of {count} voters would be caught up, which is no majority\n  \
@@ -76,15 +68,8 @@ fn check_others(quorum: &QuorumDescription, node: BrokerId, needed: usize) -> an
 
 /// Describes how many failures the quorum tolerates and, if it has too few voters, how to add one.
 pub fn fault_tolerance(quorum: &QuorumDescription) -> String {
-    let voters: Vec<BrokerId> = quorum.voters.iter().map(|voter| voter.id).collect();
-    let caught_up = quorum.voters.iter().filter(|voter| is_caught_up(voter)).count();
-    let survives = match caught_up.saturating_sub(majority(voters.len())) {
-        0 => "no failure".to_owned(),
-        1 => "1 failure".to_owned(),
-        count => format!("{count} failures"),
-    };
-    let summary = format!("the quorum of {} survives {survives}", ottla_monitor::format::ids(&voters));
-    if voters.len() >= TARGET_VOTER_COUNT {
+    let summary = Quorum::described(quorum, FETCH_TIMEOUT).fault_tolerance();
+    if quorum.voters.len() >= TARGET_VOTER_COUNT {
         return summary;
     }
     if quorum.voters.iter().any(|voter| voter.directory_id.is_none()) {
@@ -95,38 +80,22 @@ pub fn fault_tolerance(quorum: &QuorumDescription) -> String {
     format!("{summary}: to add a voter, {}", add_voter(quorum))
 }
 
-/// Returns `up`, `lagging` or `away`.
-pub fn state(replica: &QuorumReplica) -> &'static str {
-    match (is_available(replica), is_caught_up(replica)) {
-        (_, true) => "up",
-        (true, false) => "lagging",
-        (false, false) => "away",
-    }
-}
-
 /// Returns the step that adds a voter.
 fn add_voter(quorum: &QuorumDescription) -> String {
-    match quorum.observers.iter().find(|observer| is_available(observer)) {
+    match quorum.observers.iter().find(|observer| is_available(quorum, observer)) {
         Some(QuorumReplica { id, .. }) => format!("run `ottla cluster quorum add-voter {id}`"),
         None => "start a node with `ottla serve --join HOST:PORT`".to_owned(),
     }
 }
 
-fn majority(voters: usize) -> usize {
-    voters / 2 + 1
-}
-
-fn is_available(replica: &QuorumReplica) -> bool {
-    replica.since_fetch.is_some_and(|since| since <= FETCH_TIMEOUT)
-}
-
-/// Returns `true` if `replica` fetches, and has caught up within [`LAG_MAX`].
-pub fn is_caught_up(replica: &QuorumReplica) -> bool {
-    is_available(replica) && replica.since_caught_up.is_some_and(|since| since <= LAG_MAX)
+fn is_available(quorum: &QuorumDescription, replica: &QuorumReplica) -> bool {
+    ReplicaState::of(quorum, replica) != ReplicaState::Away
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use ottla_protocol::types::{DirectoryId, LeaderEpoch, Offset, Uuid};
 
     use super::*;

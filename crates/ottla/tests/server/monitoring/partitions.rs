@@ -317,8 +317,11 @@ async fn each_single_point_of_failure_is_found_and_a_failed_broker_causes_what_t
     wait_for_series(&nodes, &healthy).await;
 
     nodes[2].stop(Signal::KILL).await;
-    let mut kinds =
-        [&risks[..], &["fenced_broker", "offline_partitions", "under_min_isr", "under_replicated"]].concat();
+    let mut kinds = [
+        &risks[..],
+        &["fenced_broker", "missing_voter", "offline_partitions", "under_min_isr", "under_replicated"],
+    ]
+    .concat();
     kinds.sort_unstable();
     let findings = wait_for_kinds(&cluster, &kinds).await;
     let about =
@@ -372,7 +375,7 @@ async fn quorum_of_two_is_found_until_a_third_node_joins() {
 #[tokio::test]
 async fn offsets_topic_that_needs_more_brokers_is_found() {
     let (_node, cluster) = start(node().set("offsets.topic.replication.factor", "3")).await;
-    wait_for_kinds(&cluster, &["no_offsets_topic", "single_node"]).await;
+    wait_for_kinds(&cluster, &["cannot_create_topic", "single_node"]).await;
 }
 
 #[tokio::test]
@@ -385,7 +388,8 @@ async fn lost_voters_and_lost_quorum_are_found_and_the_overview_still_loads() {
         let config = format!(
             "node.id={id}\nprocess.roles={role}\nlisteners={listener}://{}\nlog.dirs={}\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n\
-             offsets.topic.replication.factor=1",
+             ottla.replication.factor.max=3\ntransaction.state.log.min.isr=1\n\
+             share.coordinator.state.topic.min.isr=1",
             node.address(),
             node.path("data").display()
         );

@@ -1,11 +1,10 @@
-//! The rules about the state of the nodes and the partitions, without I/O.
+//! The consequences of the health rules for a migration, without I/O.
 
 use std::collections::BTreeSet;
 
-use ottla_client::TopicPartition;
 use ottla_migration::problem::Problem;
 use ottla_monitor::format::counted;
-use ottla_operations::migrate::survey::{PartitionState, Survey};
+use ottla_operations::migrate::survey::Survey;
 
 use super::abbreviated;
 use super::inventory::Inventory;
@@ -21,9 +20,10 @@ pub fn blockers(survey: &Survey) -> Vec<Problem> {
     if let Some(error) = &survey.quorum_error {
         problems.push(Problem::blocker("quorum", format!("no active controller is known: {error}")));
     }
-    let offline = select(survey, |state| state.leaders.is_empty());
+    let cluster = survey.snapshot(&|_| 1);
+    let offline = cluster.names(&|it| it.is_offline());
     problems.extend(of_partitions(&offline, "offline partition", "start a broker that is in their ISR"));
-    let lagging = select(survey, |state| !state.leaders.is_empty() && state.isr.len() < state.replicas.len());
+    let lagging = cluster.names(&|it| it.is_under_replicated());
     problems.extend(of_partitions(
         &lagging,
         "under-replicated partition",
@@ -34,30 +34,24 @@ pub fn blockers(survey: &Survey) -> Vec<Problem> {
 
 /// Returns a blocker if any partition is being reassigned.
 pub fn reassignments(inventory: &Inventory) -> Option<Problem> {
-    let partitions: Vec<_> = inventory.reassigning.iter().collect();
+    let partitions: Vec<_> = inventory.reassigning.iter().map(ToString::to_string).collect();
     of_partitions(&partitions, "reassignment", "let the cluster finish, or cancel, what is in progress")
 }
 
 /// Returns the warnings about everything that is unavailable while one node of a KRaft cluster restarts.
 pub fn downtime(survey: &Survey, inventory: &Inventory) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let voter_count = survey.ids(|node| node.is_voter).len();
-    if (1..=2).contains(&voter_count) {
+    let cluster = survey.snapshot(&|topic| inventory.topics.get(topic).map_or(1, |configs| configs.min_isr));
+    if cluster.quorum.needs_all_voters() {
         let reason = format!(
             "with {}, no leader can be elected and no metadata can change while a voter restarts",
-            counted(voter_count, "voter")
+            counted(cluster.quorum.voters.len(), "voter")
         );
         problems.push(Problem::warning("quorum", reason));
     }
-    let (mut single, mut at_min_isr) = (BTreeSet::new(), BTreeSet::new());
-    for (partition, state) in &survey.partitions {
-        let min_isr = inventory.topics.get(&*partition.topic).map_or(1, |configs| configs.min_isr);
-        if state.replicas.len() == 1 {
-            single.insert(&partition.topic);
-        } else if min_isr >= state.replicas.len() {
-            at_min_isr.insert(&partition.topic);
-        }
-    }
+    let single: BTreeSet<_> =
+        cluster.select(|it| it.has_single_replica()).map(|(topic, _)| topic.name).collect();
+    let at_min_isr = cluster.select(|it| it.needs_all_replicas()).map(|(topic, _)| topic.name).collect();
     for (topics, subject, effect) in [
         (single, "one replica", "are offline while their broker restarts"),
         (at_min_isr, "min.insync.replicas", "need all replicas, and reject acks=all while a broker restarts"),
@@ -70,11 +64,7 @@ pub fn downtime(survey: &Survey, inventory: &Inventory) -> Vec<Problem> {
     problems
 }
 
-fn select(survey: &Survey, accepts: impl Fn(&PartitionState) -> bool) -> Vec<&TopicPartition> {
-    survey.partitions.iter().filter(|(_, state)| accepts(state)).map(|(partition, _)| partition).collect()
-}
-
-fn of_partitions(partitions: &[&TopicPartition], noun: &str, remedy: &str) -> Option<Problem> {
+fn of_partitions(partitions: &[String], noun: &str, remedy: &str) -> Option<Problem> {
     let problem = || {
         Problem::blocker(counted(partitions.len(), noun), format!("{}: {remedy}", abbreviated(partitions)))
     };
@@ -83,7 +73,9 @@ fn of_partitions(partitions: &[&TopicPartition], noun: &str, remedy: &str) -> Op
 
 #[cfg(test)]
 mod tests {
+    use ottla_client::TopicPartition;
     use ottla_operations::migrate::survey::Node;
+    use ottla_operations::migrate::survey::PartitionState;
     use ottla_protocol::types::BrokerId;
 
     use super::super::inventory::TopicConfigs;

@@ -25,6 +25,11 @@ impl Affected {
         self.count == 0
     }
 
+    /// Returns the topic of the first named partition, or a placeholder for a command.
+    pub fn first_topic(&self) -> &str {
+        self.examples.first().and_then(|name| name.rsplit_once('-')).map_or("TOPIC", |(topic, _)| topic)
+    }
+
     /// Returns `1 partition` or `7 partitions`.
     pub fn total(&self) -> String {
         plural(self.count, "partition")

@@ -1,0 +1,133 @@
+//! The rules for partitions that lack replicas or their preferred leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_protocol::types::BrokerId;
+
+use super::{BrokerState, Partition, SUBJECTS_MAX, Snapshot};
+use crate::health::affected::Affected;
+use crate::report::{Finding, Severity, Subject};
+
+/// A rule for partitions that reject requests. Its findings are grouped by topic.
+struct Outage {
+    kind: &'static str,
+    applies: fn(&Partition<'_>) -> bool,
+    /// The start of the summary.
+    problem: &'static str,
+    remedy: &'static str,
+}
+
+const OUTAGES: [Outage; 2] = [
+    Outage {
+        kind: "offline_partitions",
+        applies: |partition| partition.is_offline(),
+        problem: "Reads and writes fail, because there is no leader",
+        remedy: "Start the brokers that hold these replicas, or repair their disks. If their data is lost \
+                 for good, another replica can be elected, which may lack acknowledged records: see \
+                 `ottla cluster elect-leaders --unclean --dry-run`.",
+    },
+    Outage {
+        kind: "under_min_isr",
+        applies: |partition| partition.is_under_min_isr(),
+        problem: "Writes with acks=all fail, because the ISR is smaller than min.insync.replicas",
+        remedy: "Bring the missing replicas back. Lowering the topic's `min.insync.replicas` lets writes \
+                 continue until then, with fewer copies.",
+    },
+];
+
+/// Returns the findings for offline partitions and those under min ISR by topic, and for under-replicated
+/// ones by the broker whose replicas are missing.
+pub(super) fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
+    let mut findings: Vec<_> = OUTAGES.iter().flat_map(|rule| rule.findings(cluster)).collect();
+    let mut missing = BTreeMap::<BrokerId, Affected>::new();
+    for (topic, partition) in cluster.select(|it| it.is_under_replicated()) {
+        for id in partition.out_of_sync() {
+            missing.entry(id).or_default().add(Some(topic.name), partition.index);
+        }
+    }
+    let brokers = missing.iter().take(SUBJECTS_MAX);
+    findings.extend(brokers.map(|(id, affected)| under_replicated(cluster, *id, affected)));
+    findings.extend(not_preferred(cluster));
+    findings
+}
+
+impl Outage {
+    /// Returns a finding for each of the first topics, and one for all others.
+    fn findings(&self, cluster: &Snapshot<'_>) -> Vec<Finding> {
+        let mut groups = BTreeMap::<Option<&str>, (Affected, BTreeSet<BrokerId>)>::new();
+        for (topic, partition) in cluster.select(self.applies) {
+            let name = Some(topic.name);
+            let key = name.filter(|_| groups.len() < SUBJECTS_MAX || groups.contains_key(&name));
+            let (affected, brokers) = groups.entry(key).or_default();
+            affected.add(name, partition.index);
+            match partition.is_offline() {
+                true => brokers.extend(partition.replicas),
+                false => brokers.extend(partition.out_of_sync()),
+            }
+        }
+        let finding = |(topic, (affected, brokers)): (Option<&str>, (Affected, BTreeSet<BrokerId>))| {
+            let states = brokers.into_iter().take(SUBJECTS_MAX).map(|id| broker_state(cluster, id));
+            let place = topic.map_or("other topics".to_owned(), |name| format!("topic {name}"));
+            Finding {
+                kind: self.kind.to_owned(),
+                severity: Severity::Critical,
+                subject: topic.map_or(Subject::Cluster, |name| Subject::Topic(name.to_owned())),
+                summary: format!("{} in {} of {place}.", self.problem, affected.total()),
+                evidence: std::iter::once(affected.evidence()).chain(states).collect(),
+                remedy: self.remedy.to_owned(),
+            }
+        };
+        groups.into_iter().map(finding).collect()
+    }
+}
+
+fn under_replicated(cluster: &Snapshot<'_>, id: BrokerId, affected: &Affected) -> Finding {
+    let remedy = match cluster.is_up(id) {
+        true => {
+            "A restarted broker catches up by itself. If this one does not, check its disks, its network \
+                 and the replication throttle `follower.replication.throttled.rate`."
+                .to_owned()
+        }
+        false => format!(
+            "Start broker {id}. If it is gone for good, start a replacement with `ottla serve --join`, and \
+             run `ottla cluster drain {id}`."
+        ),
+    };
+    Finding {
+        kind: "under_replicated".to_owned(),
+        severity: Severity::Warning,
+        subject: Subject::Broker(id.0),
+        summary: format!("Broker {id} is missing from the ISR of {}.", affected.total()),
+        evidence: vec![affected.evidence(), broker_state(cluster, id)],
+        remedy,
+    }
+}
+
+/// Finds partitions whose preferred replica is in sync, but does not lead.
+fn not_preferred(cluster: &Snapshot<'_>) -> Option<Finding> {
+    let is_electable = |it: &Partition<'_>| {
+        it.has_other_leader()
+            && !it.is_reassigning
+            && it.replicas.first().is_some_and(|id| it.isr.contains(id))
+    };
+    let affected = cluster.affected(&|_| true, &is_electable)?;
+    Some(Finding::new(
+        "not_preferred",
+        Severity::Notice,
+        Subject::Cluster,
+        format!("Another replica than the preferred one leads {}.", affected.total()),
+        vec![affected.evidence()],
+        "Run `ottla cluster elect-leaders`.",
+    ))
+}
+
+fn broker_state(cluster: &Snapshot<'_>, id: BrokerId) -> String {
+    let state = match cluster.brokers.get(&id).map(|broker| &broker.state) {
+        None => "is not registered",
+        Some(BrokerState::Fenced { .. }) => "is fenced",
+        Some(BrokerState::ShuttingDown) => "is shutting down",
+        Some(BrokerState::Unreachable(_)) => "does not respond",
+        Some(BrokerState::Up) => "is running, but its replicas are behind or offline",
+    };
+    format!("Broker {id} {state}.")
+}
