@@ -3,6 +3,7 @@
 
 use ottla_protocol::time::Monotonic;
 
+use crate::log_event::{ForeignNode, LogEvent};
 use crate::log_throttle::LogThrottle;
 use crate::peer::PeerAddress;
 use crate::request::RequestContext;
@@ -35,7 +36,9 @@ impl MismatchLog {
             && let Some(suppressed) = self.received.allow(now)
         {
             let other: String = other.chars().take(LOGGED_ID_LENGTH_MAX).collect();
+            let node = ForeignNode::Host(context.client_address.to_string());
             tracing::error!(
+                event = LogEvent::ClusterIdMismatch { node, cluster_id: Some(other.clone()) }.as_field(),
                 cluster_id = self.cluster_id,
                 other_cluster_id = other,
                 remote_addr = %context.client_address,
@@ -50,7 +53,9 @@ impl MismatchLog {
     /// Logs that the node at `address` has responded with `INCONSISTENT_CLUSTER_ID`.
     pub(crate) fn rejected_by(&mut self, address: &PeerAddress, now: Monotonic) {
         if let Some(suppressed) = self.sent.allow(now) {
+            let node = ForeignNode::Host(address.host.to_string());
             tracing::error!(
+                event = LogEvent::ClusterIdMismatch { node, cluster_id: None }.as_field(),
                 cluster_id = self.cluster_id,
                 host = &*address.host,
                 port = address.port,

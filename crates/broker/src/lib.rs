@@ -13,6 +13,7 @@ pub mod doctor;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod kraft_level;
+pub mod log_event;
 pub mod log_throttle;
 pub mod message;
 pub mod metrics;

@@ -43,6 +43,16 @@ pub struct Unavailable {
     pub node: i32,
     /// The reason.
     pub reason: String,
+    /// `true` if the broker runs Apache Kafka, which does not support the query.
+    #[serde(skip)]
+    pub is_apache_kafka: bool,
+}
+
+impl Unavailable {
+    /// Creates the entry of a broker that has failed to respond.
+    pub fn new(node: i32, reason: String) -> Self {
+        Self { node, reason, is_apache_kafka: false }
+    }
 }
 
 /// The reason why a query has no result.
@@ -143,7 +153,12 @@ impl Cluster {
                 Ok(result) => all.results.push((node, result)),
                 Err(error) => {
                     rejection = rejection.or(error.code());
-                    all.unavailable.push(Unavailable { node: node.0, reason: error.to_string() });
+                    let is_apache_kafka = matches!(error, QueryError::Unsupported);
+                    all.unavailable.push(Unavailable {
+                        node: node.0,
+                        reason: error.to_string(),
+                        is_apache_kafka,
+                    });
                 }
             }
         }

@@ -53,7 +53,7 @@ pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
         cluster.quorum(),
     );
     let all = all?;
-    if all.results.is_empty() && all.unavailable.iter().all(is_apache_kafka) {
+    if all.results.is_empty() && all.unavailable.iter().all(|node| node.is_apache_kafka) {
         return Err(QueryError::Unsupported);
     }
     let is_restricted =
@@ -96,13 +96,9 @@ fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
     kept.into_values().flat_map(|(_, findings)| findings).collect()
 }
 
-fn is_apache_kafka(node: &Unavailable) -> bool {
-    node.reason == QueryError::Unsupported.to_string()
-}
-
 fn missing_node(missing: &Unavailable) -> Finding {
-    let Unavailable { node, reason } = missing;
-    if !is_apache_kafka(missing) {
+    let Unavailable { node, reason, is_apache_kafka } = missing;
+    if !is_apache_kafka {
         return health::brokers::unreachable(BrokerId(*node), reason);
     }
     Finding::new(

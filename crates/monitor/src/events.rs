@@ -3,6 +3,7 @@
 //! Log lines name topics, groups, users and addresses in many forms. For a viewer that ACLs restrict, an
 //! allow-list selects the lines and their fields, so that a new log statement cannot reveal a hidden name.
 
+use ottla_broker::log_event::LogEvent;
 use ottla_broker::node::CLUSTER_EVENT_TARGET;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::error::ErrorCode;
@@ -11,16 +12,6 @@ use crate::log_line::Line;
 use crate::recent_lines;
 use crate::report::{Event, EventsQuery};
 use crate::viewer::Viewer;
-
-/// The events of this node that a restricted viewer receives, in addition to the changes of the cluster.
-const PUBLIC_EVENTS: [&str; 6] = [
-    "node started",
-    "node stopping",
-    "node was paused",
-    "no active controller is reachable",
-    "broker session expired",
-    "broker session renewed",
-];
 
 /// The fields that a restricted viewer receives. They hold only numbers, node ids and feature names.
 const PUBLIC_FIELDS: [&str; 8] =
@@ -31,8 +22,10 @@ pub(crate) fn recent(viewer: &Viewer<'_>, query: &EventsQuery) -> Result<Vec<Eve
     let filter = query.filter.to_lowercase();
     let matches = |text: &String| text.to_lowercase().contains(&filter);
     let visible = recent_lines::lines().into_iter().filter_map(|line| {
-        let event = event_of(&line);
-        if viewer.sees_all() { Some(event) } else { restrict(event, |topic| viewer.sees_topic(topic)) }
+        if viewer.sees_all() {
+            return Some(event_of(&line));
+        }
+        restrict(event_of(&line), line.event.as_ref(), |topic| viewer.sees_topic(topic))
     });
     // The filter applies to the restricted event. Otherwise a match would reveal the hidden text.
     let matching =
@@ -51,11 +44,15 @@ fn event_of(line: &Line) -> Event {
 }
 
 /// Returns the part of `event` that a restricted viewer may see, if any.
-fn restrict(mut event: Event, sees_topic: impl Fn(&str) -> bool) -> Option<Event> {
+fn restrict(
+    mut event: Event,
+    meaning: Option<&LogEvent>,
+    sees_topic: impl Fn(&str) -> bool,
+) -> Option<Event> {
     let field = |name: &str| event.fields.iter().find(|(it, _)| it == name).map(|(_, value)| value.as_str());
     let topic = field("topic").or_else(|| Some(field("partition")?.rsplit_once('-')?.0));
     let is_visible = match topic {
-        _ if !event.is_cluster_wide => PUBLIC_EVENTS.iter().any(|start| event.message.starts_with(start)),
+        _ if !event.is_cluster_wide => meaning == Some(&LogEvent::NodeStatus),
         Some(topic) => sees_topic(topic),
         // Changes of nodes, and the counts of bursts, but no change of a config, an ACL, a quota or a user.
         None => ["broker", "controller", "count", "to"].into_iter().any(|name| field(name).is_some()),
@@ -75,7 +72,7 @@ mod tests {
     fn check(is_cluster_wide: bool, message: &str, fields: &[(&str, &str)]) -> Option<String> {
         let fields = fields.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         let event = Event { message: message.to_owned(), fields, is_cluster_wide, ..Event::default() };
-        let event = restrict(event, |topic| topic == "public")?;
+        let event = restrict(event, None, |topic| topic == "public")?;
         Some(event.fields.into_iter().map(|(name, _)| name).collect::<Vec<_>>().join(" "))
     }
 
@@ -90,6 +87,9 @@ mod tests {
         assert_eq!(check(true, "topic created", &[("count", "20"), ("first", "hidden")]).unwrap(), "count");
         assert_eq!(check(true, "ACL created", &[("acl", "hidden")]), None);
         assert_eq!(check(false, "request rejected", &[("partition", "public-0"), ("client_id", "a")]), None);
-        assert_eq!(check(false, "node started", &[("listeners", "hidden")]).unwrap(), "");
+        assert_eq!(check(false, "node started", &[]), None, "the wording makes no line public");
+        let status =
+            Event { fields: vec![("listeners".to_owned(), "hidden".to_owned())], ..Event::default() };
+        assert_eq!(restrict(status, Some(&LogEvent::NodeStatus), |_| false).unwrap().fields, []);
     }
 }

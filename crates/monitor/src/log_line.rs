@@ -3,9 +3,11 @@
 //! Any value may come from a client. Both formats escape it, so that it can forge neither a line nor a field.
 
 use std::borrow::Cow;
+use std::error::Error;
 use std::fmt::{self, Write};
 
 use jiff::Timestamp;
+use ottla_broker::log_event::LogEvent;
 use serde_json::json;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
@@ -26,6 +28,8 @@ pub struct Line {
     pub message: String,
     /// The names and values of the other fields.
     pub fields: Vec<(&'static str, Value)>,
+    /// What the line reports, if programs read it. Neither format prints it.
+    pub event: Option<LogEvent>,
 }
 
 /// The value of a field.
@@ -41,8 +45,14 @@ impl Line {
     /// Records `event`, at the current time.
     pub fn of(event: &Event<'_>) -> Self {
         let (level, target) = (*event.metadata().level(), event.metadata().target());
-        let mut line =
-            Self { at: Timestamp::now(), level, target, message: String::new(), fields: Vec::new() };
+        let mut line = Self {
+            at: Timestamp::now(),
+            level,
+            target,
+            message: String::new(),
+            fields: Vec::new(),
+            event: None,
+        };
         event.record(&mut line);
         line
     }
@@ -90,6 +100,13 @@ impl Visit for Line {
         self.fields.push((field.name(), Value { text: truncated(format_args!("{value}")), is_string: true }));
     }
 
+    fn record_error(&mut self, field: &Field, value: &(dyn Error + 'static)) {
+        match value.downcast_ref::<LogEvent>() {
+            Some(event) => self.event = Some(event.clone()),
+            None => self.record_debug(field, &format_args!("{value}")),
+        }
+    }
+
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let text = truncated(format_args!("{value:?}"));
         match field.name() {
@@ -110,7 +127,8 @@ impl Value {
     }
 }
 
-fn truncated(arguments: fmt::Arguments<'_>) -> String {
+/// Formats `arguments` without passwords, and with at most `TEXT_SIZE_MAX` bytes.
+pub(crate) fn truncated(arguments: fmt::Arguments<'_>) -> String {
     let mut text = arguments.to_string();
     if let Cow::Owned(hidden) = ottla_security::hide_passwords(&text) {
         text = hidden;
@@ -137,6 +155,7 @@ mod tests {
                 ("group", value("7", true)),
                 ("error", value("x y=\"1\"\n\u{1b}\u{2028}", false)),
             ],
+            event: Some(LogEvent::NodeStatus),
         }
     }
 

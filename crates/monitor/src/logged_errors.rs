@@ -1,16 +1,16 @@
-//! The diagnosis rules for errors that leave no state behind. They read the recent log lines of this node.
+//! The diagnosis rules for errors that leave no state behind. They read the events of the recent log lines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use ottla_broker::log_event::{FailedRead, ForeignNode, LogEvent};
 use ottla_client::Address;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::types::BrokerId;
-use tracing::Level;
 
 use crate::format::{duration, plural};
-use crate::log_line::Line;
+use crate::log_line::{Line, truncated};
 use crate::recent_lines;
 use crate::report::{Finding, Severity, Subject};
 use crate::viewer::Viewer;
@@ -23,14 +23,16 @@ const MISMATCH_AGE_MAX: f64 = 60.0;
 const EVIDENCE_MAX: usize = 10;
 
 pub(crate) fn findings(node: BrokerId, viewer: &Viewer<'_>) -> Vec<Finding> {
-    let mut errors = recent_lines::lines();
-    errors.retain(|line| line.level == Level::ERROR);
+    let lines = recent_lines::lines();
     let rules = [corrupt_log, corrupt_remote_log, cluster_id_mismatch];
-    rules.iter().filter_map(|rule| rule(node, viewer, &errors)).collect()
+    rules.iter().filter_map(|rule| rule(node, viewer, &lines)).collect()
 }
 
-fn corrupt_log(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>]) -> Option<Finding> {
-    let partitions = failed_reads(viewer, errors, |line| line.message == "read failed" && is_corrupt(line));
+fn corrupt_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
+    let partitions = failed_reads(viewer, lines, |event| match event {
+        LogEvent::CorruptLog(read) => Some(read),
+        _ => None,
+    });
     (!partitions.is_empty()).then(|| Finding {
         kind: "corrupt_log".to_owned(),
         severity: Severity::Critical,
@@ -47,11 +49,10 @@ fn corrupt_log(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>]) -> Opt
     })
 }
 
-fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>]) -> Option<Finding> {
-    let partitions = failed_reads(viewer, errors, |line| {
-        (line.message == "remote read failed" && is_corrupt(line))
-            || line.message == "no remote segment has the offset"
-            || line.message.starts_with("remote segment is missing")
+fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
+    let partitions = failed_reads(viewer, lines, |event| match event {
+        LogEvent::CorruptRemoteLog(read) => Some(read),
+        _ => None,
     });
     (!partitions.is_empty()).then(|| Finding {
         kind: "corrupt_remote_log".to_owned(),
@@ -71,56 +72,53 @@ fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>])
     })
 }
 
-/// Returns a sentence about the latest of the selected reads of each visible partition, by its name.
+/// Returns a sentence about the latest of the selected reads of each visible partition.
 fn failed_reads<'a>(
     viewer: &Viewer<'_>,
-    errors: &'a [Arc<Line>],
-    is_selected: fn(&Line) -> bool,
-) -> BTreeMap<&'a str, String> {
+    lines: &'a [Arc<Line>],
+    select: fn(&LogEvent) -> Option<&FailedRead>,
+) -> BTreeMap<(&'a str, i32), String> {
     let mut partitions = BTreeMap::new();
-    for line in errors.iter().filter(|line| is_selected(line) && age(line) < CORRUPTION_AGE_MAX) {
-        let Some(partition) = field(line, "partition") else { continue };
-        let topic = partition.rsplit_once('-').map_or(partition, |(topic, _)| topic);
+    for line in lines.iter().filter(|line| age(line) < CORRUPTION_AGE_MAX) {
+        let Some(FailedRead { topic, partition, offset, cause }) = line.event.as_ref().and_then(select)
+        else {
+            continue;
+        };
         if viewer.image.topics.by_name(topic).is_some() && viewer.sees_topic(topic) {
-            // The error names a file or an object, which a restricted viewer must not see.
-            let error = field(line, "error").unwrap_or(&line.message);
-            let details = if viewer.sees_all() { format!(": {error}") } else { String::new() };
-            let offset = field(line, "offset").map(|it| format!(" at offset {it}")).unwrap_or_default();
+            // The cause names a file or an object, which a restricted viewer must not see.
+            let details =
+                if viewer.sees_all() { truncated(format_args!(": {cause}")) } else { String::new() };
+            let offset = offset.map(|it| format!(" at offset {it}")).unwrap_or_default();
             let ago = duration(age(line));
             partitions
-                .entry(partition)
-                .or_insert(format!("A read of {partition}{offset} failed {ago} ago{details}."));
+                .entry((topic.as_str(), *partition))
+                .or_insert(format!("A read of {topic}-{partition}{offset} failed {ago} ago{details}."));
         }
     }
     partitions
 }
 
-fn is_corrupt(line: &Line) -> bool {
-    field(line, "is_corrupt") == Some("true")
-}
-
-fn cluster_id_mismatch(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>]) -> Option<Finding> {
+fn cluster_id_mismatch(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
     viewer.check_cluster(AclOperation::Describe).ok()?;
     let has_joined = |seed: &str| {
         let mut endpoints = viewer.image.cluster.brokers.values().flat_map(|broker| &broker.endpoints);
         endpoints.any(|it| Address::new(&*it.host, it.port).to_string() == seed)
     };
     let describe = |line: &Arc<Line>| {
-        let other = field(line, "other_cluster_id")
-            .map_or("another cluster".to_owned(), |id| format!("the cluster {id}"));
-        match field(line, "seed") {
+        let Some(LogEvent::ClusterIdMismatch { node, cluster_id }) = &line.event else { return None };
+        let other =
+            cluster_id.as_ref().map_or("another cluster".to_owned(), |id| format!("the cluster {id}"));
+        match node {
             // Seeds are probed only at startup, so this error is not repeated.
-            Some(seed) => (!has_joined(seed))
-                .then(|| format!("When this node started, its seed {seed} belonged to {other}.")),
-            None => (age(line) < MISMATCH_AGE_MAX).then(|| {
-                let host = field(line, "remote_addr").or_else(|| field(line, "host"));
-                let peer = host.map_or("The controller".to_owned(), |host| format!("A node at {host}"));
-                format!("{peer} belongs to {other}.")
+            ForeignNode::Seed(seed) => (!has_joined(seed)).then(|| {
+                truncated(format_args!("When this node started, its seed {seed} belonged to {other}."))
             }),
+            _ if age(line) >= MISMATCH_AGE_MAX => None,
+            ForeignNode::Host(host) => Some(format!("A node at {host} belongs to {other}.")),
+            ForeignNode::Controller => Some(format!("The controller belongs to {other}.")),
         }
     };
-    let mismatches = errors.iter().filter(|line| line.message.starts_with("cluster id mismatch"));
-    let evidence: BTreeSet<_> = mismatches.filter_map(describe).collect();
+    let evidence: BTreeSet<_> = lines.iter().filter_map(describe).collect();
     (!evidence.is_empty()).then(|| Finding {
         kind: "cluster_id_mismatch".to_owned(),
         severity: Severity::Warning,
@@ -132,10 +130,6 @@ fn cluster_id_mismatch(node: BrokerId, viewer: &Viewer<'_>, errors: &[Arc<Line>]
                  `--join` lists."
             .to_owned(),
     })
-}
-
-fn field<'a>(line: &'a Line, name: &str) -> Option<&'a str> {
-    line.fields.iter().find(|(it, _)| *it == name).map(|(_, value)| value.text.as_str())
 }
 
 /// Returns the seconds since `line` was logged.

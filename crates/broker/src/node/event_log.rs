@@ -20,6 +20,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch};
 
 use self::burst::Burst;
 use super::{Node, Phase};
+use crate::log_event::LogEvent;
 
 /// The `tracing` target of changes of the cluster. Every node logs them, though each summarizes bursts alone.
 pub const CLUSTER_EVENT_TARGET: &str = "ottla_broker::cluster";
@@ -104,6 +105,7 @@ impl Node {
         }
         match (std::mem::replace(&mut log.is_leaderless, is_leaderless), is_leaderless) {
             (false, true) => tracing::warn!(
+                event = LogEvent::NodeStatus.as_field(),
                 voters = %change::list(&log.voters),
                 "no active controller is reachable: leaders and topics cannot change until a majority of the \
                  voters is connected"
@@ -120,10 +122,13 @@ impl Node {
         let is_expired = broker.session_expires_at() <= self.now.mono;
         match (std::mem::replace(&mut self.event_log.is_session_expired, is_expired), is_expired) {
             (false, true) => tracing::warn!(
+                event = LogEvent::NodeStatus.as_field(),
                 "broker session expired: no heartbeat was acknowledged within broker.session.timeout.ms, so \
                  the controller may have moved this broker's leaders"
             ),
-            (true, false) => tracing::info!("broker session renewed"),
+            (true, false) => {
+                tracing::info!(event = LogEvent::NodeStatus.as_field(), "broker session renewed")
+            }
             _ => {}
         }
     }

@@ -26,6 +26,7 @@ use ottla_protocol::random::Random;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{Offset, Uuid};
 
+use crate::log_event::{ForeignNode, LogEvent};
 use crate::log_throttle::LogThrottle;
 
 /// Heartbeat interval while the broker waits for a state change.
@@ -386,6 +387,8 @@ impl Lifecycle {
             match (self.rejection_log.allow(now), code) {
                 (None, _) => {}
                 (Some(suppressed), ErrorCode::INCONSISTENT_CLUSTER_ID) => tracing::error!(
+                    event = LogEvent::ClusterIdMismatch { node: ForeignNode::Controller, cluster_id: None }
+                        .as_field(),
                     cluster_id = self.registration.cluster_id,
                     suppressed,
                     "cluster id mismatch: the controller belongs to another cluster (INCONSISTENT_CLUSTER_ID)"

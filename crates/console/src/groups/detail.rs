@@ -63,7 +63,7 @@ pub(super) async fn load(cluster: &Cluster, id: &str, params: &ListParams) -> Re
     let (report, findings) =
         tokio::join!(cluster.query(coordinator, &query), cluster.query(coordinator, &FindingsQuery {}));
     let failure = report.as_ref().err().or(findings.as_ref().err());
-    let unavailable = failure.map(|error| Unavailable { node: coordinator.0, reason: error.to_string() });
+    let unavailable = failure.map(|error| Unavailable::new(coordinator.0, error.to_string()));
     // A new group has no report until the next sample.
     let mut report = report.ok().flatten().unwrap_or_default();
     let mut findings = findings.unwrap_or_default();

@@ -65,7 +65,7 @@ async fn load(cluster: &Cluster, id: i32) -> Result<Broker, HttpError> {
     match node.and_then(|node| Ok((Some(node), history?, disks?))).map_err(HttpError::from) {
         Ok(parts) => (broker.node, broker.history, broker.disks) = parts,
         Err(error) if error.status == StatusCode::FORBIDDEN => return Err(error),
-        Err(error) => broker.unavailable.push(Unavailable { node: id, reason: error.message }),
+        Err(error) => broker.unavailable.push(Unavailable::new(id, error.message)),
     }
     Ok(broker)
 }

@@ -106,7 +106,7 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         });
         match states {
             Ok(states) => listed.push((node, states)),
-            Err(error) => unavailable.push(Unavailable { node, reason: error.to_string() }),
+            Err(error) => unavailable.push(Unavailable::new(node, error.to_string())),
         }
     }
     let params = params.clone();

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
+use ottla_broker::log_event::{ForeignNode, LogEvent};
 use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::node::format::{self, FormatOptions, Formatted, InitialQuorum, StoredIdentity};
 use ottla_broker::node::{JoiningNode, claim};
@@ -198,7 +199,9 @@ impl Joiner<'_> {
             if other == cluster_id {
                 continue;
             }
+            let node = ForeignNode::Seed(seed.to_string());
             tracing::error!(
+                event = LogEvent::ClusterIdMismatch { node, cluster_id: Some(other.to_owned()) }.as_field(),
                 %seed,
                 cluster_id,
                 other_cluster_id = other,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
+use ottla_broker::log_event::LogEvent;
 use ottla_broker::node::{Node, NodeInput, NodeSetup};
 use ottla_config::{Configuration, Options, TemporaryDirectory};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, check_startup};
@@ -229,7 +230,11 @@ fn log_start(config: &BrokerConfig, cluster_id: &str, listeners: &Listeners, sha
 fn log_pause(delay: Duration) {
     if delay >= PAUSE_MIN {
         let pause_ms = delay.as_millis();
-        tracing::warn!(pause_ms, "node was paused: the process was stopped, swapping or starved of CPU");
+        tracing::warn!(
+            event = LogEvent::NodeStatus.as_field(),
+            pause_ms,
+            "node was paused: the process was stopped, swapping or starved of CPU"
+        );
     }
 }
 
@@ -284,7 +289,8 @@ async fn supervise(
                     let clients = clients.take().unwrap_or_default();
                     let bound = if clients.is_empty() { &controllers } else { &clients };
                     let elapsed = Duration::from_nanos(clock.monotonic().0);
-                    tracing::info!(elapsed_ms = elapsed.as_millis(), "node started");
+                    let elapsed_ms = elapsed.as_millis();
+                    tracing::info!(event = LogEvent::NodeStatus.as_field(), elapsed_ms, "node started");
                     on_ready(Ready {
                         listeners: bound.iter().map(|it| (Arc::clone(&it.name), it.address)).collect(),
                         elapsed,
@@ -314,7 +320,7 @@ async fn supervise(
 }
 
 fn begin_shutdown(threads: &Threads, acceptors: &mut Acceptors, broker_listeners: &mut BrokerListeners) {
-    tracing::info!("node stopping");
+    tracing::info!(event = LogEvent::NodeStatus.as_field(), "node stopping");
     service_manager::report_stopping();
     // In a cluster the listeners stay open until the end, because this node may be the quorum leader.
     if !threads.has_controller_shard() {

@@ -13,6 +13,7 @@ use ottla_storage::remote::{RemoteError, RemoteErrorKind, RemoteSegment};
 
 use super::consumer::Barrier;
 use super::{RemoteLogManager, start_job};
+use crate::log_event::{FailedRead, LogEvent};
 use crate::log_throttle::LogThrottle;
 use crate::shard::context::ShardContext;
 use crate::shard::job::remote::RemoteWork;
@@ -58,8 +59,14 @@ impl RemoteLogManager {
                     && cx.image.topics.by_id(partition.id.topic_id).is_some()
                     && let Some(suppressed) = self.audit.failure_log.allow(now.mono)
                 {
-                    // The finding `corrupt_remote_log` reads this line.
+                    let event = LogEvent::CorruptRemoteLog(FailedRead {
+                        topic: partition.topic.to_string(),
+                        partition: partition.id.partition,
+                        offset: Some(*offset),
+                        cause: error.to_string(),
+                    });
                     tracing::error!(
+                        event = event.as_field(),
                         partition = format!("{}-{}", partition.topic, partition.id.partition),
                         %offset,
                         %error,

@@ -1,6 +1,7 @@
 //! `Partition`: one replica on this broker, with its log, its replication state and its delayed requests.
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +14,15 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, Pro
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::log::{FlushTicket, Flushed, JournalTicket, Log, LogFence, OpenContext};
 use ottla_storage::recovery::unsynced_size;
+use remote::RemoteReplica;
+use replicas::LeaderLog;
 
 use super::verification::Verifications;
 use crate::config::source::EffectiveTopicConfig;
+use crate::log_event::{FailedRead, LogEvent};
 use crate::shard::log_manager::ManagedLog;
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::fetch::ReaderKind;
-use remote::RemoteReplica;
-use replicas::LeaderLog;
 
 mod log_check;
 mod log_job;
@@ -255,6 +257,32 @@ impl Partition {
         self.log = LogState::Offline;
         self.log_job = None;
         self.corrupt = None;
+    }
+
+    /// Logs a failed read of the local log, and returns the error for the reader.
+    pub fn on_read_failed(&mut self, error: StorageError) -> ErrorCode {
+        if error.is_would_block() {
+            return ErrorCode::KAFKA_STORAGE_ERROR;
+        }
+        let is_corrupt = error.is_corruption();
+        let event = is_corrupt.then(|| LogEvent::CorruptLog(self.failed_read(None, &error)));
+        let event = event.as_ref().map(LogEvent::as_field);
+        tracing::error!(event, partition = self.name(), %error, is_corrupt, "read failed");
+        // Clients retry after a storage error. Corruption is permanent, so they must report it instead.
+        if is_corrupt {
+            return ErrorCode::CORRUPT_MESSAGE;
+        }
+        let leader = self.replicas.as_ref().and_then(|replicas| replicas.leading());
+        if leader.is_some_and(|leader| leader.electable_replicas().next().is_some()) {
+            // Other replicas have the records, so one of them should become the leader.
+            self.disk_failure = Some(error);
+        }
+        ErrorCode::KAFKA_STORAGE_ERROR
+    }
+
+    fn failed_read(&self, offset: Option<Offset>, cause: &dyn Display) -> FailedRead {
+        let topic = self.topic.to_string();
+        FailedRead { topic, partition: self.id.partition, offset, cause: cause.to_string() }
     }
 
     /// Returns the checkpoints of a log that is offline because it is corrupt.

@@ -77,6 +77,7 @@ pub(super) enum Read {
     Remote(Box<PermittedRead>),
 }
 
+/// Reads one partition, or returns the job that must run first.
 pub(super) fn read_one(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
@@ -88,32 +89,20 @@ pub(super) fn read_one(
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }
     let missing = cx.missing_partition_error(id);
-    let partition = replicas.partition_mut(id).ok_or(missing)?;
-    partition.check_epoch(target.current_leader_epoch)?;
+    let partition = replicas.partition(id).ok_or(missing)?;
+    check_reader(&cx.image, partition, target, reader.params)?;
     let kind = reader.params.reader();
-    let is_served = match kind {
-        ReaderKind::Consumer if reader.params.version >= FOLLOWERS_SERVE_FROM => partition.serves_consumers(),
-        ReaderKind::Consumer | ReaderKind::Follower => partition.is_leader,
-    };
-    if !is_served {
-        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-    }
-    let replica_id = BrokerId(reader.params.replica_id);
-    if kind == ReaderKind::Follower
-        && !cx.image.topics.partition(id).is_some_and(|p| p.replicas.contains(&replica_id))
-    {
-        let is_fenced = target.current_leader_epoch != LeaderEpoch::UNKNOWN;
-        return Err(if is_fenced {
-            ErrorCode::UNKNOWN_LEADER_EPOCH
+    let is_follower = kind == ReaderKind::Follower;
+    let disk = LocalRead {
+        access: if replicas.log_dirs().get(partition.log_dir).is_stalled {
+            Access::Overdue
         } else {
-            ErrorCode::NOT_LEADER_OR_FOLLOWER
-        });
-    }
-    let is_throttled = kind == ReaderKind::Follower && replicas.is_throttled_for(cx, id, replica_id);
-    let beyond_log_end_error = cx.beyond_log_end_error(reader.now).filter(|_| kind == ReaderKind::Consumer);
-    let is_stalled = replicas.partition(id).is_some_and(|it| replicas.log_dirs().get(it.log_dir).is_stalled);
+            reader.access
+        },
+        is_throttled: is_follower && replicas.is_throttled_for(cx, id, BrokerId(reader.params.replica_id)),
+    };
+    let beyond_log_end_error = cx.beyond_log_end_error(reader.now).filter(|_| !is_follower);
     let partition = replicas.partition_mut(id).ok_or(missing)?;
-    let access = if is_stalled { Access::Overdue } else { reader.access };
     // Opening the log initializes the high watermark.
     let log = partition.get_or_open_log(cx, reader.now)?;
     if let Some(error) = beyond_log_end_error
@@ -123,46 +112,40 @@ pub(super) fn read_one(
         return Err(error);
     }
     let diverging_epoch = divergence(log, target)?;
-    if kind == ReaderKind::Follower && diverging_epoch.is_none() && log.is_remote(target.fetch_offset) {
-        return Err(ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
-    }
-    if kind == ReaderKind::Follower && reader.params.is_new && diverging_epoch.is_none() {
-        update_follower_state(partition, target, reader)?;
-        replicas.mark_changed(id);
+    if is_follower && diverging_epoch.is_none() {
+        if log.is_remote(target.fetch_offset) {
+            return Err(ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
+        }
+        if reader.params.is_new {
+            update_follower_state(partition, target, reader)?;
+            replicas.mark_changed(id);
+        }
     }
     let partition = replicas.partition_mut(id).ok_or(missing)?;
-    let (high_watermark, end) = (partition.high_watermark, partition.readable_end(kind));
+    let high_watermark = partition.high_watermark;
+    let end = partition.readable_end(kind);
+    let preferred = preferred_read_replica(&cx.image, partition, target.fetch_offset, reader.params);
     let log = partition.get_or_open_log(cx, reader.now)?;
-    let log_start_offset = log.log_start_offset();
     let last_stable_offset = log.last_stable_offset(high_watermark);
+    let data = PartitionData {
+        partition_index: target.partition,
+        high_watermark: high_watermark.0,
+        last_stable_offset: last_stable_offset.0,
+        log_start_offset: log.log_start_offset().0,
+        aborted_transactions: None,
+        ..PartitionData::default()
+    };
+    let mut fetched = Fetched { partition: data, end, ..Fetched::default() };
     if let Some(diverging_epoch) = diverging_epoch {
-        let partition = PartitionData {
-            partition_index: target.partition,
-            high_watermark: high_watermark.0,
-            last_stable_offset: last_stable_offset.0,
-            log_start_offset: log_start_offset.0,
-            diverging_epoch,
-            aborted_transactions: None,
-            ..PartitionData::default()
-        };
-        return Ok(Read::Done(Fetched { partition, end, ..Fetched::default() }));
+        fetched.partition.diverging_epoch = diverging_epoch;
+        return Ok(Read::Done(fetched));
     }
-    if let Some(preferred) = preferred_read_replica(&cx.image, partition, target.fetch_offset, reader.params)
-    {
-        let partition = PartitionData {
-            partition_index: target.partition,
-            high_watermark: high_watermark.0,
-            last_stable_offset: last_stable_offset.0,
-            log_start_offset: log_start_offset.0,
-            preferred_read_replica: preferred.0,
-            aborted_transactions: None,
-            ..PartitionData::default()
-        };
-        return Ok(Read::Done(Fetched { partition, end, ..Fetched::default() }));
+    if let Some(preferred) = preferred {
+        fetched.partition.preferred_read_replica = preferred.0;
+        return Ok(Read::Done(fetched));
     }
-    let log = partition.get_or_open_log(cx, reader.now)?;
     let upper_bound = match reader.params.isolation {
-        _ if kind == ReaderKind::Follower => end,
+        _ if is_follower => end,
         Isolation::ReadUncommitted => high_watermark,
         Isolation::ReadCommitted if has_bug(Bug::ReadBeyondStable) => high_watermark,
         Isolation::ReadCommitted => last_stable_offset,
@@ -176,88 +159,97 @@ pub(super) fn read_one(
     };
     if log.is_remote(target.fetch_offset) {
         // Compaction before the topic was tiered may have left no remote batch from the offset on.
-        if matches!(reader.remote, Some(RemoteResult::Read(Ok(records))) if records.region.is_none()) {
-            request.offset = log.local_log_start_offset();
-        } else {
-            let data = PartitionData {
-                partition_index: target.partition,
-                high_watermark: high_watermark.0,
-                last_stable_offset: last_stable_offset.0,
-                log_start_offset: log_start_offset.0,
-                ..PartitionData::default()
-            };
-            return read_remote(
-                cx,
-                partition,
-                request,
-                reader,
-                Fetched { partition: data, end, ..Fetched::default() },
-            );
+        if !matches!(reader.remote, Some(RemoteResult::Read(Ok(records))) if records.region.is_none()) {
+            return read_remote(cx, partition, request, reader, fetched);
         }
+        request.offset = log.local_log_start_offset();
     }
-    let quota = Some(&cx.budgets.replication.leader).filter(|_| is_throttled);
-    let held_until = quota
-        .and_then(|quota| quota.exceeded_until(reader.now.mono))
-        .filter(|_| target.fetch_offset < upper_bound);
-    let read = match access {
-        _ if held_until.is_some() => Ok(CachedRead::Empty),
-        Access::Cached | Access::Overdue => log.read_cached(&request),
-        Access::Wait => log.read(&request).map(|region| region.map_or(CachedRead::Empty, CachedRead::Region)),
+    read_local(cx, partition, target.fetch_offset, &request, disk, reader, fetched)
+}
+
+/// Errors: the reader's leader epoch is wrong, this replica does not serve such a reader, or a follower is
+/// not a replica of the partition.
+fn check_reader(
+    image: &MetadataImage,
+    partition: &Partition,
+    target: &FetchTarget,
+    params: &FetchParams,
+) -> Result<(), ErrorCode> {
+    partition.check_epoch(target.current_leader_epoch)?;
+    let is_served = match params.reader() {
+        ReaderKind::Consumer if params.version >= FOLLOWERS_SERVE_FROM => partition.serves_consumers(),
+        ReaderKind::Consumer | ReaderKind::Follower => partition.is_leader,
     };
-    let region = match read {
-        Ok(CachedRead::Region(region)) => Some(region),
-        Ok(CachedRead::Empty) => None,
-        Ok(CachedRead::Cold(_)) if access == Access::Overdue => {
-            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+    if !is_served {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    let follower = BrokerId(params.replica_id);
+    if params.reader() == ReaderKind::Follower
+        && !image.topics.partition(partition.id).is_some_and(|it| it.replicas.contains(&follower))
+    {
+        let is_fenced = target.current_leader_epoch != LeaderEpoch::UNKNOWN;
+        return Err(if is_fenced {
+            ErrorCode::UNKNOWN_LEADER_EPOCH
+        } else {
+            ErrorCode::NOT_LEADER_OR_FOLLOWER
+        });
+    }
+    Ok(())
+}
+
+/// The restrictions of a read from the local log.
+#[derive(Clone, Copy)]
+struct LocalRead {
+    access: Access,
+    /// Set if the replication quota applies.
+    is_throttled: bool,
+}
+
+/// Completes `fetched` with records of the local log, or returns the job that must read them into the page
+/// cache first. `fetch_offset` is the reader's offset, which may be below that of `request`.
+fn read_local(
+    cx: &mut ShardContext,
+    partition: &mut Partition,
+    fetch_offset: Offset,
+    request: &ReadRequest,
+    LocalRead { access, is_throttled }: LocalRead,
+    reader: &Reader<'_>,
+    mut fetched: Fetched,
+) -> Result<Read, ErrorCode> {
+    fetched.topic_id = Some(partition.id.topic_id);
+    fetched.is_throttled = is_throttled;
+    if is_throttled && fetch_offset < request.upper_bound {
+        fetched.held_until = cx.budgets.replication.leader.exceeded_until(reader.now.mono);
+    }
+    let log = partition.get_or_open_log(cx, reader.now)?;
+    let read = match access {
+        _ if fetched.held_until.is_some() => Ok(CachedRead::Empty),
+        Access::Cached | Access::Overdue => log.read_cached(request),
+        Access::Wait => log.read(request).map(|region| region.map_or(CachedRead::Empty, CachedRead::Region)),
+    };
+    match read {
+        Ok(CachedRead::Region(region)) => {
+            fetched.is_at_segment_end = !is_throttled
+                && region.segment_base_offset != log.active_segment_base_offset()
+                && region.end_offset < request.upper_bound;
+            // A partial batch is useless to a reader that gets other records.
+            if region.first_batch_is_partial {
+                fetched.omitted_bytes = region.size.into();
+            } else {
+                fetched.region = Some(region);
+            }
         }
+        Ok(CachedRead::Empty) => {}
+        Ok(CachedRead::Cold(_)) if access == Access::Overdue => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
         // The job would keep the file open while it is queued. The client fetches again.
-        Ok(CachedRead::Cold(_)) if cx.disk.files().is_exhausted() => None,
+        Ok(CachedRead::Cold(_)) if cx.disk.files().is_exhausted() => {}
         Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
         Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
-        Err(ReadError::Storage(error)) if error.is_would_block() => {
-            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
-        }
-        Err(ReadError::Storage(error)) => {
-            // The finding `corrupt_log` reads these fields.
-            let is_corrupt = error.is_corruption();
-            tracing::error!(partition = partition.name(), %error, is_corrupt, "read failed");
-            // Clients retry after a storage error. Corruption is permanent, so they must report it instead.
-            if is_corrupt {
-                return Err(ErrorCode::CORRUPT_MESSAGE);
-            }
-            let leader = partition.replicas.as_ref().and_then(|replicas| replicas.leading());
-            if leader.is_some_and(|leader| leader.electable_replicas().next().is_some()) {
-                // Other replicas have the records, so one of them should become the leader.
-                partition.disk_failure = Some(error);
-            }
-            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
-        }
-    };
-    let active = log.active_segment_base_offset();
-    let is_at_border = !is_throttled
-        && region.as_ref().is_some_and(|it| it.segment_base_offset != active && it.end_offset < upper_bound);
-    // A partial batch is useless to a reader that gets other records.
-    let omitted_bytes = region.as_ref().filter(|it| it.first_batch_is_partial).map_or(0, |it| it.size.into());
-    let region = region.filter(|it| !it.first_batch_is_partial);
-    let aborted = aborted(log, reader.params.isolation, target.fetch_offset, region.as_ref())?;
-    let partition = PartitionData {
-        partition_index: target.partition,
-        high_watermark: high_watermark.0,
-        last_stable_offset: last_stable_offset.0,
-        log_start_offset: log_start_offset.0,
-        aborted_transactions: aborted,
-        ..PartitionData::default()
-    };
-    Ok(Read::Done(Fetched {
-        partition,
-        topic_id: Some(id.topic_id),
-        region,
-        omitted_bytes,
-        end,
-        is_throttled,
-        held_until,
-        is_at_segment_end: is_at_border,
-    }))
+        Err(ReadError::Storage(error)) => return Err(partition.on_read_failed(error)),
+    }
+    fetched.partition.aborted_transactions =
+        aborted(log, reader.params.isolation, fetch_offset, fetched.region.as_ref())?;
+    Ok(Read::Done(fetched))
 }
 
 /// Completes `fetched` with records that only remote storage has, or returns the job that must read them

@@ -14,6 +14,7 @@ use ottla_storage::log::ReadRequest;
 use ottla_storage::remote::{RemoteError, RemoteLog, RemoteRead, RemoteSegment};
 
 use super::{LogState, Partition};
+use crate::log_event::LogEvent;
 use crate::log_throttle::LogThrottle;
 use crate::shard::context::ShardContext;
 use crate::shard::job::remote::PermittedRead;
@@ -164,11 +165,11 @@ impl Partition {
         is_committed: bool,
         now: Now,
     ) -> Result<RemoteAccess, ErrorCode> {
-        let (held, is_loaded) = (Ok(RemoteAccess::Held(now.mono + READ_BACKOFF)), self.is_remote_loaded());
+        let held = Ok(RemoteAccess::Held(now.mono + READ_BACKOFF));
+        let is_loaded = self.is_remote_loaded();
         let (Some(remote_log), Some(storage)) = (self.remote_log(), cx.remote_storage.clone()) else {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         };
-        let name = self.name();
         let (Some(remote), LogState::Open(log)) = (&mut self.remote, &mut self.log) else { return held };
         let offset = request.offset;
         if remote_log.index_of(offset).is_none() {
@@ -178,8 +179,9 @@ impl Partition {
                 return held;
             }
             if let Some(suppressed) = remote.failure_log.allow(now.mono) {
-                // The finding `corrupt_remote_log` reads this line.
-                tracing::error!(partition = name, %offset, suppressed, "no remote segment has the offset");
+                let cause = "no remote segment has the offset";
+                let event = LogEvent::CorruptRemoteLog(self.failed_read(Some(offset), &cause));
+                tracing::error!(event = event.as_field(), partition = self.name(), %offset, suppressed, "{cause}");
             }
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
@@ -226,13 +228,21 @@ impl Partition {
             (false, _) => ErrorCode::KAFKA_STORAGE_ERROR,
         };
         let is_deleted = !self.log_if_open().is_some_and(|log| log.is_remote(offset));
-        let name = self.name();
         if let Some(remote) = self.remote.as_mut().filter(|_| !is_deleted) {
             remote.failure = Some((offset, code, now.mono + FAILURE_TTL));
             if let Some(suppressed) = remote.failure_log.allow(now.mono) {
-                // The finding `corrupt_remote_log` reads these fields.
                 let is_corrupt = code == ErrorCode::CORRUPT_MESSAGE;
-                tracing::error!(partition = name, %offset, %error, is_corrupt, suppressed, "remote read failed");
+                let event =
+                    is_corrupt.then(|| LogEvent::CorruptRemoteLog(self.failed_read(Some(offset), error)));
+                tracing::error!(
+                    event = event.as_ref().map(LogEvent::as_field),
+                    partition = self.name(),
+                    %offset,
+                    %error,
+                    is_corrupt,
+                    suppressed,
+                    "remote read failed"
+                );
             }
         }
         code

@@ -1,0 +1,61 @@
+//! The meaning of the log lines that programs read, independent of their wording.
+
+use std::error::Error;
+
+use ottla_protocol::types::Offset;
+
+/// What a log line reports. Attach it as `event = LogEvent::NodeStatus.as_field()`.
+///
+/// It implements `Error` because that is the only kind of `tracing` field whose type a subscriber can recover.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LogEvent {
+    /// A read has found corrupt records in a local log.
+    #[error("corrupt log")]
+    CorruptLog(FailedRead),
+    /// Records in remote storage are missing or corrupt.
+    #[error("corrupt remote log")]
+    CorruptRemoteLog(FailedRead),
+    /// This node has contacted a node of another cluster.
+    #[error("cluster id mismatch")]
+    ClusterIdMismatch {
+        /// The other node.
+        node: ForeignNode,
+        /// The id of its cluster, if it has sent one.
+        cluster_id: Option<String>,
+    },
+    /// This node has started, stopped, paused, or lost or regained its controller. The message names no
+    /// topic, group, user or address, so that every viewer may see it.
+    #[error("node status")]
+    NodeStatus,
+}
+
+/// A read that has failed permanently.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailedRead {
+    /// The name of the topic.
+    pub topic: String,
+    /// The index of the partition.
+    pub partition: i32,
+    /// The offset of the read, if it is known.
+    pub offset: Option<Offset>,
+    /// The cause. It may name a file or an object.
+    pub cause: String,
+}
+
+/// A node of another cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ForeignNode {
+    /// The controller with which this broker tries to register.
+    Controller,
+    /// The node on this host, which has sent or rejected a request.
+    Host(String),
+    /// The seed at this `host:port`. Seeds are probed only at startup.
+    Seed(String),
+}
+
+impl LogEvent {
+    /// Returns the event as the value of a `tracing` field.
+    pub fn as_field(&self) -> &(dyn Error + 'static) {
+        self
+    }
+}
