@@ -13,6 +13,7 @@ pub mod frame;
 pub mod fuzzing;
 pub mod key_hash;
 pub mod message;
+#[expect(clippy::too_many_lines, reason = "generated code, with one line per field or API")]
 pub mod messages;
 pub mod planted;
 pub mod produce_response;

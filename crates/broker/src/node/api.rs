@@ -277,14 +277,7 @@ impl Node {
                     configs::alter_configs(controller, &local, request, context)
                 })
             }
-            NodeApi::IncrementalAlterConfigs => {
-                let local = self.local_configs(&request, is_from_client);
-                let decided = self.decide(request, |controller, request, context| {
-                    configs::incremental_alter_configs(controller, &local, request, context)
-                });
-                self.effects.extend(self.log_levels.take_directives().map(NodeEffect::SetLogFilter));
-                decided
-            }
+            NodeApi::IncrementalAlterConfigs => self.incremental_alter_configs(request, is_from_client),
             NodeApi::AlterClientQuotas => {
                 self.decide(request, |controller, request, _| controller.alter_client_quotas(request))
             }
@@ -295,10 +288,7 @@ impl Node {
             NodeApi::DeleteAcls => {
                 self.decide(request, |controller, request, _| controller.delete_acls(request))
             }
-            NodeApi::DescribeAcls => {
-                self.describe_acls(&request);
-                Ok(())
-            }
+            NodeApi::DescribeAcls => self.describe(&request, Self::describe_acls),
             NodeApi::CreateDelegationToken => {
                 let user = request.context.principal.clone();
                 self.decide(request, |controller, request, context| {
@@ -317,39 +307,21 @@ impl Node {
                     controller.expire_delegation_token(request, user.name(), context)
                 })
             }
-            NodeApi::DescribeDelegationToken => {
-                self.describe_delegation_tokens(&request);
-                Ok(())
-            }
+            NodeApi::DescribeDelegationToken => self.describe(&request, Self::describe_delegation_tokens),
             NodeApi::UnregisterBroker => {
                 self.decide(request, |controller, request, _| controller.unregister_broker(request))
             }
             NodeApi::UnregisterController => {
                 self.decide(request, |controller, request, _| controller.unregister_controller(request))
             }
-            NodeApi::DescribeClientQuotas => {
-                self.describe_client_quotas(&request);
-                Ok(())
-            }
-            NodeApi::DescribeQuorum => {
-                self.describe_quorum(&request);
-                Ok(())
-            }
+            NodeApi::DescribeClientQuotas => self.describe(&request, Self::describe_client_quotas),
+            NodeApi::DescribeQuorum => self.describe(&request, Self::describe_quorum),
             NodeApi::AddRaftVoter | NodeApi::RemoveRaftVoter => {
                 let now = self.now;
                 Ok(self.control().metadata_log.request(request, now)?)
             }
-            NodeApi::DescribeCluster => {
-                self.describe_controllers(&request);
-                Ok(())
-            }
-            NodeApi::ListPartitionReassignments => {
-                let image = Arc::clone(&self.published);
-                self.read(&request, |body: &ListPartitionReassignmentsRequest| {
-                    reassignments::list(&image, body)
-                });
-                Ok(())
-            }
+            NodeApi::DescribeCluster => self.describe(&request, Self::describe_controllers),
+            NodeApi::ListPartitionReassignments => self.describe(&request, Self::list_reassignments),
             NodeApi::Envelope => self.open_envelope(&request),
             NodeApi::BrokerRegistration => self.register_broker(request),
             NodeApi::BrokerHeartbeat => self.broker_heartbeat(request),
@@ -365,6 +337,34 @@ impl Node {
                 self.decide(request, |controller, request, _| controller.allocate_producer_ids(request))
             }
         }
+    }
+
+    /// Runs a handler that only reads, and therefore cannot fail the node.
+    fn describe(
+        &mut self,
+        request: &NodeRequest,
+        handler: fn(&mut Self, &NodeRequest),
+    ) -> Result<(), NodeFailure> {
+        handler(self, request);
+        Ok(())
+    }
+
+    fn list_reassignments(&mut self, request: &NodeRequest) {
+        let image = Arc::clone(&self.published);
+        self.read(request, |body: &ListPartitionReassignmentsRequest| reassignments::list(&image, body));
+    }
+
+    fn incremental_alter_configs(
+        &mut self,
+        request: NodeRequest,
+        is_from_client: bool,
+    ) -> Result<(), NodeFailure> {
+        let local = self.local_configs(&request, is_from_client);
+        let decided = self.decide(request, |controller, request, context| {
+            configs::incremental_alter_configs(controller, &local, request, context)
+        });
+        self.effects.extend(self.log_levels.take_directives().map(NodeEffect::SetLogFilter));
+        decided
     }
 
     /// Returns `true` if this broker responds to the client's request without the active controller.

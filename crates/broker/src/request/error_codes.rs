@@ -27,6 +27,7 @@ macro_rules! by_api {
 }
 
 /// Returns every error code of a response in `version`, including `NONE`.
+#[expect(clippy::too_many_lines, reason = "a table with one row per API")]
 pub(crate) fn error_codes(response: &ResponseKind, version: i16) -> Vec<i16> {
     let mut codes = Vec::new();
     by_api! {

@@ -508,7 +508,7 @@ impl CoordinatorRuntime {
     pub(crate) fn on_partition_changed(&mut self, replicas: &ReplicaManager, id: PartitionId, now: Now) {
         let Some(partition) = replicas.partition(id) else { return };
         let committed = partition.acknowledgeable();
-        match &*partition.topic {
+        match &**partition.topic() {
             CONSUMER_OFFSETS => self.groups.committed(id, committed, now),
             TRANSACTION_STATE => self.transactions.committed(id, committed, now),
             SHARE_GROUP_STATE => self.share_states.committed(id, committed, now),
@@ -541,8 +541,8 @@ impl CoordinatorRuntime {
         for index in topic.partitions.keys() {
             let id = PartitionId { topic_id: topic.id, partition: *index };
             match replicas.partition(id) {
-                Some(partition) if partition.is_leader && partition.is_online() => {
-                    let leader_epoch = partition.leader_epoch;
+                Some(partition) if partition.is_leader() && partition.is_online() => {
+                    let leader_epoch = partition.leader_epoch();
                     led.push((id, leader_epoch));
                     C::table(self).0.unload_older(id, leader_epoch);
                 }
@@ -781,7 +781,7 @@ impl CoordinatorRuntime {
                 // The loaded state must be as durable as later writes: records that only this replica has may
                 // be lost.
                 partition.request_flush_if_required(end);
-                let must_wait = C::IS_ACTIVE_ONLY_WHEN_FLUSHED || partition.replicas.is_some();
+                let must_wait = C::IS_ACTIVE_ONLY_WHEN_FLUSHED || partition.replicas().is_some();
                 if must_wait && partition.acknowledgeable() < end {
                     slot.state = CoordinatorState::Flushing(end, topics);
                 } else {
@@ -946,25 +946,25 @@ impl CoordinatorRuntime {
     ) -> Result<Offset, ErrorCode> {
         let verifies = cx.config.transactions.is_partition_verification_enabled;
         let partition = replicas.partition_mut(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        if !partition.is_leader {
+        if !partition.is_leader() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         if !partition.has_enough_replicas() {
             return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
         }
-        if batch.bytes.len() > partition.topic_config.rules.batch_bytes_max as usize {
+        if batch.bytes.len() > partition.topic_config().rules.batch_bytes_max as usize {
             return Err(ErrorCode::MESSAGE_TOO_LARGE);
         }
         let context = AppendContext {
             origin: AppendOrigin::Coordinator,
-            leader_epoch: partition.leader_epoch,
+            leader_epoch: partition.leader_epoch(),
             transaction_version: batch.transaction_version,
             now,
         };
         let mut leader_batch = LeaderBatch::new(&batch.bytes).map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
         let header = *leader_batch.header();
         let is_transactional_data = header.attributes.is_transactional() && !header.attributes.is_control();
-        let is_verified = partition.verifications.sequence_min(header.producer_id).is_some();
+        let is_verified = partition.verifications().sequence_min(header.producer_id).is_some();
         let log = partition.get_or_open_log(cx, now)?;
         if is_transactional_data
             && verifies
@@ -981,7 +981,7 @@ impl CoordinatorRuntime {
             }
         };
         let appended = leader_batch.into_outcome().map_err(|error| ErrorCode::from(&error))?;
-        partition.verifications.appended(&header);
+        partition.verifications_mut().appended(&header);
         partition.advance_high_watermark(now.mono);
         partition.request_flush_if_required(appended.last_offset.next());
         if rolled {

@@ -233,7 +233,7 @@ impl RemoteLogManager {
                 ids.collect()
             }
             _ => {
-                let tiered = replicas.partitions().filter(|it| may_have_objects(it)).map(|it| it.id);
+                let tiered = replicas.partitions().filter(|it| may_have_objects(it)).map(|it| it.id());
                 tiered.chain(self.tasks.keys().copied()).collect::<BTreeSet<_>>().into_iter().collect()
             }
         };
@@ -249,14 +249,14 @@ impl RemoteLogManager {
     /// Passes a partition's segments to its replica, and starts, ends or wakes its leader's task.
     fn reconcile(&mut self, replicas: &mut ReplicaManager, id: PartitionId) {
         let replica = replicas.partition_mut(id);
-        if !replica.as_ref().is_some_and(|it| it.is_leader) && self.tasks.remove(&id).is_some() {
+        if !replica.as_ref().is_some_and(|it| it.is_leader()) && self.tasks.remove(&id).is_some() {
             // The next leader may rely on these segments, if tiered storage is enabled again.
             self.segments.of(id).for_each(|(segment, _)| self.writer.cancel_deletion(segment.id));
         }
         let Some(replica) = replica else { return };
-        let partition = RemotePartition { topic: Arc::clone(&replica.topic), id };
-        let (leader_epoch, is_tiered) = (replica.leader_epoch, replica.remote.is_some());
-        if let Some(remote) = &mut replica.remote {
+        let partition = RemotePartition { topic: Arc::clone(replica.topic()), id };
+        let (leader_epoch, is_tiered) = (replica.leader_epoch(), replica.remote().is_some());
+        if let Some(remote) = replica.remote_mut() {
             let mut finished = self.segments.finished(&partition);
             // A deletion that began while tiered storage was disabled can commit after it is enabled again.
             if finished.iter().any(|it| self.writer.is_deleting(it.id)) {
@@ -264,7 +264,7 @@ impl RemoteLogManager {
             }
             remote.set_finished(finished);
         }
-        if !replica.is_leader || !(may_have_objects(replica) || self.segments.of(id).next().is_some()) {
+        if !replica.is_leader() || !(may_have_objects(replica) || self.segments.of(id).next().is_some()) {
             self.tasks.remove(&id);
             return;
         }
@@ -273,7 +273,7 @@ impl RemoteLogManager {
             .get(&id)
             .is_none_or(|task| (task.leader_epoch, task.is_tiered) != (leader_epoch, is_tiered))
         {
-            if let Some(remote) = &mut replica.remote {
+            if let Some(remote) = replica.remote_mut() {
                 (remote.loaded_in, remote.copy_status) = Default::default();
             }
             let (barrier, next_run) = (self.consumer.barrier(id), Monotonic::NEVER);
@@ -414,9 +414,7 @@ impl RemoteLogManager {
         };
         let Some(partition) = replicas.partition_mut(id) else { return Monotonic::NEVER };
         // The first run after the barrier clears the reason of the earlier ones.
-        if let Some(remote) =
-            partition.remote.as_mut().filter(|it| reason.is_some() || it.loaded_in.is_none())
-        {
+        if let Some(remote) = partition.remote_mut().filter(|it| reason.is_some() || it.loaded_in.is_none()) {
             remote.copy_status.failure = reason;
         }
         if !self.has_passed(task.barrier, id) {
@@ -432,8 +430,10 @@ impl RemoteLogManager {
         if partition.log_if_open().is_none() {
             return now.mono + if partition.is_online() { RETRY_BACKOFF } else { SETUP_INTERVAL };
         }
-        let leader_epoch = partition.leader_epoch;
-        partition.remote.iter_mut().for_each(|remote| remote.loaded_in = Some(leader_epoch));
+        let leader_epoch = partition.leader_epoch();
+        if let Some(remote) = partition.remote_mut() {
+            remote.loaded_in = Some(leader_epoch);
+        }
         expiration::complete_epochs(partition);
         let copy = self.run_copy(cx, replicas, task, now);
         copy.min(self.run_expiration(cx, replicas, task, now))
@@ -556,7 +556,7 @@ impl RemoteLogManager {
 /// Returns `true` if the topic is tiered, or was. A write that has timed out can create an object after the
 /// deletion of the last segment.
 fn may_have_objects(partition: &Partition) -> bool {
-    partition.remote.is_some() || partition.topic_config.topic.remote_log_delete_on_disable
+    partition.remote().is_some() || partition.topic_config().topic.remote_log_delete_on_disable
 }
 
 fn start_job(cx: &mut ShardContext, work: RemoteWork) {

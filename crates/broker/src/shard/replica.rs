@@ -211,7 +211,7 @@ impl ReplicaManager {
         self.continue_move(cx, id, now);
         self.apply_flush_policy(id, now);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        if partition.is_leader && (partition.replicas.is_some() || partition.commits_only_flushed()) {
+        if partition.is_leader() && (partition.replicas().is_some() || partition.commits_only_flushed()) {
             partition.advance_high_watermark(now.mono);
         }
         if partition.needs_flush() {
@@ -220,7 +220,7 @@ impl ReplicaManager {
         self.maybe_resume_fetching(id);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         partition.maybe_run_deferred_work(cx, now);
-        if partition.replicas.as_ref().is_some_and(|replicas| replicas.wants_change()) {
+        if partition.replicas().is_some_and(|replicas| replicas.wants_change()) {
             self.isr_changes.want(id);
         }
     }
@@ -252,9 +252,7 @@ impl ReplicaManager {
         }
         if self.logs.is_retention_due(cx, now) {
             for partition in self.partitions.values_mut() {
-                partition
-                    .verifications
-                    .expire(now.wall, partition.topic_config.log.producer_id_expiration_ms);
+                partition.expire_verifications(now.wall);
             }
             self.logs.retain(&mut self.partitions, now);
         }

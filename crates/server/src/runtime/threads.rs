@@ -117,7 +117,7 @@ impl Threads {
         let (to_supervisor, events) = mpsc::unbounded_channel();
         let (node_to_peers, to_peers) = mpsc::unbounded_channel();
         let total_count = shard_count + u16::from(booted.is_cluster_mode);
-        let (to_shards, mut unstarted): (Vec<_>, Vec<_>) =
+        let (to_shards, unstarted): (Vec<_>, Vec<_>) =
             (0..total_count).map(|_| mpsc::unbounded_channel()).unzip();
         let config_resolver = ConfigResolver::new(Arc::clone(&static_config), config.node.id);
         let dynamic_config = config_resolver.broker_at_start(&booted.image)?;
@@ -174,7 +174,6 @@ impl Threads {
             events: to_supervisor.clone(),
             to_peers: node_to_peers,
         };
-        let controller_inbox = if booted.is_cluster_mode { unstarted.pop() } else { None };
         let budgets = BrokerBudgets::new(limits.memory);
         let mut threads = Self {
             connection_memory: connection_memory(&budgets, &config),
@@ -207,18 +206,25 @@ impl Threads {
             clock,
         };
         let mut start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
-        match controller_inbox {
-            Some(inbox) => {
-                Arc::make_mut(&mut start.image).scram = booted.local_scram_credentials;
-                threads.start_shard(shard_count, inbox, &start)?;
-            }
-            None => threads.start_shards(start)?,
+        if booted.is_cluster_mode {
+            Arc::make_mut(&mut start.image).scram = booted.local_scram_credentials;
         }
-        threads.running.push(spawn("node".to_owned(), threads.to_supervisor.clone(), move || {
+        threads.start_planes(node, start)?;
+        Ok((threads, Inboxes { events, to_peers }))
+    }
+
+    /// Starts the controller shard if there is one, or else the data shards; and then the control plane.
+    fn start_planes(&mut self, node: node_thread::NodeSetup, start: BrokerStart) -> anyhow::Result<()> {
+        let has_controller_shard = self.unstarted.len() > usize::from(self.shard_count);
+        match self.unstarted.pop_if(|_| has_controller_shard) {
+            Some(inbox) => self.start_shard(self.shard_count, inbox, &start)?,
+            None => self.start_shards(start)?,
+        }
+        self.running.push(spawn("node".to_owned(), self.to_supervisor.clone(), move || {
             node_thread::run(node);
             Ok(())
         })?);
-        Ok((threads, Inboxes { events, to_peers }))
+        Ok(())
     }
 
     /// Starts the data shards.

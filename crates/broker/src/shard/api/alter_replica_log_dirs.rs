@@ -95,7 +95,7 @@ fn alter(
     };
     // An offline directory may already contain a future replica.
     let has_offline = replicas.log_dirs().iter().any(|dir| dir.is_offline);
-    if !replica.is_online() || (has_offline && replica.log_dir != at) {
+    if !replica.is_online() || (has_offline && replica.log_dir() != at) {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
     }
     replicas.move_replica(cx, id, at, now);

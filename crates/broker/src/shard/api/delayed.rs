@@ -15,7 +15,7 @@ use super::{
 };
 use crate::request::{ConnectionId, RequestOrigin};
 use crate::shard::purgatory::DelayedOperationId;
-use crate::shard::replica::partition::PartitionWaiters;
+use crate::shard::replica::partition::{Partition, PartitionWaiters};
 use crate::shard::rpc::fan_out::SubResponse;
 use crate::shard::rpc::fetch::ReaderKind;
 
@@ -174,8 +174,8 @@ pub(crate) fn complete_flushed(apis: &mut Apis<'_>, id: PartitionId) {
 /// `checkAndComplete`.
 pub(crate) fn check_and_complete(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
     complete_produces(apis, id);
-    wake_fetches(apis, id, now);
-    wake_followers(apis, id, now);
+    wake_fetches(apis, id, ReaderKind::Consumer, now);
+    wake_fetches(apis, id, ReaderKind::Follower, now);
     delete_records::advance(apis, id);
 }
 
@@ -198,50 +198,20 @@ pub(crate) fn release_waiters(
 }
 
 fn complete_produces(apis: &mut Apis<'_>, id: PartitionId) {
-    loop {
-        let Some(partition) = apis.replicas.partition_mut(id) else { return };
-        let acknowledgeable = partition.acknowledgeable();
-        match partition.produce_waiters.front() {
-            Some((needed, waiter)) if *needed <= acknowledgeable => {
-                let waiter = *waiter;
-                partition.produce_waiters.pop_front();
-                produce::advance(apis, waiter, id);
-                transactions::markers::advance(apis, waiter, id);
-            }
-            _ => return,
-        }
+    while let Some(waiter) = apis.replicas.partition_mut(id).and_then(Partition::pop_acknowledgeable) {
+        produce::advance(apis, waiter, id);
+        transactions::markers::advance(apis, waiter, id);
     }
 }
 
-fn wake_fetches(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
+/// Retries the delayed fetches of one kind of reader, if it has more to read.
+fn wake_fetches(apis: &mut Apis<'_>, id: PartitionId, reader: ReaderKind, now: Now) {
     let Some(partition) = apis.replicas.partition_mut(id) else { return };
-    if partition.fetch_waiters.is_empty() || partition.fetch_seen == partition.high_watermark {
-        return;
-    }
-    partition.fetch_seen = partition.high_watermark;
-    for waiter in std::mem::take(&mut partition.fetch_waiters) {
+    for waiter in partition.take_woken_fetches(reader) {
         if fetch::retry(apis, waiter, now)
             && let Some(partition) = apis.replicas.partition_mut(id)
         {
-            partition.fetch_waiters.push(waiter);
-        }
-    }
-}
-
-/// Retries the delayed fetches of followers, which read up to the log end offset.
-fn wake_followers(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
-    let Some(partition) = apis.replicas.partition_mut(id) else { return };
-    let end = partition.readable_end(ReaderKind::Follower);
-    let Some(replicas) = &mut partition.replicas else { return };
-    if replicas.waiters.is_empty() || replicas.waiters_seen == end {
-        return;
-    }
-    replicas.waiters_seen = end;
-    for waiter in std::mem::take(&mut replicas.waiters) {
-        if fetch::retry(apis, waiter, now)
-            && let Some(replicas) = apis.replicas.partition_mut(id).and_then(|it| it.replicas.as_mut())
-        {
-            replicas.waiters.push(waiter);
+            partition.keep_fetch_waiting(waiter, reader);
         }
     }
 }

@@ -21,7 +21,7 @@ use super::delayed::DelayedOperation;
 use crate::request::RequestOrigin;
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::DelayedOperationId;
-use crate::shard::replica::partition::{LogState, Partition};
+use crate::shard::replica::partition::Partition;
 
 /// The offset that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -63,7 +63,7 @@ pub(crate) fn handle(
                 .and_then(|_| delete(apis, &topic.name, id, offset, now));
             let (mut error, mut low_watermark) = (result.err().unwrap_or(ErrorCode::NONE), -1);
             if let Ok(log_start) = result {
-                let reached = apis.replicas.partition(id).map_or(Offset::UNKNOWN, low_watermark_of);
+                let reached = apis.replicas.partition(id).map_or(Offset::UNKNOWN, Partition::low_watermark);
                 low_watermark = reached.0;
                 if reached < log_start {
                     error = ErrorCode::REQUEST_TIMED_OUT;
@@ -84,7 +84,7 @@ pub(crate) fn handle(
     if waiting.is_empty() {
         return Some(response);
     }
-    if waiting.keys().all(|id| apis.replicas.partition(*id).is_some_and(|it| it.replicas.is_none())) {
+    if waiting.keys().all(|id| apis.replicas.partition(*id).is_some_and(|it| it.replicas().is_none())) {
         timeout = timeout.max(LOCAL_SYNC_TIMEOUT);
     }
     let (connection, deadline) = (origin.request.connection, now.mono + timeout);
@@ -93,32 +93,16 @@ pub(crate) fn handle(
         apis.state.purgatory.park(DelayedOperation::DeleteRecords(delayed), deadline, Some(connection));
     for (id, log_start) in needs {
         if let Some(partition) = apis.replicas.partition_mut(id) {
-            // Requests that have timed out must not accumulate while a replica is down.
-            partition.delete_waiters.retain(|(_, waiter)| apis.state.purgatory.contains(*waiter));
-            partition.delete_waiters.push((log_start, waiter));
+            partition.await_deletion(log_start, waiter, |other| apis.state.purgatory.contains(other));
         }
     }
     None
 }
 
-/// Returns the offset below which records are permanently deleted, whichever replica leads next.
-fn low_watermark_of(partition: &Partition) -> Offset {
-    let LogState::Open(log) = partition.log_state() else { return Offset::UNKNOWN };
-    let durable = log.log_start_checkpoint();
-    let Some(replicas) = &partition.replicas else { return durable };
-    // Below `min.insync.replicas`, a replica that is down stays eligible to lead.
-    let leader = replicas.leading().filter(|leader| leader.has_enough_replicas());
-    leader.map_or(Offset::ZERO, |leader| leader.low_watermark(durable))
-}
-
 /// Completes the requests whose offsets the low watermark has reached.
 pub(crate) fn advance(apis: &mut Apis<'_>, id: PartitionId) {
-    let Some(partition) = apis.replicas.partition_mut(id).filter(|it| !it.delete_waiters.is_empty()) else {
-        return;
-    };
-    let reached = low_watermark_of(partition);
-    let done: Vec<_> = partition.delete_waiters.extract_if(.., |(needed, _)| *needed <= reached).collect();
-    for (log_start, waiter) in done {
+    let Some(partition) = apis.replicas.partition_mut(id) else { return };
+    for (log_start, waiter) in partition.take_completed_deletions() {
         complete_partition(apis, waiter, id, log_start.0, ErrorCode::NONE);
     }
 }
@@ -161,19 +145,19 @@ fn delete(
 ) -> Result<Offset, ErrorCode> {
     let missing = apis.cx.missing_partition_error(id);
     let partition = apis.replicas.partition_mut(id).ok_or(missing)?;
-    if !partition.is_leader {
+    if !partition.is_leader() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     if topic_name::is_internal(topic) || topic == topic_name::REMOTE_LOG_METADATA {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
-    let policy = partition.topic_config.topic.cleanup_policy;
+    let policy = partition.topic_config().topic.cleanup_policy;
     if policy.compact && !policy.delete {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     // Opening the log initializes the high watermark.
     partition.get_or_open_log(apis.cx, now)?;
-    let high_watermark = partition.high_watermark;
+    let high_watermark = partition.high_watermark();
     let log = partition.get_or_open_log(apis.cx, now)?;
     let offset = if offset == HIGH_WATERMARK { high_watermark } else { Offset(offset) };
     if offset.0 < 0 || offset > high_watermark {
@@ -194,7 +178,7 @@ fn delete(
 /// Completes the followers' pending fetches, so that they learn the log start offset without waiting for
 /// records.
 fn notify_followers(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
-    let replicas = apis.replicas.partition(id).and_then(|partition| partition.replicas.as_ref());
+    let replicas = apis.replicas.partition(id).and_then(|partition| partition.replicas());
     for waiter in replicas.map(|replicas| replicas.waiters.clone()).unwrap_or_default() {
         super::fetch::force_complete(apis, waiter, now);
     }

@@ -29,20 +29,20 @@ pub(crate) fn handle(
     });
     let is_requested = |partition: &Partition| match &requested {
         None => true,
-        Some(topics) => {
-            topics.get(&*partition.topic).is_some_and(|indexes| indexes.contains(&partition.id.partition))
-        }
+        Some(topics) => topics
+            .get(&**partition.topic())
+            .is_some_and(|indexes| indexes.contains(&partition.id().partition)),
     };
     // The request has waited for its logs to be opened; see `log_wait`.
     let mut topics = BTreeMap::<(usize, &str), Vec<DescribeLogDirsPartition>>::new();
     for partition in replicas.partitions().filter(|partition| is_requested(partition)) {
-        topics.entry((partition.log_dir, &*partition.topic)).or_default().push(describe(partition));
+        topics.entry((partition.log_dir(), &**partition.topic())).or_default().push(describe(partition));
     }
     for (id, at, copy) in replicas.copies() {
         let Some(partition) = replicas.partition(id).filter(|partition| is_requested(partition)) else {
             continue;
         };
-        topics.entry((at, &*partition.topic)).or_default().push(describe_copy(partition, &copy));
+        topics.entry((at, &**partition.topic())).or_default().push(describe_copy(partition, &copy));
     }
     let results = replicas.log_dirs().iter().enumerate().map(|(at, dir)| {
         let log_dir = dir.path.display().to_string();
@@ -82,7 +82,7 @@ fn describe_copy(partition: &Partition, copy: &CopyState) -> DescribeLogDirsPart
         LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => copy.end_offset,
     };
     DescribeLogDirsPartition {
-        partition_index: partition.id.partition,
+        partition_index: partition.id().partition,
         partition_size: i64::try_from(copy.size).unwrap_or(i64::MAX),
         offset_lag: (end.0 - copy.end_offset.0).max(0),
         is_future_key: true,
@@ -92,14 +92,14 @@ fn describe_copy(partition: &Partition, copy: &CopyState) -> DescribeLogDirsPart
 fn describe(partition: &Partition) -> DescribeLogDirsPartition {
     let (size, offset_lag) = match partition.log_state() {
         LogState::Open(log) => {
-            let lag = partition.high_watermark.0 - log.log_end_offset().0;
+            let lag = partition.high_watermark().0 - log.log_end_offset().0;
             (i64::try_from(log.size()).unwrap_or(i64::MAX), lag.max(0))
         }
         LogState::Closed { .. } | LogState::Busy { .. } => (0, 0),
         LogState::Offline => (-1, -1),
     };
     DescribeLogDirsPartition {
-        partition_index: partition.id.partition,
+        partition_index: partition.id().partition,
         partition_size: size,
         offset_lag,
         is_future_key: false,

@@ -63,7 +63,7 @@ fn producers(
 ) -> Result<Vec<ProducerState>, ErrorCode> {
     let missing = cx.missing_partition_error(id);
     let partition = replicas.partition_mut(id).ok_or(missing)?;
-    if !partition.is_leader {
+    if !partition.is_leader() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let producers = partition.get_or_open_log(cx, now)?.producers();

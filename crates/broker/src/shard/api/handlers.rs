@@ -34,7 +34,9 @@ pub(super) fn run(
     sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Dispatch, DecodeError> {
-    let (context, version, bytes) = (&origin.context, origin.context.api_version, body.bytes);
+    let context = &origin.context;
+    let version = context.api_version;
+    let bytes = body.bytes;
     /// Runs a handler that takes `origin`, and returns `None` if it responds later.
     macro_rules! respond_or_defer {
         ($handler:expr) => {{
@@ -121,20 +123,7 @@ pub(super) fn run(
             let request = decode(bytes, version)?;
             respond(sink, context, apis.state.telemetry.get_subscriptions(apis.cx, &origin, &request, now))
         }
-        ShardApi::OttlaQuery => {
-            let OttlaQueryRequest { query } = decode(bytes, version)?;
-            if query.len() > QUERY_SIZE_MAX {
-                return Ok(respond(
-                    sink,
-                    context,
-                    OttlaQueryResponse::from_error(ErrorCode::INVALID_REQUEST),
-                ));
-            }
-            let RequestOrigin { request, context } = origin;
-            let query = NodeRequest { shard: apis.cx.id, request, context, body: query, envelope: None };
-            apis.cx.rpc.push(ShardEffect::ToMonitor(Box::new(query)));
-            Dispatch::Deferred
-        }
+        ShardApi::OttlaQuery => send_to_monitor(apis, origin, decode(bytes, version)?, sink),
         // The pipeline handles this API for every request that has a connection.
         ShardApi::OttlaImpersonate => {
             respond(sink, context, OttlaImpersonateResponse::from_error(ErrorCode::INVALID_REQUEST))
@@ -144,6 +133,22 @@ pub(super) fn run(
             respond(sink, context, apis.state.telemetry.push(apis.cx, &origin, &request, now))
         }
     })
+}
+
+/// Passes a query to the monitor, which responds later.
+fn send_to_monitor(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    body: OttlaQueryRequest,
+    sink: &mut ResponseSink,
+) -> Dispatch {
+    let RequestOrigin { request, context } = origin;
+    if body.query.len() > QUERY_SIZE_MAX {
+        return respond(sink, &context, OttlaQueryResponse::from_error(ErrorCode::INVALID_REQUEST));
+    }
+    let query = NodeRequest { shard: apis.cx.id, request, context, body: body.query, envelope: None };
+    apis.cx.rpc.push(ShardEffect::ToMonitor(Box::new(query)));
+    Dispatch::Deferred
 }
 
 /// Passes a client's request to the control plane.

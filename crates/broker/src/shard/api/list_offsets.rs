@@ -195,18 +195,19 @@ fn find(
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;
     // -2 is the debugging consumer, which may read from any replica.
-    if !partition.is_leader && request.replica_id != DEBUGGING_REPLICA_ID {
+    if !partition.is_leader() && request.replica_id != DEBUGGING_REPLICA_ID {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     // Opening the log initializes the high watermark.
     partition.get_or_open_log(cx, now)?;
-    let high_watermark = partition.high_watermark;
+    let high_watermark = partition.high_watermark();
     // A new leader's high watermark is only a lower bound of the committed offsets.
     let stale_error = (request.replica_id == -1 && !partition.is_high_watermark_current()).then(|| {
         let is_known = origin.context.api_version >= NOT_AVAILABLE_FROM;
         if is_known { ErrorCode::OFFSET_NOT_AVAILABLE } else { ErrorCode::LEADER_NOT_AVAILABLE }
     });
-    let (remote, is_loaded) = (partition.remote_log(), partition.is_remote_loaded() || !partition.is_leader);
+    let (remote, is_loaded) =
+        (partition.remote_log(), partition.is_remote_loaded() || !partition.is_leader());
     let log = partition.get_or_open_log(cx, now)?;
     let end = match (request.replica_id, request.isolation_level) {
         (-1, 1) => log.last_stable_offset(high_watermark),

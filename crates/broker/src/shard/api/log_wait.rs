@@ -154,13 +154,13 @@ fn inspected_partitions(
         }
         ShardApi::DescribeLogDirs => match decode::<DescribeLogDirsRequest>(body, version)?.topics {
             Some(topics) => topics.into_iter().for_each(|it| add(&it.topic, &mut it.partitions.into_iter())),
-            None => return Ok(apis.replicas.partitions().map(|partition| partition.id).collect()),
+            None => return Ok(apis.replicas.partitions().map(|partition| partition.id()).collect()),
         },
         _ => {}
     }
     // The handler rejects the others without their logs.
     ids.retain(|id| {
-        !needs_leader || apis.replicas.partition(*id).is_some_and(|partition| partition.is_leader)
+        !needs_leader || apis.replicas.partition(*id).is_some_and(|partition| partition.is_leader())
     });
     Ok(ids)
 }

@@ -53,7 +53,7 @@ fn find(
     let missing = cx.missing_partition_error(id);
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;
-    if !partition.is_leader {
+    if !partition.is_leader() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let end = partition.get_or_open_log(cx, now)?.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));

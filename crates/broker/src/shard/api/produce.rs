@@ -515,7 +515,7 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) 
     }
     for outcome in &mut delayed.outcomes {
         if let Pending::Durability(end) = outcome.pending
-            && apis.replicas.partition(outcome.id).is_some_and(|it| it.high_watermark < end)
+            && apis.replicas.partition(outcome.id).is_some_and(|it| it.high_watermark() < end)
             && apis.cx.image.topics.partition(outcome.id).is_some_and(|it| it.isr.len() > 1)
         {
             outcome.fail(ErrorCode::REQUEST_TIMED_OUT);

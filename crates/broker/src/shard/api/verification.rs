@@ -220,7 +220,7 @@ fn check_locally(
     if write.operation != Operation::Add && !cx.config.transactions.is_partition_verification_enabled {
         return VerificationResult::Unchecked;
     }
-    let Some(partition) = replicas.partition_mut(target.id).filter(|partition| partition.is_leader) else {
+    let Some(partition) = replicas.partition_mut(target.id).filter(|partition| partition.is_leader()) else {
         return VerificationResult::Unchecked;
     };
     let (producer_id, producer_epoch) = (write.producer_id, write.producer_epoch);
@@ -237,7 +237,7 @@ fn check_locally(
     }
     let adds = write.operation == Operation::Add;
     let request = VerificationRequest { producer_id, producer_epoch, sequence: target.sequence, adds };
-    VerificationResult::Verified(partition.verifications.begin(&request, now.wall))
+    VerificationResult::Verified(partition.verifications_mut().begin(&request, now.wall))
 }
 
 fn send_request(apis: &mut Apis<'_>, producer_id: ProducerId) {
@@ -252,7 +252,7 @@ fn send_request(apis: &mut Apis<'_>, producer_id: ProducerId) {
         if matches!(verification_result, VerificationResult::Verified(_))
             && let Some(partition) = apis.replicas.partition(target.id)
         {
-            topics.entry(partition.topic.to_string()).or_default().push(target.id.partition);
+            topics.entry(partition.topic().to_string()).or_default().push(target.id.partition);
         }
     }
     let topics = topics.into_iter().map(|(name, partitions)| AddPartitionsToTxnTopic { name, partitions });
@@ -304,7 +304,7 @@ pub(crate) fn on_response(
         let VerificationResult::Verified(guard) = *verification_result else { continue };
         let error = match (response, apis.replicas.partition(target.id)) {
             (None, _) | (_, None) => ErrorCode::NETWORK_EXCEPTION,
-            (Some(response), Some(partition)) => error_of(response, &partition.topic, target.id.partition),
+            (Some(response), Some(partition)) => error_of(response, partition.topic(), target.id.partition),
         };
         is_concurrent |= error == ErrorCode::CONCURRENT_TRANSACTIONS;
         if error != ErrorCode::NONE {
@@ -312,7 +312,7 @@ pub(crate) fn on_response(
             if !is_transient(error)
                 && let Some(partition) = apis.replicas.partition_mut(target.id)
             {
-                partition.verifications.reject(producer_id, guard);
+                partition.verifications_mut().reject(producer_id, guard);
             }
         }
     }

@@ -78,9 +78,9 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn new(runtime: &CoordinatorRuntime, cx: &ShardContext, partition: &Partition) -> Self {
-        let seed = runtime.seed ^ u64::from(partition.id.partition.cast_unsigned());
+        let seed = runtime.seed ^ u64::from(partition.id().partition.cast_unsigned());
         let mut coordinator = Self::with_memory(
-            GroupConfigs::new(&cx.config, partition.topic_config.rules.batch_bytes_max as usize),
+            GroupConfigs::new(&cx.config, partition.topic_config().rules.batch_bytes_max as usize),
             seed,
             CoordinatorRuntime::coordinator_memory(cx),
         );

@@ -170,7 +170,7 @@ impl CoordinatorRuntime {
     }
 
     fn leader_epoch_of(replicas: &ReplicaManager, id: PartitionId) -> LeaderEpoch {
-        replicas.partition(id).map_or(LeaderEpoch::UNKNOWN, |partition| partition.leader_epoch)
+        replicas.partition(id).map_or(LeaderEpoch::UNKNOWN, |partition| partition.leader_epoch())
     }
 
     /// Returns the other replicas that could be elected leader; none unless this broker leads the partition.
@@ -179,7 +179,7 @@ impl CoordinatorRuntime {
         replicas: &ReplicaManager,
         id: PartitionId,
     ) -> ElectableReplicas {
-        let replicas = replicas.partition(id).and_then(|partition| partition.replicas.as_ref());
+        let replicas = replicas.partition(id).and_then(|partition| partition.replicas());
         let Some(leader) = replicas.and_then(|replicas| replicas.leading()) else { return BTreeMap::new() };
         let eligible = cx.image.topics.partition(id).into_iter().flat_map(|partition| &partition.elr);
         let eligible =

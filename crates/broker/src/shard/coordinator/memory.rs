@@ -33,7 +33,7 @@ impl CoordinatorRuntime {
         // All partitions of a topic have the same config.
         let ids: Vec<_> = C::table(self).0.slots.values().map(|slot| slot.partition).collect();
         let Some(partition) = ids.iter().find_map(|id| replicas.partition(*id)) else { return };
-        let batch_size_max = partition.topic_config.rules.batch_bytes_max as usize;
+        let batch_size_max = partition.topic_config().rules.batch_bytes_max as usize;
         let memory_size_max = cx.coordinator_memory_max();
         for slot in C::table(self).0.slots.values_mut() {
             slot.coordinator.set_limits(batch_size_max, memory_size_max);

@@ -69,7 +69,7 @@ impl Coordinator for ShareStateCoordinator {
         Self::with_limits(
             cx.config.share_coordinator,
             Arc::clone(&cx.image),
-            partition.topic_config.rules.batch_bytes_max as usize,
+            partition.topic_config().rules.batch_bytes_max as usize,
             CoordinatorRuntime::coordinator_memory(cx),
         )
     }
@@ -163,10 +163,10 @@ impl CoordinatorRuntime {
         before: Offset,
         now: Now,
     ) {
-        let Some(partition) = replicas.partition_mut(id).filter(|partition| partition.is_leader) else {
+        let Some(partition) = replicas.partition_mut(id).filter(|partition| partition.is_leader()) else {
             return;
         };
-        let before = before.min(partition.high_watermark);
+        let before = before.min(partition.high_watermark());
         if let Ok(log) = partition.get_or_open_log(cx, now)
             && before > log.log_start_offset()
         {

@@ -78,8 +78,8 @@ impl Coordinator for TransactionCoordinator {
         Self::with_limits(
             cx.config.transactions,
             cx.image.features.level(TRANSACTION_VERSION),
-            partition.leader_epoch,
-            partition.topic_config.rules.batch_bytes_max as usize,
+            partition.leader_epoch(),
+            partition.topic_config().rules.batch_bytes_max as usize,
             CoordinatorRuntime::coordinator_memory(cx),
         )
     }

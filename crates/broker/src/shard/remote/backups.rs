@@ -93,12 +93,12 @@ impl RemoteLogManager {
             .partitions
             .keys()
             .filter_map(|it| replicas.partition(PartitionId { topic_id: topic.id, partition: *it }));
-        let led = local.filter(|it| it.is_leader && it.is_high_watermark_current());
+        let led = local.filter(|it| it.is_leader() && it.is_high_watermark_current());
         let is_due = |(index, end): &(i32, Offset)| {
             *end > backups.offsets.get(index).copied().unwrap_or(Offset::ZERO)
                 && !backups.offsets_in_flight.contains(index)
         };
-        led.map(|partition| (partition.id.partition, partition.high_watermark))
+        led.map(|partition| (partition.id().partition, partition.high_watermark()))
             .filter(is_due)
             .map(|it| it.0)
             .collect()

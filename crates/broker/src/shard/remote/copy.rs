@@ -63,12 +63,12 @@ impl RemoteLogManager {
         let id = task.partition.id;
         let Some(partition) = replicas.partition_mut(id) else { return Monotonic::NEVER };
         update_status(partition);
-        if partition.topic_config.log.tiering.is_none_or(|tiering| tiering.is_copy_disabled) {
+        if partition.topic_config().log.tiering.is_none_or(|tiering| tiering.is_copy_disabled) {
             task.copy.current = None;
-            partition
-                .remote
-                .iter_mut()
-                .for_each(|it| (it.copy_status.pending_since, it.copy_status.failure) = (None, None));
+            if let Some(it) = partition.remote_mut() {
+                it.copy_status.pending_since = None;
+                it.copy_status.failure = None;
+            }
             return Monotonic::NEVER;
         }
         let result = maybe_roll(cx, partition, &mut task.copy, now)
@@ -108,7 +108,9 @@ impl RemoteLogManager {
                 // The copy is finished, or another leader has deleted it.
                 _ => {
                     copy.current = None;
-                    partition.remote.iter_mut().for_each(|it| it.copy_status.pending_since = None);
+                    if let Some(it) = partition.remote_mut() {
+                        it.copy_status.pending_since = None;
+                    }
                 }
             }
         }
@@ -148,7 +150,7 @@ impl RemoteLogManager {
         task: &mut LeaderTask,
         now: Now,
     ) -> Result<Monotonic, StorageError> {
-        let (copied_end, high_watermark) = (partition.copied_end(), partition.high_watermark);
+        let (copied_end, high_watermark) = (partition.copied_end(), partition.high_watermark());
         let Some(log) = partition.log_if_open() else { return Ok(Monotonic::NEVER) };
         let (end_max, is_flushing) = (log.last_stable_offset(high_watermark), log.has_unsynced_segment());
         let segment = log.segment_to_copy((&task.partition, cx.random.uuid()), copied_end, end_max)?;
@@ -156,7 +158,7 @@ impl RemoteLogManager {
             segment.as_ref().map_or(0, |it| log.size_between(it.end_offset, log.log_end_offset()).0);
         let segment = segment.filter(|it| has_reached_lag(partition, it, later_size, now));
         let owner = self.owner(cx, now);
-        let Some(status) = partition.remote.as_mut().map(|it| &mut it.copy_status) else {
+        let Some(status) = partition.remote_mut().map(|it| &mut it.copy_status) else {
             return Ok(Monotonic::NEVER);
         };
         let Some(segment) = segment.map(Arc::new) else {
@@ -194,7 +196,7 @@ impl RemoteLogManager {
             match result {
                 Ok(()) => {
                     task.copy.backoff = Backoff::default();
-                    let remote = replicas.partition_mut(id).and_then(|it| it.remote.as_mut());
+                    let remote = replicas.partition_mut(id).and_then(|it| it.remote_mut());
                     remote.into_iter().for_each(|remote| remote.copy_status.failure = None);
                 }
                 Err(UploadError::Changed) => task.copy.current = None,
@@ -221,7 +223,7 @@ impl RemoteLogManager {
     ) {
         copy.backoff.fail(cx, now);
         self.log_failure("copy a segment", error, now);
-        if let Some(remote) = replicas.partition_mut(id).and_then(|it| it.remote.as_mut()) {
+        if let Some(remote) = replicas.partition_mut(id).and_then(|it| it.remote_mut()) {
             remote.copy_status.failure = Some(error.to_string().into());
         }
     }
@@ -230,7 +232,7 @@ impl RemoteLogManager {
 fn update_status(partition: &mut Partition) {
     let start = partition.log_if_open().map_or(Offset::ZERO, |log| log.log_start_offset());
     let (copied_end, log) = (partition.copied_end(), partition.remote_log());
-    if let (Some(remote), Some(log)) = (&mut partition.remote, log) {
+    if let (Some(remote), Some(log)) = (partition.remote_mut(), log) {
         let live = log.ranges().iter().filter(|range| range.offsets.end > start);
         remote.copy_status.remote_size =
             live.fold((0, 0), |(size, count), range| (size + range.size(), count + 1));
@@ -241,7 +243,7 @@ fn update_status(partition: &mut Partition) {
 /// Returns `true` if a segment is old enough to be copied, or followed by enough bytes (KIP-1241).
 fn has_reached_lag(partition: &Partition, segment: &RemoteSegment, later_size: u64, now: Now) -> bool {
     let (topic, tiering) =
-        (&partition.topic_config.topic, partition.topic_config.log.tiering.unwrap_or_default());
+        (&partition.topic_config().topic, partition.topic_config().log.tiering.unwrap_or_default());
     // -1 stands for the local retention, which may have no limit. 0 is reached at once.
     let ms = if topic.remote_copy_lag_ms == -1 {
         tiering.local_retention_ms

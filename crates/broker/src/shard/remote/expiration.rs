@@ -87,7 +87,7 @@ impl RemoteLogManager {
         // Segments are also unknown if their records were lost, so the store must confirm their deletion.
         let unlisted_end = if self.consumer.is_incomplete() { Offset::ZERO } else { state.first_unknown };
         let available = available_start(partition).map(|it| it.min(state.listed_start.max(unlisted_end)));
-        let start = retained.max(available).map(|start| start.min(partition.high_watermark));
+        let start = retained.max(available).map(|start| start.min(partition.high_watermark()));
         let Some(log) = partition.log_if_open() else { return Monotonic::NEVER };
         let (previous, is_raised) = (log.log_start_offset(), start > Some(log.log_start_offset()));
         let start = start.map_or(previous, |start| start.max(previous));
@@ -131,7 +131,7 @@ impl RemoteLogManager {
         start: Offset,
     ) -> Vec<Arc<RemoteSegment>> {
         let (id, discarded) = (task.partition.id, &task.expiration.discarded);
-        let is_disabled = !task.is_tiered && partition.topic_config.topic.remote_log_delete_on_disable;
+        let is_disabled = !task.is_tiered && partition.topic_config().topic.remote_log_delete_on_disable;
         if is_disabled && self.segments.of(id).any(|(segment, _)| !discarded.contains(&segment.id)) {
             self.discards.waiting.insert(id);
         }
@@ -292,7 +292,7 @@ pub(super) fn complete_epochs(partition: &mut Partition) {
         if known_from <= log.log_start_offset() {
             return;
         }
-        let finished = partition.remote.iter().flat_map(|remote| remote.finished());
+        let finished = partition.remote().into_iter().flat_map(|remote| remote.finished());
         let before = finished.filter(|it| it.start_offset < known_from && known_from <= it.end_offset);
         let Some(segment) = before.max_by_key(|it| it.last_epoch()).cloned() else { return };
         let Some(log) = partition.log_if_open() else { return };
@@ -328,6 +328,6 @@ fn retained_start(partition: &mut Partition, now: Option<Now>) -> Option<Offset>
 fn available_start(partition: &mut Partition) -> Option<Offset> {
     let log = partition.log_if_open()?;
     let (start, local_start) = (log.log_start_offset(), log.local_log_start_offset());
-    let live = partition.remote.as_ref()?.finished().iter().filter(|segment| segment.end_offset > start);
+    let live = partition.remote()?.finished().iter().filter(|segment| segment.end_offset > start);
     live.map(|segment| segment.start_offset).chain([local_start]).min()
 }

@@ -76,11 +76,11 @@ impl RemoteLogManager {
     /// partition has no remote segment beyond the log's end.
     pub(super) fn begin_leader_restart(&mut self, partition: &mut Partition) -> bool {
         let Some(end) = partition.log_if_open().map(|log| log.log_end_offset()) else { return false };
-        let finished = partition.remote.iter().flat_map(|remote| remote.finished());
-        let earlier = finished.filter(|segment| segment.last_epoch() < partition.leader_epoch);
+        let finished = partition.remote().into_iter().flat_map(|remote| remote.finished());
+        let earlier = finished.filter(|segment| segment.last_epoch() < partition.leader_epoch());
         let last = earlier.max_by_key(|it| (it.last_epoch(), it.end_offset));
         let Some(last) = last.filter(|last| last.end_offset > end) else { return false };
-        if self.restarts.get(&partition.id).is_none_or(|restart| restart.follower.is_some()) {
+        if self.restarts.get(&partition.id()).is_none_or(|restart| restart.follower.is_some()) {
             let (deadline, leader_starts) = (Monotonic::NEVER, (Offset::ZERO, Offset::ZERO));
             let restart = Restart {
                 follower: None,
@@ -89,8 +89,8 @@ impl RemoteLogManager {
                 leader_starts,
                 step: Step::Chosen(Arc::clone(last)),
             };
-            self.restarts.insert(partition.id, restart);
-            self.wake(partition.id);
+            self.restarts.insert(partition.id(), restart);
+            self.wake(partition.id());
         }
         true
     }
@@ -187,7 +187,7 @@ impl RemoteLogManager {
         };
         let result =
             result.inspect_err(|error| self.log_failure("start a replica from a remote segment", error, now));
-        let (Ok(mut start), Some(remote)) = (result, &partition.remote) else {
+        let (Ok(mut start), Some(remote)) = (result, partition.remote()) else {
             return give_up(cx, replicas, &restart, now);
         };
         let log = RemoteLog::new(remote.finished(), &start.epochs, start.offset);
@@ -197,7 +197,7 @@ impl RemoteLogManager {
             // Records that only the leader's disk has must be replicated.
             let is_complete = log.first_gap(local_start..start.offset).is_none();
             replicas.resume_follower(cx, &follower, is_complete.then_some(start), now);
-        } else if partition.awaits_remote_start() && segment.last_epoch() < partition.leader_epoch {
+        } else if partition.awaits_remote_start() && segment.last_epoch() < partition.leader_epoch() {
             let extend = |from: Offset, range: &ottla_storage::remote::RemoteRange| {
                 if range.offsets.end == from { range.offsets.start } else { from }
             };
@@ -223,7 +223,7 @@ fn candidates(
 ) -> Vec<Arc<RemoteSegment>> {
     let end_min =
         local_start.max(partition.log_if_open().map_or(Offset(i64::MAX), |log| log.log_end_offset().next()));
-    let finished = partition.remote.iter().flat_map(|remote| remote.finished());
+    let finished = partition.remote().into_iter().flat_map(|remote| remote.finished());
     let mut candidates: Vec<_> = finished.filter(|segment| segment.end_offset >= end_min).cloned().collect();
     if skips_tiered_records {
         candidates.sort_by_key(|segment| segment.end_offset);

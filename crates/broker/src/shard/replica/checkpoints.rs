@@ -36,7 +36,7 @@ impl ReplicaManager {
             let names = self
                 .partitions
                 .values()
-                .map(|partition| (Arc::clone(&partition.topic), partition.id.partition));
+                .map(|partition| (Arc::clone(partition.topic()), partition.id().partition));
             let names: BTreeSet<_> = names.collect();
             self.last_report.retain(|entry| names.contains(&(Arc::clone(&entry.topic), entry.partition)));
             self.last_report.clone()
@@ -55,7 +55,7 @@ impl ReplicaManager {
         self.copies().filter_map(|(id, dir_index, copy)| {
             Some(PartitionCheckpoint {
                 log_dir: self.logs.dirs().get(dir_index).index,
-                topic: Arc::clone(&self.partitions.get(&id)?.topic),
+                topic: Arc::clone(&self.partitions.get(&id)?.topic()),
                 partition: id.partition,
                 recovery_point: copy.recovery_point,
                 log_start_offset: copy.log_start_offset,
@@ -96,15 +96,15 @@ fn checkpoint(log_dirs: &dirs::LogDirs, partition: &Partition) -> Option<Partiti
         }
     };
     Some(PartitionCheckpoint {
-        log_dir: log_dirs.get(partition.log_dir).index,
-        topic: Arc::clone(&partition.topic),
-        partition: partition.id.partition,
+        log_dir: log_dirs.get(partition.log_dir()).index,
+        topic: Arc::clone(partition.topic()),
+        partition: partition.id().partition,
         recovery_point,
         log_start_offset,
-        high_watermark: partition.high_watermark,
+        high_watermark: partition.high_watermark(),
         cleaned_up_to: match partition.log_state() {
             LogState::Open(log) => log.cleaner_checkpoint(),
-            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => partition.cleaned_up_to,
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => partition.cleaned_up_to(),
         },
     })
 }

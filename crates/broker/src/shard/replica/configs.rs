@@ -85,19 +85,11 @@ impl ReplicaManager {
             let topic_config = topic_config.get_or_insert_with(|| {
                 Arc::new(EffectiveTopicConfig::of_topic(&topic.name, &cx.image, &cx.config))
             });
-            if *partition.topic_config == **topic_config {
+            if **partition.topic_config() == **topic_config {
                 continue;
             }
             let was_offline = partition.lacks_remote_storage();
-            partition.topic_config = Arc::clone(topic_config);
-            partition.update_tiering();
-            if let Some(log) = partition.log_if_open() {
-                log.set_config(Arc::clone(&topic_config.log));
-            }
-            if let Some(replicas) = &mut partition.replicas {
-                replicas.configured(topic_config, &cx.config, now.mono);
-            }
-            partition.flush_if_exposed();
+            partition.set_topic_config(topic_config, &cx.config, now.mono);
             if partition.lacks_remote_storage() != was_offline {
                 self.on_remote_storage_need_changed(cx, id, now);
             }

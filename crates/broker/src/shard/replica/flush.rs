@@ -27,9 +27,9 @@ impl ReplicaManager {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         partition.limit_unflushed();
         if let Some(deadline) = partition.required_flush(now.mono)
-            && partition.flush_deadline.is_none_or(|scheduled| deadline < scheduled)
+            && partition.flush_deadline().is_none_or(|scheduled| deadline < scheduled)
         {
-            if let Some(scheduled) = partition.flush_deadline.replace(deadline) {
+            if let Some(scheduled) = partition.set_flush_deadline(Some(deadline)) {
                 self.flush_deadlines.remove(&(scheduled, id));
             }
             self.flush_deadlines.insert((deadline, id));
@@ -47,7 +47,7 @@ impl ReplicaManager {
             && let Some((_, id)) = self.flush_deadlines.pop_first()
         {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            partition.flush_deadline = None;
+            partition.set_flush_deadline(None);
             let end = partition.readable_end(ReaderKind::Follower);
             self.request_flush(id, end);
         }
@@ -142,7 +142,7 @@ impl ReplicaManager {
             .partitions
             .values()
             .filter(|partition| partition.needs_flush())
-            .map(|partition| partition.id);
+            .map(|partition| partition.id());
         let waiting: Vec<PartitionId> = waiting.collect();
         for id in waiting {
             self.mark_changed(id);

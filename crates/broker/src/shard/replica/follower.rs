@@ -131,10 +131,9 @@ impl ReplicaManager {
     ) -> Readiness {
         let Some(partition) = self.partitions.get_mut(&id) else { return Readiness::Unusable };
         let must_flush = partition.must_flush_before_fetch();
-        partition.is_fetcher_waiting =
-            must_flush || partition.log_if_open().is_some_and(|log| log.has_unsynced_deletion());
+        let is_waiting = partition.await_flush_for_fetcher();
         partition.limit_unflushed();
-        if partition.is_fetcher_waiting && partition.needs_flush() {
+        if is_waiting && partition.needs_flush() {
             self.logs.flush(cx, &mut self.partitions, id);
         }
         if must_flush { Readiness::Flushing } else { Readiness::At(position) }
@@ -143,9 +142,7 @@ impl ReplicaManager {
     /// Notifies the partition's fetcher if the flush that it waits for has ended.
     pub(super) fn maybe_resume_fetching(&mut self, id: PartitionId) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        if partition.is_fetcher_waiting && !partition.must_flush_before_fetch() {
-            partition.is_fetcher_waiting =
-                partition.log_if_open().is_some_and(|log| log.has_unsynced_deletion());
+        if partition.resume_fetcher() {
             self.fetchers.values_mut().for_each(|fetcher| fetcher.on_flushed(id));
         }
     }
@@ -154,7 +151,7 @@ impl ReplicaManager {
     /// Source: Kafka `ReplicaFetcherThread.shouldFollowerThrottle`.
     fn is_throttled(&self, cx: &ShardContext, id: PartitionId) -> bool {
         let node_id = cx.identity.node_id;
-        let throttled = self.partitions.get(&id).map(|partition| &partition.topic_config.topic);
+        let throttled = self.partitions.get(&id).map(|partition| &partition.topic_config().topic);
         throttled.is_some_and(|topic| {
             topic.follower_replication_throttled_replicas.contains(id.partition, node_id)
         }) && !cx.is_in_sync(id, node_id)
@@ -163,7 +160,7 @@ impl ReplicaManager {
     /// Returns `true` if replication to `follower` is throttled. Source: Kafka
     /// `ReplicaManager.shouldLeaderThrottle`.
     pub(crate) fn is_throttled_for(&self, cx: &ShardContext, id: PartitionId, follower: BrokerId) -> bool {
-        let throttled = self.partitions.get(&id).map(|partition| &partition.topic_config.topic);
+        let throttled = self.partitions.get(&id).map(|partition| &partition.topic_config().topic);
         throttled.is_some_and(|topic| {
             topic.leader_replication_throttled_replicas.contains(id.partition, cx.identity.node_id)
         }) && !cx.is_in_sync(id, follower)
@@ -171,9 +168,9 @@ impl ReplicaManager {
 
     /// Returns a partition's fetch position, or `None` if its log is unusable or a job has it.
     fn fetch_position(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> Option<Position> {
-        let partition = self.partitions.get_mut(&id).filter(|partition| !partition.is_leader)?;
+        let partition = self.partitions.get_mut(&id).filter(|partition| !partition.is_leader())?;
         partition.get_or_open_log(cx, now).ok()?;
-        let high_watermark = partition.high_watermark;
+        let high_watermark = partition.high_watermark();
         let bounds = bounds_of(partition.log_if_open()?, high_watermark);
         if let Some(truncation_offset) = follower::begin(&bounds) {
             tracing::info!(partition = partition.name(), %truncation_offset, "truncating a log without leader epochs to the high watermark");
@@ -220,7 +217,7 @@ impl ReplicaManager {
             if let Some(fetcher) = self.fetchers.get_mut(&leader) {
                 fetcher.on_processed(id, next, &config.replication, now.mono);
             }
-            let Some(leader_epoch) = self.partitions.get(&id).map(|it| it.leader_epoch) else { continue };
+            let Some(leader_epoch) = self.partitions.get(&id).map(|it| it.leader_epoch()) else { continue };
             if next == Next::RequestBounds {
                 let bounds_request = BoundsRequest { leader, partition: id, leader_epoch, leader_end: None };
                 self.request_bounds(cx, bounds_request);
@@ -242,11 +239,11 @@ impl ReplicaManager {
     ) -> Next {
         let records = data.records.as_deref().filter(|records| !records.is_empty());
         let is_rejected = records.is_some() && !self.follower_may_append(cx, id, now);
-        let Some(partition) = self.partitions.get_mut(&id).filter(|partition| !partition.is_leader) else {
+        let Some(partition) = self.partitions.get_mut(&id).filter(|partition| !partition.is_leader()) else {
             return Next::Forget;
         };
-        let (leader_epoch, high_watermark) = (partition.leader_epoch, partition.high_watermark);
-        let (topic, index) = (Arc::clone(&partition.topic), id.partition);
+        let (leader_epoch, high_watermark) = (partition.leader_epoch(), partition.high_watermark());
+        let (topic, index) = (Arc::clone(partition.topic()), id.partition);
         let name = || format!("{topic}-{index}");
         if partition.has_log_job() {
             return Next::Fetch;
@@ -256,7 +253,7 @@ impl ReplicaManager {
             && records.is_some()
             && cx.config.remote_storage.skips_tiered_records
             && !cx.is_in_sync(id, cx.identity.node_id)
-            && let Some(remote) = &mut partition.remote
+            && let Some(remote) = partition.remote_mut()
             && remote.skip_tried_in.replace(leader_epoch) != Some(leader_epoch)
         {
             return Next::Pause { is_optional: true };
@@ -322,7 +319,7 @@ impl ReplicaManager {
             }
         }
         if let Some(partition) = self.partitions.get_mut(&id) {
-            partition.is_log_validated = true;
+            partition.on_log_validated();
         }
         self.follow_watermarks(id, Offset(data.high_watermark), Offset(data.log_start_offset));
         next
@@ -331,7 +328,7 @@ impl ReplicaManager {
     /// Adopts the leader's high watermark and log start offset, clamped to the local log.
     fn follow_watermarks(&mut self, id: PartitionId, high_watermark: Offset, log_start: Offset) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        partition.leader_high_watermark = high_watermark;
+        partition.set_leader_high_watermark(high_watermark);
         let Some(log) = partition.log_if_open() else { return };
         let bounds = (log.local_log_start_offset(), log.log_end_offset());
         let high_watermark = follower::high_watermark(high_watermark, bounds);
@@ -365,7 +362,8 @@ impl ReplicaManager {
             current_leader_epoch: bounds_request.leader_epoch.0,
             timestamp,
         };
-        let topic = ListOffsetsTopic { name: partition.topic.to_string(), partitions: vec![list_partition] };
+        let topic =
+            ListOffsetsTopic { name: partition.topic().to_string(), partitions: vec![list_partition] };
         let request = ListOffsetsRequest {
             replica_id: cx.identity.node_id.0,
             topics: vec![topic],

@@ -174,14 +174,14 @@ impl ReplicaManager {
             None => {}
         }
         let unique_id = cx.random.uuid();
-        let Some(partition) = self.partitions.get(&id).filter(|partition| partition.log_dir != log_dir)
+        let Some(partition) = self.partitions.get(&id).filter(|partition| partition.log_dir() != log_dir)
         else {
             return;
         };
-        let name = TopicPartition::new(&partition.topic, id.partition);
+        let name = TopicPartition::new(partition.topic(), id.partition);
         let name = ReplicaDirName::suffixed(name, ReplicaDirKind::Future, unique_id);
         let partition_dir = self.logs.dirs().get(log_dir).path.join(name.as_str());
-        let config = Arc::clone(&partition.topic_config.log);
+        let config = Arc::clone(&partition.topic_config().log);
         let open = Self::copy_context(cx, id, None, now);
         self.begin_move(id, log_dir, partition_dir.clone(), CopyLog::Closed { partition_dir, open, config });
         self.continue_move(cx, id, now);
@@ -241,11 +241,11 @@ impl ReplicaManager {
         let ids: Vec<PartitionId> = self.partitions.keys().copied().collect();
         for id in ids {
             let Some(partition) = self.partitions.get(&id) else { continue };
-            let Some(found) = self.logs.dirs_mut().take_copy(&partition.topic, id.partition) else {
+            let Some(found) = self.logs.dirs_mut().take_copy(partition.topic(), id.partition) else {
                 continue;
             };
             let (dir_index, partition_dir) = (found.replica.log_dir, found.partition_dir);
-            let config = Arc::clone(&partition.topic_config.log);
+            let config = Arc::clone(&partition.topic_config().log);
             let open = Self::copy_context(cx, id, Some(&found.replica), now);
             let mut copy = match replica_copy::open(&cx.disk, &partition_dir, config, &open) {
                 Ok(copy) => copy,
@@ -392,7 +392,7 @@ impl ReplicaManager {
         if is_near && matches!(dir_move.phase, Phase::Copying) {
             // From now on, the copy must have every acknowledged record.
             dir_move.phase = Phase::Closing(end);
-            partition.copied_up_to = Some(acknowledged);
+            partition.set_copied_up_to(Some(acknowledged));
         }
         let is_closing = !matches!(dir_move.phase, Phase::Copying);
         let is_flushed = copy.recovery_point() >= copy.log_end_offset();
@@ -471,9 +471,9 @@ impl ReplicaManager {
                 let synced = log.recovery_point();
                 dir_move.copy = Some(CopyLog::Open(log));
                 if let Some(partition) = self.partitions.get_mut(&id)
-                    && partition.copied_up_to.is_some_and(|before| before < synced)
+                    && partition.copied_up_to().is_some_and(|before| before < synced)
                 {
-                    partition.copied_up_to = Some(synced);
+                    partition.set_copied_up_to(Some(synced));
                     self.mark_changed(id);
                 }
                 let rate = cx.config.log_manager.move_bytes_per_second_max;
@@ -501,7 +501,7 @@ impl ReplicaManager {
             return;
         };
         let (dir_index, partition_dir, config) =
-            (dir_move.log_dir, dir_move.partition_dir.clone(), Arc::clone(&partition.topic_config.log));
+            (dir_move.log_dir, dir_move.partition_dir.clone(), Arc::clone(&partition.topic_config().log));
         dir_move.copy = Some(CopyLog::Closed { partition_dir, open, config });
         match error {
             CopyError::Storage(error) if !error.is_transient() => {
@@ -521,8 +521,8 @@ impl ReplicaManager {
         };
         let was_assigning = matches!(dir_move.phase, Phase::Assigning(_));
         dir_move.phase = Phase::Copying;
-        let source = self.logs.dirs().get(partition.log_dir).directory_id;
-        if partition.copied_up_to.take().is_some() {
+        let source = self.logs.dirs().get(partition.log_dir()).directory_id;
+        if partition.set_copied_up_to(None).is_some() {
             self.mark_changed(id);
         }
         if was_assigning || is_assigned {
@@ -582,7 +582,7 @@ impl ReplicaManager {
         };
         let Some(CopyLog::Open(copy)) = dir_move.copy.take() else { return };
         let until = copy.log_end_offset();
-        let from = partition.log_dir;
+        let from = partition.log_dir();
         let Some(original) = partition.replace_log(copy, dir_move.log_dir, now.mono) else { return };
         partition.request_flush(until);
         dir_move.phase = Phase::Retiring(original, until);
@@ -594,7 +594,7 @@ impl ReplicaManager {
     fn retire_original(&mut self, cx: &mut ShardContext, id: PartitionId, until: Offset, now: Now) {
         let (unique_id, name) = (cx.random.uuid(), self.name_of(id));
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        let delay = partition.topic_config.log.file_delete_delay;
+        let delay = partition.topic_config().log.file_delete_delay;
         // If the copy was truncated since, there is nothing to wait for after its end.
         let is_flushed = partition.log_if_open().is_some_and(|log| {
             log.recovery_point() >= until.min(log.log_end_offset()) && !log.has_unsynced_deletion()
@@ -651,7 +651,7 @@ impl ReplicaManager {
             return;
         };
         let (dir_index, is_flushing) = (dir_move.log_dir, partition.is_flushing());
-        let partition_dir = self.logs.dirs().partition_dir(dir_index, &partition.topic, id.partition);
+        let partition_dir = self.logs.dirs().partition_dir(dir_index, partition.topic(), id.partition);
         let Some(log) = partition.log_if_open() else { return };
         // Flushes and lookups open files by name.
         if is_flushing || log.has_running_lookup() {
@@ -702,7 +702,7 @@ impl ReplicaManager {
             self.logs.dirs_mut().adjust_replica_count(dir_move.log_dir, -1);
         }
         if let Some(partition) = self.partitions.get_mut(&id) {
-            partition.copied_up_to = None;
+            partition.set_copied_up_to(None);
             self.mark_changed(id);
         }
         Some(dir_move)
@@ -712,7 +712,7 @@ impl ReplicaManager {
     pub(super) fn end_moves_of(&mut self, cx: &mut ShardContext, dir_index: usize) {
         let is_of = |id: &PartitionId, dir_move: &ReplicaMove| {
             dir_move.log_dir == dir_index
-                || self.partitions.get(id).is_some_and(|partition| partition.log_dir == dir_index)
+                || self.partitions.get(id).is_some_and(|partition| partition.log_dir() == dir_index)
         };
         let ids: Vec<PartitionId> =
             self.moves.moves.iter().filter(|(id, dir_move)| is_of(id, dir_move)).map(|(id, _)| *id).collect();
@@ -728,7 +728,7 @@ impl ReplicaManager {
     /// later records, so it must not become the replica again automatically.
     fn mark_stray(&self, id: PartitionId, mut original: Log, unique_id: Uuid) {
         let Some(partition) = self.partitions.get(&id) else { return };
-        let name = TopicPartition::new(&partition.topic, id.partition);
+        let name = TopicPartition::new(partition.topic(), id.partition);
         let name = ReplicaDirName::suffixed(name, ReplicaDirKind::Stray, unique_id);
         let stray = original.dir().with_file_name(name.as_str());
         match original.rename_dir(&stray) {

@@ -30,22 +30,22 @@ pub struct ReadableRange {
 
 impl ReplicaManager {
     pub(crate) fn readable_range(&self, id: PartitionId, offset: Option<Offset>) -> Option<ReadableRange> {
-        let partition = self.partition(id).filter(|it| it.is_leader && it.is_high_watermark_current())?;
+        let partition = self.partition(id).filter(|it| it.is_leader() && it.is_high_watermark_current())?;
         let LogState::Open(log) = partition.log_state() else { return None };
-        let (config, high_watermark) = (log.config(), partition.high_watermark);
+        let (config, high_watermark) = (log.config(), partition.high_watermark());
         let deletes = config.cleanup_policy.delete;
         let remote_size =
-            partition.remote.as_ref().map(|it| (it.copy_status.remote_size.0, it.copy_status.copied_end));
+            partition.remote().map(|it| (it.copy_status.remote_size.0, it.copy_status.copied_end));
         let size = remote_size
             .map_or(log.size(), |(size, end)| size + log.size_between(end, log.log_end_offset()).0);
-        let is_stalled = self.log_dirs().get(partition.log_dir).is_stalled;
+        let is_stalled = self.log_dirs().get(partition.log_dir()).is_stalled;
         let offset = offset.map(|offset| offset.max(log.log_start_offset()));
         let local_offset = offset.filter(|offset| !is_stalled && !log.is_remote(*offset));
         // The last offset may be a transaction marker, which no consumer receives. It stays unknown, so that
         // a group that has read everything does not look stalled.
         let remote_offset = offset.filter(|offset| log.is_remote(*offset) && offset.plus(1) < high_watermark);
         let remote_record = remote_offset.and_then(|offset| {
-            Some((offset, estimate_timestamp(partition.remote.as_ref()?.cached_log()?, offset)?))
+            Some((offset, estimate_timestamp(partition.remote()?.cached_log()?, offset)?))
         });
         Some(ReadableRange {
             log_start_offset: log.log_start_offset(),

@@ -92,7 +92,7 @@ impl ReplicaManager {
         }
         let mut led = Vec::new();
         for (id, partition) in &mut self.partitions {
-            let leading = partition.replicas.as_mut().and_then(|replicas| replicas.leading_mut());
+            let leading = partition.replicas_mut().and_then(|replicas| replicas.leading_mut());
             if let Some(leader) = leading {
                 leader.maybe_shrink_isr(now.mono);
                 partition.advance_high_watermark(now.mono);
@@ -131,7 +131,7 @@ impl ReplicaManager {
 
     /// Handles the closing of a follower's connection on any shard.
     pub(crate) fn on_follower_disconnected(&mut self, connection: ConnectionId, now: Now) {
-        let replicas = self.partitions.values_mut().filter_map(|partition| partition.replicas.as_mut());
+        let replicas = self.partitions.values_mut().filter_map(|partition| partition.replicas_mut());
         let gone = replicas.map(|replicas| replicas.disconnected(connection, now.mono));
         if gone.fold(false, |any, is_gone| any | is_gone) {
             self.isr_changes.check_lag_at(now.mono + RECONNECT_TIMEOUT);
@@ -157,7 +157,7 @@ impl ReplicaManager {
         let mut changes: BTreeMap<_, _> = self.take_resignations(cx, now.mono).into_iter().collect();
         let (mut topics, mut sent) = (Vec::<TopicData>::new(), Vec::new());
         for id in std::mem::take(&mut self.isr_changes.pending) {
-            let replicas = self.partitions.get_mut(&id).and_then(|partition| partition.replicas.as_mut());
+            let replicas = self.partitions.get_mut(&id).and_then(|partition| partition.replicas_mut());
             let Some(change) = replicas.and_then(|replicas| replicas.poll_change()) else { continue };
             sent.push(id);
             changes.insert(id, change);
@@ -196,8 +196,8 @@ impl ReplicaManager {
         let mut is_rejected = false;
         for id in sent {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            let leader_epoch = partition.leader_epoch;
-            let leading = partition.replicas.as_mut().and_then(|replicas| replicas.leading_mut());
+            let leader_epoch = partition.leader_epoch();
+            let leading = partition.replicas_mut().and_then(|replicas| replicas.leading_mut());
             let Some(leader) = leading else { continue };
             match accepted_change(results.get(&id), error, leader_epoch) {
                 Ok(result) => {
@@ -205,12 +205,11 @@ impl ReplicaManager {
                     leader.on_alter_partition_success(result.partition_epoch, isr, now.mono);
                 }
                 Err(error) => {
-                    // The proposal has lost a race, or the failure of the whole request is logged above.
-                    let name = format_args!("{}-{}", partition.topic, id.partition);
-                    tracing::debug!(partition = %name, %error, "AlterPartition rejected; ISR unchanged");
                     is_rejected = true;
                     self.isr_changes.failed_count += 1;
                     leader.on_alter_partition_error(error, now.mono);
+                    // The proposal has lost a race, or the failure of the whole request is logged above.
+                    tracing::debug!(partition = partition.name(), %error, "AlterPartition rejected; ISR unchanged");
                 }
             }
             partition.advance_high_watermark(now.mono);

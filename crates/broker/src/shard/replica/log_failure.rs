@@ -30,7 +30,7 @@ impl ReplicaManager {
         let failures = self
             .partitions
             .values_mut()
-            .filter_map(|partition| Some((partition.id, partition.disk_failure.take()?)));
+            .filter_map(|partition| Some((partition.id(), partition.take_disk_failure()?)));
         let failures: Vec<_> = failures.collect();
         for (id, error) in failures {
             self.fail_directory(cx, id, &error);
@@ -47,7 +47,7 @@ impl ReplicaManager {
         if error.is_full() {
             self.resign(cx, id);
         }
-        if let Some(dir_index) = self.partitions.get(&id).map(|partition| partition.log_dir) {
+        if let Some(dir_index) = self.partitions.get(&id).map(|partition| partition.log_dir()) {
             self.fail_log_dir(cx, dir_index, error);
         }
     }
@@ -80,14 +80,14 @@ impl ReplicaManager {
         self.report_lost_replicas(cx, dir_index);
         self.logs.dirs_mut().take_offline(dir_index);
         self.end_moves_of(cx, dir_index);
-        for partition in self.partitions.values_mut().filter(|partition| partition.log_dir == dir_index) {
+        for partition in self.partitions.values_mut().filter(|partition| partition.log_dir() == dir_index) {
             partition.take_offline();
         }
         let affected: Vec<PartitionId> = self
             .partitions
             .values()
-            .filter(|partition| partition.log_dir == dir_index)
-            .map(|partition| partition.id)
+            .filter(|partition| partition.log_dir() == dir_index)
+            .map(|partition| partition.id())
             .collect();
         for id in affected {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };

@@ -15,7 +15,7 @@ impl ReplicaManager {
     /// request begins to wait for a stalled directory.
     pub(crate) fn awaits_log_job(&self, id: PartitionId) -> bool {
         let partition = self.partitions.get(&id).filter(|partition| partition.has_log_job());
-        partition.is_some_and(|partition| !self.logs.dirs().get(partition.log_dir).is_stalled)
+        partition.is_some_and(|partition| !self.logs.dirs().get(partition.log_dir()).is_stalled)
     }
 
     /// Starts the job for the work that a partition's log has deferred, if there is any. Returns
@@ -63,7 +63,7 @@ impl ReplicaManager {
             }
             LogOutcome::Truncated(log, result) => {
                 partition.on_log_returned(log, now.mono);
-                let due_at = now.mono + partition.topic_config.log.file_delete_delay;
+                let due_at = now.mono + partition.topic_config().log.file_delete_delay;
                 self.changed_partitions.push(id);
                 result.map(|unlink| self.logs.remove_later(unlink, due_at))
             }
@@ -71,9 +71,9 @@ impl ReplicaManager {
                 partition.on_log_returned(log, now.mono);
                 self.changed_partitions.push(id);
                 // As after a failed read, a directory goes offline only if another replica can take over.
-                let leader = partition.replicas.as_ref().and_then(|replicas| replicas.leading());
+                let leader = partition.replicas().and_then(|replicas| replicas.leading());
                 let has_successor = leader.is_some_and(|leader| leader.electable_replicas().next().is_some());
-                let keeps_serving = partition.is_leader && !has_successor;
+                let keeps_serving = partition.is_leader() && !has_successor;
                 match result {
                     // Only the records of one segment are unreadable.
                     Err(error)

@@ -55,7 +55,7 @@ impl ReplicaManager {
             }
         }
         if !changes.brokers.is_empty() {
-            let replicas = self.partitions.values_mut().filter_map(|partition| partition.replicas.as_mut());
+            let replicas = self.partitions.values_mut().filter_map(|partition| partition.replicas_mut());
             replicas.for_each(|replicas| replicas.brokers_changed(&image));
         }
         if changes.features {
@@ -106,7 +106,7 @@ impl ReplicaManager {
                 if partition.lacks_remote_storage() {
                     report_missing_remote_storage(&partition);
                 }
-                self.logs.dirs_mut().adjust_replica_count(partition.log_dir, 1);
+                self.logs.dirs_mut().adjust_replica_count(partition.log_dir(), 1);
                 self.partitions.insert(id, partition);
                 self.unopened.push_back(id);
             }
@@ -124,14 +124,13 @@ impl ReplicaManager {
     ) {
         let leads = registration.leader == cx.identity.node_id;
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        let resigns = partition.is_leader && !leads;
-        let is_new_epoch = registration.leader_epoch > partition.leader_epoch;
-        let replicas = Replicas::of(registration, &cx.image, &partition.topic_config, &cx.config);
-        let (had_followers, has_followers) = (partition.replicas.is_some(), replicas.is_some());
+        let resigns = partition.is_leader() && !leads;
+        let is_new_epoch = registration.leader_epoch > partition.leader_epoch();
+        let replicas = Replicas::of(registration, &cx.image, partition.topic_config(), &cx.config);
+        let (had_followers, has_followers) = (partition.replicas().is_some(), replicas.is_some());
         partition.set_replicas(replicas, now.mono);
         let was_quarantined = partition.is_quarantined();
-        let local = cx.identity.node_id;
-        partition.log_check = partition.log_check.and_then(|check| check.updated(registration, local));
+        partition.update_log_check(registration, cx.identity.node_id);
         if was_quarantined && !partition.is_quarantined() {
             self.unopened.push_back(id);
         }
@@ -142,7 +141,7 @@ impl ReplicaManager {
             self.unopened.push_back(id);
         }
         if leads && is_new_epoch {
-            let led_before = partition.is_leader;
+            let led_before = partition.is_leader();
             partition.become_leader(registration.leader_epoch, now.mono);
             self.unfollow(id);
             if led_before {
@@ -218,9 +217,13 @@ impl ReplicaManager {
         };
         let mut partition =
             Partition::new(id, Arc::clone(&topic.name), log_dir, topic_config, state, high_watermark);
-        partition.has_lost_log =
-            found.is_none() && self.logs.dirs().has_lost(registration.directory(cx.identity.node_id));
-        partition.cleaned_up_to = found.and_then(|found| found.cleaned_up_to);
+        match found {
+            Some(found) => partition.restore_cleaner_checkpoint(found.cleaned_up_to),
+            None if self.logs.dirs().has_lost(registration.directory(cx.identity.node_id)) => {
+                partition.mark_log_lost();
+            }
+            None => {}
+        }
         partition
     }
 
@@ -263,27 +266,27 @@ impl ReplicaManager {
         self.logs.cleaner().cancel(id);
         self.unfollow(id);
         self.unconfirmed.remove(&id);
-        if let Some(deadline) = partition.flush_deadline {
+        if let Some(deadline) = partition.flush_deadline() {
             self.flush_deadlines.remove(&(deadline, id));
         }
-        self.logs.dirs_mut().adjust_replica_count(partition.log_dir, -1);
+        self.logs.dirs_mut().adjust_replica_count(partition.log_dir(), -1);
         self.events.push_back(ReplicaEvent::LogClosed(id));
         self.events.push_back(ReplicaEvent::LeadershipEnded(id));
         let waiters = partition.take_waiters();
         let error = cx.missing_partition_error(id);
         self.events.push_back(ReplicaEvent::WaitersReleased { id, waiters, error });
-        self.deleted_logs.names.insert((Arc::clone(&partition.topic), id.partition));
+        self.deleted_logs.names.insert((Arc::clone(partition.topic()), id.partition));
         self.deleted_logs.is_urgent |= cx.is_stopping
-            || partition.topic_config.log.file_delete_delay < 2 * checkpoint_interval(&cx.config);
+            || partition.topic_config().log.file_delete_delay < 2 * checkpoint_interval(&cx.config);
         self.delete_partition_dir(cx, partition, now);
     }
 
     fn delete_partition_dir(&mut self, cx: &mut ShardContext, mut partition: Partition, now: Now) {
         // A failed disk may hang. The next start finds the directory to be stray.
-        if self.logs.dirs().get(partition.log_dir).is_offline {
+        if self.logs.dirs().get(partition.log_dir()).is_offline {
             return;
         }
-        let delay = partition.topic_config.log.file_delete_delay;
+        let delay = partition.topic_config().log.file_delete_delay;
         let unique_id = cx.random.uuid();
         partition.fence_log_job();
         let deleted = match partition.take_log() {
@@ -295,7 +298,7 @@ impl ReplicaManager {
             Ok(unlink) => self.logs.remove_later(unlink, now.mono + delay),
             Err(error) if error.is_not_found() => {}
             // The leftover directory would block a new topic of the same name.
-            Err(error) => self.fail_log_dir(cx, partition.log_dir, &error),
+            Err(error) => self.fail_log_dir(cx, partition.log_dir(), &error),
         }
     }
 
@@ -306,9 +309,10 @@ impl ReplicaManager {
         partition: &Partition,
         unique_id: Uuid,
     ) -> Result<Unlink, StorageError> {
-        let dir = self.logs.dirs().partition_dir(partition.log_dir, &partition.topic, partition.id.partition);
+        let dir =
+            self.logs.dirs().partition_dir(partition.log_dir(), partition.topic(), partition.id().partition);
         match partition_metadata::read(&*cx.disk, &dir)? {
-            PartitionMetadata::Known(found) if found != partition.id.topic_id => {
+            PartitionMetadata::Known(found) if found != partition.id().topic_id => {
                 tracing::warn!(dir = %dir.display(), %found, "directory not deleted: it has another topic id");
                 Ok(Unlink::default())
             }

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_metadata::config::AckDurability;
+use ottla_metadata::config::{AckDurability, BrokerConfig};
+use ottla_metadata::image::PartitionRegistration;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::planted::{Bug, has_bug};
-use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
+use ottla_protocol::time::{Monotonic, Timestamp};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::log::{FlushTicket, Flushed, JournalTicket, Log, LogFence, OpenContext};
 use ottla_storage::recovery::unsynced_size;
@@ -28,9 +29,11 @@ mod log_check;
 mod log_job;
 pub(crate) mod remote;
 mod replicas;
+mod waiters;
 
 pub(crate) use log_check::LogCheck;
 pub(crate) use replicas::Replicas;
+pub(crate) use waiters::PartitionWaiters;
 
 /// The state of a partition's log.
 pub(crate) enum LogState {
@@ -59,22 +62,22 @@ pub(crate) enum LogState {
 
 /// A partition of which this broker holds a replica.
 pub(crate) struct Partition {
-    pub id: PartitionId,
-    pub topic: Arc<str>,
+    id: PartitionId,
+    topic: Arc<str>,
     /// Index of its log directory.
-    pub log_dir: usize,
-    pub topic_config: Arc<EffectiveTopicConfig>,
-    pub leader_epoch: LeaderEpoch,
-    pub is_leader: bool,
+    log_dir: usize,
+    topic_config: Arc<EffectiveTopicConfig>,
+    leader_epoch: LeaderEpoch,
+    is_leader: bool,
     /// Offset below which every record is on every in-sync replica. Invariant: `log_start <= high_watermark
     /// <= log_end` once the log is open; never goes back within one leader epoch.
-    pub high_watermark: Offset,
+    high_watermark: Offset,
     /// The offset in the cleaner checkpoint, which is restored when the log is opened.
-    pub cleaned_up_to: Option<Offset>,
+    cleaned_up_to: Option<Offset>,
     /// The other replicas; `None` if this is the only one.
-    pub replicas: Option<Box<Replicas>>,
+    replicas: Option<Box<Replicas>>,
     /// The remote segments; `None` unless the topic is tiered.
-    pub remote: Option<Box<RemoteReplica>>,
+    remote: Option<Box<RemoteReplica>>,
     log: LogState,
     /// The fence of the job that opens the log or has it.
     log_job: Option<LogFence>,
@@ -88,52 +91,45 @@ pub(crate) struct Partition {
     /// ended and its checkpoint is written.
     has_unflushed_recovery: bool,
     /// The time at which `flush.ms` requires the next flush; `None` if no record waits for one.
-    pub flush_deadline: Option<Monotonic>,
+    flush_deadline: Option<Monotonic>,
     /// Writes that `flush.messages` holds back, each with the offset that the recovery point must reach.
-    pub flush_waiters: VecDeque<(Offset, DelayedOperationId)>,
+    flush_waiters: VecDeque<(Offset, DelayedOperationId)>,
     /// The high watermark at the last check of the delayed fetches.
-    pub fetch_seen: Offset,
+    fetch_seen: Offset,
     /// Acks=all writes that wait: the offset that must be acknowledgeable, ascending.
-    pub produce_waiters: VecDeque<(Offset, DelayedOperationId)>,
+    produce_waiters: VecDeque<(Offset, DelayedOperationId)>,
     /// DeleteRecords requests that wait until the log start offset is durable on all replicas, with that
     /// offset.
-    pub delete_waiters: Vec<(Offset, DelayedOperationId)>,
+    delete_waiters: Vec<(Offset, DelayedOperationId)>,
     /// `true` if the fetcher has more to report to the leader once the log is flushed.
-    pub is_fetcher_waiting: bool,
+    is_fetcher_waiting: bool,
     /// Present while the controller still trusts the log that this replica had before the broker started.
-    pub log_check: Option<LogCheck>,
+    log_check: Option<LogCheck>,
     /// Fetches that wait for records.
-    pub fetch_waiters: Vec<DelayedOperationId>,
+    fetch_waiters: Vec<DelayedOperationId>,
     /// Time of the last access to the log.
-    pub last_used: Monotonic,
+    last_used: Monotonic,
     /// A disk failure while opening or reading the log. The `ReplicaManager` has yet to take the directory
     /// offline.
-    pub disk_failure: Option<StorageError>,
+    disk_failure: Option<StorageError>,
     /// `true` if another broker leads and this replica is not electable, so that it holds no record's only
     /// copy.
     may_truncate_corrupt_log: bool,
     /// The directory and open options of a log that is offline only because it is corrupt.
     corrupt: Option<Box<(PathBuf, OpenContext)>>,
     /// `true` if the replica has led since startup, or a leader has found no divergence in its log.
-    pub is_log_validated: bool,
+    is_log_validated: bool,
     /// `true` if the replica started with an empty log because its former log directory is gone.
-    pub has_lost_log: bool,
+    has_lost_log: bool,
     /// The verification state of producers that are about to begin a transaction.
-    pub verifications: Verifications,
+    verifications: Verifications,
     /// During a move to another log directory, the offset up to which the copy is flushed. Later records are
     /// not acknowledged.
-    pub copied_up_to: Option<Offset>,
+    copied_up_to: Option<Offset>,
     /// After a resignation, the replica does not fetch before this time unless its disk has free space again.
-    pub fetch_paused_until: Monotonic,
+    fetch_paused_until: Monotonic,
     /// The leader's high watermark in the last response to this follower's fetch.
-    pub leader_high_watermark: Offset,
-}
-
-/// The delayed requests of a partition.
-pub(crate) struct PartitionWaiters {
-    /// Produce requests that wait for durability, and DeleteRecords requests that wait for followers.
-    pub produces: VecDeque<(Offset, DelayedOperationId)>,
-    pub fetches: Vec<DelayedOperationId>,
+    leader_high_watermark: Offset,
 }
 
 impl Partition {
@@ -183,6 +179,154 @@ impl Partition {
         };
         partition.update_tiering();
         partition
+    }
+
+    /// Returns the topic id and the index.
+    pub fn id(&self) -> PartitionId {
+        self.id
+    }
+
+    /// Returns the name of the topic.
+    pub fn topic(&self) -> &Arc<str> {
+        &self.topic
+    }
+
+    /// Returns the index of the log directory.
+    pub fn log_dir(&self) -> usize {
+        self.log_dir
+    }
+
+    /// Returns the configs of the topic.
+    pub fn topic_config(&self) -> &Arc<EffectiveTopicConfig> {
+        &self.topic_config
+    }
+
+    /// Returns the latest leader epoch that this replica knows.
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        self.leader_epoch
+    }
+
+    /// Returns `true` if this replica is the leader.
+    pub fn is_leader(&self) -> bool {
+        self.is_leader
+    }
+
+    /// Returns the offset below which every record is on every in-sync replica.
+    pub fn high_watermark(&self) -> Offset {
+        self.high_watermark
+    }
+
+    /// Returns the other replicas; `None` if this is the only one.
+    pub fn replicas(&self) -> Option<&Replicas> {
+        self.replicas.as_deref()
+    }
+
+    /// Like [`Self::replicas`], but mutable.
+    pub fn replicas_mut(&mut self) -> Option<&mut Replicas> {
+        self.replicas.as_deref_mut()
+    }
+
+    /// Returns the remote segments; `None` unless the topic is tiered.
+    pub fn remote(&self) -> Option<&RemoteReplica> {
+        self.remote.as_deref()
+    }
+
+    /// Like [`Self::remote`], but mutable.
+    pub fn remote_mut(&mut self) -> Option<&mut RemoteReplica> {
+        self.remote.as_deref_mut()
+    }
+
+    /// Returns the state of the producers that are about to begin a transaction.
+    pub fn verifications(&self) -> &Verifications {
+        &self.verifications
+    }
+
+    /// Like [`Self::verifications`], but mutable.
+    pub fn verifications_mut(&mut self) -> &mut Verifications {
+        &mut self.verifications
+    }
+
+    /// Removes the verification state that is older than `producer.id.expiration.ms`.
+    pub fn expire_verifications(&mut self, now: Timestamp) {
+        self.verifications.expire(now, self.topic_config.log.producer_id_expiration_ms);
+    }
+
+    /// Applies changed topic configs to the log, the replicas and the remote segments.
+    pub fn set_topic_config(
+        &mut self,
+        topic_config: &Arc<EffectiveTopicConfig>,
+        broker: &BrokerConfig,
+        now: Monotonic,
+    ) {
+        self.topic_config = Arc::clone(topic_config);
+        self.update_tiering();
+        if let Some(log) = self.log_if_open() {
+            log.set_config(Arc::clone(&topic_config.log));
+        }
+        if let Some(replicas) = &mut self.replicas {
+            replicas.configured(topic_config, broker, now);
+        }
+        self.flush_if_exposed();
+    }
+
+    /// Returns the offset that the cleaner checkpoint had at startup.
+    pub fn cleaned_up_to(&self) -> Option<Offset> {
+        self.cleaned_up_to
+    }
+
+    /// Sets the offset from which the cleaner continues once the log is open.
+    pub fn restore_cleaner_checkpoint(&mut self, cleaned_up_to: Option<Offset>) {
+        self.cleaned_up_to = cleaned_up_to;
+    }
+
+    /// Returns `true` if the replica started with an empty log because its former log directory is gone.
+    pub fn has_lost_log(&self) -> bool {
+        self.has_lost_log
+    }
+
+    /// Records that the former log directory of this new replica is gone.
+    pub fn mark_log_lost(&mut self) {
+        self.has_lost_log = true;
+    }
+
+    /// Returns the check of the log from before this start, while the controller still trusts that log.
+    pub fn log_check(&self) -> Option<LogCheck> {
+        self.log_check
+    }
+
+    /// Begins the check of the log from before this start.
+    pub fn set_log_check(&mut self, check: Option<LogCheck>) {
+        self.log_check = check;
+    }
+
+    /// Advances or ends the check of the log after a change of the partition.
+    pub fn update_log_check(&mut self, registration: &PartitionRegistration, local: BrokerId) {
+        self.log_check = self.log_check.and_then(|check| check.updated(registration, local));
+    }
+
+    /// Takes the disk failure for which the log directory must go offline.
+    pub fn take_disk_failure(&mut self) -> Option<StorageError> {
+        self.disk_failure.take()
+    }
+
+    /// During a move to another log directory, returns the offset up to which the copy is flushed.
+    pub fn copied_up_to(&self) -> Option<Offset> {
+        self.copied_up_to
+    }
+
+    /// Limits acknowledgements to the records below `offset`, or removes the limit. Returns the previous one.
+    pub fn set_copied_up_to(&mut self, offset: Option<Offset>) -> Option<Offset> {
+        std::mem::replace(&mut self.copied_up_to, offset)
+    }
+
+    /// Returns the time at which `flush.ms` requires the next flush.
+    pub fn flush_deadline(&self) -> Option<Monotonic> {
+        self.flush_deadline
+    }
+
+    /// Schedules or cancels that flush. Returns the previous deadline.
+    pub fn set_flush_deadline(&mut self, deadline: Option<Monotonic>) -> Option<Monotonic> {
+        std::mem::replace(&mut self.flush_deadline, deadline)
     }
 
     /// Returns `topic-index`, as Kafka writes a partition in log messages.
@@ -387,6 +531,47 @@ impl Partition {
         }
     }
 
+    /// Records that the leader has found no divergence in this follower's log.
+    pub fn on_log_validated(&mut self) {
+        self.is_log_validated = true;
+    }
+
+    /// Returns the high watermark in the leader's last response to this follower.
+    pub fn leader_high_watermark(&self) -> Offset {
+        self.leader_high_watermark
+    }
+
+    /// Records the high watermark in a response of the leader.
+    pub fn set_leader_high_watermark(&mut self, high_watermark: Offset) {
+        self.leader_high_watermark = high_watermark;
+    }
+
+    /// Stops fetching until `deadline`, after a resignation.
+    pub fn pause_fetching_until(&mut self, deadline: Monotonic) {
+        self.fetch_paused_until = deadline;
+    }
+
+    /// Returns `true` during that pause.
+    pub fn is_fetch_paused(&self, now: Monotonic) -> bool {
+        self.fetch_paused_until > now
+    }
+
+    /// Notes whether the fetcher has more to report to the leader once the log is flushed, and returns that.
+    pub fn await_flush_for_fetcher(&mut self) -> bool {
+        self.is_fetcher_waiting = self.must_flush_before_fetch()
+            || self.log_if_open().is_some_and(|log| log.has_unsynced_deletion());
+        self.is_fetcher_waiting
+    }
+
+    /// Returns `true` if the flush that the fetcher waits for has ended.
+    pub fn resume_fetcher(&mut self) -> bool {
+        let may_resume = self.is_fetcher_waiting && !self.must_flush_before_fetch();
+        if may_resume {
+            self.await_flush_for_fetcher();
+        }
+        may_resume
+    }
+
     /// Returns `true` if the ISR is large enough for writes with acks=all.
     pub fn has_enough_replicas(&self) -> bool {
         self.replicas.as_ref().is_none_or(|replicas| replicas.are_enough())
@@ -495,17 +680,6 @@ impl Partition {
         matches!(&self.log, LogState::Open(log) if end.0 - log.recovery_point().0 >= limit)
     }
 
-    /// Makes a Produce wait for the records below `end`: first for their flush if `flush.messages` requires
-    /// one, otherwise for their acknowledgement.
-    pub fn await_durability(&mut self, end: Offset, waiter: DelayedOperationId) {
-        if self.is_flush_due(end) {
-            self.flush_waiters.push_back((end, waiter));
-            self.request_flush(end);
-        } else {
-            self.await_ack(end, waiter);
-        }
-    }
-
     /// Requests a flush if `flush.messages` requires one, if replication waits for one, or if the next roll
     /// would have to wait for one.
     pub fn limit_unflushed(&mut self) {
@@ -525,12 +699,6 @@ impl Partition {
         let is_required =
             ms != i64::MAX && log.log_end_offset() > log.recovery_point().max(self.flush_target);
         is_required.then(|| now + Duration::from_millis(ms.unsigned_abs()))
-    }
-
-    /// Takes the first write that `flush.messages` held back, if its records are on the disk.
-    pub fn pop_flushed(&mut self) -> Option<(Offset, DelayedOperationId)> {
-        let LogState::Open(log) = &self.log else { return None };
-        self.flush_waiters.pop_front_if(|(end, _)| *end <= log.recovery_point())
     }
 
     /// Begins a flush of everything that is written.
@@ -559,50 +727,6 @@ impl Partition {
     /// Returns `true` if a flush is in flight.
     pub fn is_flushing(&self) -> bool {
         self.is_flush_in_flight
-    }
-
-    /// Removes and returns all delayed requests of the partition.
-    pub fn take_waiters(&mut self) -> PartitionWaiters {
-        let mut produces = std::mem::take(&mut self.produce_waiters);
-        produces.append(&mut self.flush_waiters);
-        let mut fetches = std::mem::take(&mut self.fetch_waiters);
-        if let Some(replicas) = &mut self.replicas {
-            fetches.append(&mut replicas.waiters);
-        }
-        produces.extend(self.delete_waiters.drain(..));
-        PartitionWaiters { produces, fetches }
-    }
-
-    /// Registers `waiter` to be completed when writes up to `needed` may be acknowledged.
-    pub fn await_ack(&mut self, needed: Offset, waiter: DelayedOperationId) {
-        // A duplicate batch may have a lower offset than others that wait.
-        let index = self.produce_waiters.partition_point(|(other, _)| *other <= needed);
-        self.produce_waiters.insert(index, (needed, waiter));
-        self.request_flush_if_required(needed);
-    }
-
-    /// Registers `waiter` to be notified when there are more records for this kind of reader. Waiters for
-    /// which `still_waits` returns `false` are removed from time to time.
-    pub fn await_records(
-        &mut self,
-        waiter: DelayedOperationId,
-        reader: ReaderKind,
-        still_waits: impl Fn(DelayedOperationId) -> bool,
-    ) {
-        let end = self.readable_end(reader);
-        let (waiters, seen) = match (&mut self.replicas, reader) {
-            (Some(replicas), ReaderKind::Follower) => (&mut replicas.waiters, &mut replicas.waiters_seen),
-            _ => (&mut self.fetch_waiters, &mut self.fetch_seen),
-        };
-        // Existing waiters may not have been notified of the latest records yet.
-        if waiters.is_empty() {
-            *seen = end;
-        }
-        if waiters.len() == waiters.capacity() {
-            waiters.retain(|waiter| still_waits(*waiter));
-            waiters.reserve(waiters.len().max(8));
-        }
-        waiters.push(waiter);
     }
 
     /// Returns `true` if the log is open and has an ongoing transaction of the producer.

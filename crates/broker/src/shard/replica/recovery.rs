@@ -24,7 +24,7 @@ impl ReplicaManager {
     /// Recovers the logs whose recovery would noticeably delay a request.
     pub(super) fn recover_large_logs(&mut self, cx: &ShardContext, now: Now) {
         let unclean = self.partitions.values().filter(|partition| partition.needs_recovery());
-        let unclean: Vec<PartitionId> = unclean.map(|partition| partition.id).collect();
+        let unclean: Vec<PartitionId> = unclean.map(|partition| partition.id()).collect();
         self.is_recovering = !unclean.is_empty();
         for id in unclean {
             if let Some(partition) = self.partitions.get_mut(&id)
@@ -38,7 +38,7 @@ impl ReplicaManager {
 
     /// Starts to open the existing logs of this broker's coordinators, so that no other log delays them.
     pub(super) fn open_coordinator_logs(&mut self, cx: &mut ShardContext, now: Now) {
-        for partition in self.partitions.values_mut().filter(|it| it.is_leader && is_internal(&it.topic)) {
+        for partition in self.partitions.values_mut().filter(|it| it.is_leader() && is_internal(it.topic())) {
             if matches!(partition.log_state(), LogState::Closed { is_new: false, .. }) {
                 // The coordinator waits for the job.
                 let _ = partition.get_or_open_log(cx, now);
@@ -59,16 +59,19 @@ impl ReplicaManager {
     /// may have been opened yet.
     pub(super) fn begin_log_checks(&mut self, cx: &ShardContext) {
         // The loss of a whole log directory is reported separately.
-        for partition in self.partitions.values_mut().filter(|partition| !partition.has_lost_log) {
+        for partition in self.partitions.values_mut().filter(|partition| !partition.has_lost_log()) {
             let LogState::Closed { is_new, .. } = *partition.log_state() else { continue };
-            let registration = cx.image.topics.partition(partition.id);
+            let registration = cx.image.topics.partition(partition.id());
             let check =
                 registration.and_then(|registration| LogCheck::at_start(registration, cx.identity.node_id));
             let Some(check) = check.filter(|_| !has_bug(Bug::TrustMissingLog)) else { continue };
             let recovery_point =
-                self.logs.dirs().previous_recovery_point(&partition.topic, partition.id.partition);
-            partition.log_check =
-                if is_new { check.missing(recovery_point) } else { Some(check.found(recovery_point)) };
+                self.logs.dirs().previous_recovery_point(partition.topic(), partition.id().partition);
+            partition.set_log_check(if is_new {
+                check.missing(recovery_point)
+            } else {
+                Some(check.found(recovery_point))
+            });
         }
     }
 
@@ -83,7 +86,7 @@ impl ReplicaManager {
     pub(crate) fn awaits_background_open(&self, id: PartitionId) -> bool {
         let partition = self.partitions.get(&id).filter(|partition| partition.awaits_first_open());
         self.unopened.len() > OPEN_SLICE
-            && partition.is_some_and(|partition| !self.logs.dirs().get(partition.log_dir).is_stalled)
+            && partition.is_some_and(|partition| !self.logs.dirs().get(partition.log_dir()).is_stalled)
     }
 
     /// Opens some of the logs that are still unused, so that every partition soon has its directory.
@@ -111,7 +114,7 @@ impl ReplicaManager {
             cx.rpc.push(ShardEffect::Run(Job::ReadTimestamps(lookup)));
         }
         // A leader may need a flush before it commits the recovered records.
-        if partition.replicas.is_some() && partition.needs_flush() {
+        if partition.replicas().is_some() && partition.needs_flush() {
             self.mark_changed(id);
         }
     }

@@ -72,11 +72,12 @@ impl ReplicaManager {
         let affected = self
             .partitions
             .values()
-            .filter(|partition| partition.log_dir == dir_index && partition.is_online());
+            .filter(|partition| partition.log_dir() == dir_index && partition.is_online());
         let directory = self.logs.dirs().get(dir_index).directory_id;
         let to_report = affected.filter_map(|partition| {
-            let known = cx.image.topics.partition(partition.id)?.directory(cx.identity.node_id)?;
-            (known != directory || self.moves.is_moving(partition.id)).then_some((partition.id, directory))
+            let known = cx.image.topics.partition(partition.id())?.directory(cx.identity.node_id)?;
+            (known != directory || self.moves.is_moving(partition.id()))
+                .then_some((partition.id(), directory))
         });
         let replicas: Vec<_> = to_report.collect();
         if !replicas.is_empty() {
@@ -89,12 +90,12 @@ impl ReplicaManager {
     pub(super) fn report_corrupt_replicas(&mut self, cx: &mut ShardContext) {
         // The first report of a quarantined log may not have arrived.
         let quarantined = self.partitions.values().filter(|partition| partition.is_quarantined());
-        let quarantined: Vec<_> = quarantined.map(|partition| partition.id).collect();
+        let quarantined: Vec<_> = quarantined.map(|partition| partition.id()).collect();
         self.report_quarantined_replicas(cx, &quarantined);
         let local = cx.identity.node_id;
         let corrupt = self.partitions.values().filter(|partition| partition.corrupt_log().is_some());
         let eligible = corrupt.filter(|partition| {
-            let registration = cx.image.topics.partition(partition.id);
+            let registration = cx.image.topics.partition(partition.id());
             registration.is_some_and(|registration| {
                 let is_known = registration.directory(local) == Some(DirectoryId::LOST);
                 registration.has_leader()
@@ -103,7 +104,7 @@ impl ReplicaManager {
                     && !is_known
             })
         });
-        let replicas: Vec<_> = eligible.map(|partition| (partition.id, DirectoryId::LOST)).collect();
+        let replicas: Vec<_> = eligible.map(|partition| (partition.id(), DirectoryId::LOST)).collect();
         if !replicas.is_empty() {
             cx.rpc.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
         }
@@ -115,10 +116,10 @@ impl ReplicaManager {
         for partition in
             ids.iter().filter_map(|id| self.partitions.get(id)).filter(|partition| partition.is_quarantined())
         {
-            let Some(registration) = cx.image.topics.partition(partition.id) else { continue };
+            let Some(registration) = cx.image.topics.partition(partition.id()) else { continue };
             replicas.extend(
-                self.changed_directory(cx, partition.id, registration)
-                    .map(|directory| (partition.id, directory)),
+                self.changed_directory(cx, partition.id(), registration)
+                    .map(|directory| (partition.id(), directory)),
             );
             if registration.other_electable_replica(cx.identity.node_id).is_some() {
                 tracing::info!(
@@ -153,17 +154,19 @@ impl ReplicaManager {
             // in-sync replica stays the leader: it must remain electable for the time after tiered storage is
             // disabled.
             let must_hand_over =
-                partition.lacks_remote_storage() && partition.is_leader && registration.isr.len() > 1;
+                partition.lacks_remote_storage() && partition.is_leader() && registration.isr.len() > 1;
             return (must_hand_over && known != DirectoryId::LOST).then_some(DirectoryId::LOST);
         }
-        if let Some(directory) = partition.log_check.and_then(LogCheck::directory_to_report) {
+        if let Some(directory) = partition.log_check().and_then(LogCheck::directory_to_report) {
             return (known != directory).then_some(directory);
         }
-        if partition.has_lost_log && registration.replicas.len() > 1 && self.logs.dirs().has_lost(Some(known))
+        if partition.has_lost_log()
+            && registration.replicas.len() > 1
+            && self.logs.dirs().has_lost(Some(known))
         {
             return Some(DirectoryId::LOST);
         }
-        let actual = self.logs.dirs().get(partition.log_dir).directory_id;
+        let actual = self.logs.dirs().get(partition.log_dir()).directory_id;
         (known != actual && !self.moves.is_assigned(id)).then_some(actual)
     }
 

@@ -58,7 +58,7 @@ impl ReplicaManager {
                 partition = partition.name(),
                 "leader resigns: its log directory is full or stalled"
             );
-            partition.fetch_paused_until = now + millis(cx.config.replication.lag_ms_max);
+            partition.pause_fetching_until(now + millis(cx.config.replication.lag_ms_max));
             changes.push((id, change));
         }
         changes
@@ -85,8 +85,8 @@ impl ReplicaManager {
         if !is_stalled {
             return;
         }
-        let affected = self.partitions.values().filter(|partition| partition.log_dir == dir_index);
-        for id in affected.map(|partition| partition.id).collect::<Vec<_>>() {
+        let affected = self.partitions.values().filter(|partition| partition.log_dir() == dir_index);
+        for id in affected.map(|partition| partition.id()).collect::<Vec<_>>() {
             self.resign(cx, id);
             self.logs.cleaner().cancel(id);
         }
@@ -100,7 +100,7 @@ impl ReplicaManager {
     /// fetching.
     pub(super) fn is_fetch_paused(&mut self, cx: &ShardContext, id: PartitionId, now: Now) -> bool {
         let Some(partition) = self.partitions.get(&id) else { return false };
-        (self.logs.dirs().get(partition.log_dir).is_stalled || partition.fetch_paused_until > now.mono)
+        (self.logs.dirs().get(partition.log_dir()).is_stalled || partition.is_fetch_paused(now.mono))
             && !self.follower_may_append(cx, id, now)
     }
 
@@ -108,7 +108,8 @@ impl ReplicaManager {
     /// for it.
     pub(super) fn follower_may_append(&mut self, cx: &ShardContext, id: PartitionId, now: Now) -> bool {
         let Some(partition) = self.partitions.get(&id) else { return false };
-        self.logs.has_free_space(cx, partition.log_dir, 0, now.mono) || cx.is_in_sync(id, cx.identity.node_id)
+        self.logs.has_free_space(cx, partition.log_dir(), 0, now.mono)
+            || cx.is_in_sync(id, cx.identity.node_id)
     }
 
     /// The change that removes this broker from the ISR; `None` unless it leads and has a successor.

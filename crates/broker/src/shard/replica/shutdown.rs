@@ -16,7 +16,7 @@ impl ReplicaManager {
         self.logs.stop_cleaning(cx, &mut self.partitions, now);
         // No job starts from now on.
         let has_job = self.partitions.values().filter(|partition| partition.has_log_job());
-        self.awaited_at_stop = has_job.map(|partition| partition.id).collect();
+        self.awaited_at_stop = has_job.map(|partition| partition.id()).collect();
         self.maybe_close_logs(cx);
     }
 
@@ -38,7 +38,7 @@ impl ReplicaManager {
                 partition.take_offline();
             }
             match partition.take_log() {
-                LogState::Open(log) => by_dir.entry(partition.log_dir).or_default().push(*log),
+                LogState::Open(log) => by_dir.entry(partition.log_dir()).or_default().push(*log),
                 // A log that has not been recovered since a crash must be recovered at the next start.
                 LogState::Closed { open, is_new, .. } => {
                     self.is_close_clean &= is_new || open.had_clean_shutdown
@@ -47,7 +47,7 @@ impl ReplicaManager {
                 // A log that failed to open, or whose job hangs, must be checked again. A failed directory is
                 // never marked clean anyway.
                 LogState::Offline => {
-                    self.is_close_clean &= self.logs.dirs().get(partition.log_dir).is_offline
+                    self.is_close_clean &= self.logs.dirs().get(partition.log_dir()).is_offline
                 }
             }
         }

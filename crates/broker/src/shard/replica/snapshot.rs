@@ -117,7 +117,7 @@ impl ReplicaManager {
             }
         };
         let narrow = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        let lag = partition.leader_high_watermark.0.saturating_sub(log.log_end_offset().0);
+        let lag = partition.leader_high_watermark().0.saturating_sub(log.log_end_offset().0);
         let oldest_transaction = log.oldest_open_transaction().and_then(|producer| {
             Some(Box::new(OpenTransaction {
                 producer_id: producer.producer_id,
@@ -125,8 +125,8 @@ impl ReplicaManager {
                 last_sequence: producer.last_sequence,
             }))
         });
-        let tiering = partition.remote.as_ref().map(|remote| {
-            let status = if partition.is_leader { remote.copy_status.clone() } else { Default::default() };
+        let tiering = partition.remote().map(|remote| {
+            let status = if partition.is_leader() { remote.copy_status.clone() } else { Default::default() };
             let (active, is_loaded) = (log.active_segment_base_offset(), partition.is_remote_loaded());
             let lag = if is_loaded { log.size_between(status.copied_end, active) } else { (0, 0) };
             Box::new(TieringSnapshot {
@@ -142,17 +142,17 @@ impl ReplicaManager {
         });
         ReplicaSnapshot::Open(LogSnapshot {
             tiering,
-            is_leader: partition.is_leader,
+            is_leader: partition.is_leader(),
             is_uncleanable: self.logs.is_uncleanable(id),
-            log_dir: narrow(partition.log_dir),
+            log_dir: narrow(partition.log_dir()),
             segment_count: narrow(log.segment_count()),
             producer_count: narrow(log.producer_count()),
             size: log.size(),
             log_start_offset: log.log_start_offset(),
             log_end_offset: log.log_end_offset(),
-            high_watermark: partition.high_watermark,
-            last_stable_offset: log.last_stable_offset(partition.high_watermark),
-            follower_lag: if partition.is_leader { 0 } else { u64::try_from(lag).unwrap_or(0) },
+            high_watermark: partition.high_watermark(),
+            last_stable_offset: log.last_stable_offset(partition.high_watermark()),
+            follower_lag: if partition.is_leader() { 0 } else { u64::try_from(lag).unwrap_or(0) },
             oldest_transaction,
         })
     }

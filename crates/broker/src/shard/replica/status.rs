@@ -30,11 +30,11 @@ impl ReplicaManager {
         self.partitions.values().filter_map(|partition| {
             let LogState::Open(log) = partition.log_state() else { return None };
             Some(ReplicaStatus {
-                partition: partition.id,
-                leader_epoch: partition.leader_epoch,
-                is_leader: partition.is_leader,
+                partition: partition.id(),
+                leader_epoch: partition.leader_epoch(),
+                is_leader: partition.is_leader(),
                 log_start_offset: log.log_start_offset(),
-                high_watermark: partition.high_watermark,
+                high_watermark: partition.high_watermark(),
                 recovery_point: log.recovery_point(),
                 log_end_offset: log.log_end_offset(),
             })

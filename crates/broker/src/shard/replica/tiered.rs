@@ -75,7 +75,9 @@ impl ReplicaManager {
         if partition.has_log_job() {
             tracing::info!(partition = partition.name(), %offset, %log_start_offset, "restarting the log after a remote segment");
             // A leader's state is rebuilt from the new offsets when the log returns.
-            partition.replicas.iter_mut().for_each(|replicas| replicas.resign());
+            if let Some(replicas) = partition.replicas_mut() {
+                replicas.resign();
+            }
         }
         partition.has_log_job()
     }
@@ -146,7 +148,7 @@ impl ReplicaManager {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         if partition.lacks_remote_storage() {
             report_missing_remote_storage(partition);
-            if let Some(replicas) = &mut partition.replicas {
+            if let Some(replicas) = partition.replicas_mut() {
                 // The followers' fetches are rejected; they must not leave the ISR for that.
                 replicas.resign();
             }

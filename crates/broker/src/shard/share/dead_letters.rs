@@ -162,7 +162,7 @@ fn start_write(
     let Some(topic) = cx.dead_letter_topic(&key.group) else {
         tracing::warn!(
             group = &*key.group,
-            topic = &*partition.topic,
+            topic = &**partition.topic(),
             partition = key.id.partition,
             first_offset = first.0,
             "records are archived without dead letters: the group has no dead-letter topic any more"
@@ -173,14 +173,14 @@ fn start_write(
     let destination = find_destination(cx, topic, key.id.partition)?;
     let source = DeadLetterSource {
         group: Arc::clone(&key.group),
-        topic: partition.topic.to_string(),
+        topic: partition.topic().to_string(),
         partition: key.id.partition,
         timestamp: now.wall,
         size_max: if failures.was_too_large { destination.size_max / 2 } else { destination.size_max },
     };
     let mut builder = DeadLetterBuilder::new(source, pending);
     let mut read = None;
-    let decompressed_max = partition.topic_config.rules.decompressed_bytes_max;
+    let decompressed_max = partition.topic_config().rules.decompressed_bytes_max;
     if cx.copies_dead_letters(&key.group) {
         let log = partition.get_or_open_log(cx, now).map_err(|error| error.message().to_owned())?;
         // The records are committed, but the high watermark of a new leader may still be below them.

@@ -147,7 +147,7 @@ pub(super) fn open(
     if !is_usable {
         load(share, cx, replicas, id, group);
     }
-    let is_leader = replicas.partition(id).is_some_and(|partition| partition.is_leader);
+    let is_leader = replicas.partition(id).is_some_and(|partition| partition.is_leader());
     if is_leader && let Some(entry) = share.share_partitions.entries.get_mut(&(id, Arc::clone(group))) {
         entry.members.insert(Arc::clone(member));
     }
@@ -175,7 +175,7 @@ fn load(
     id: PartitionId,
     group: &Arc<str>,
 ) {
-    let Some(partition) = replicas.partition(id).filter(|partition| partition.is_leader) else { return };
+    let Some(partition) = replicas.partition(id).filter(|partition| partition.is_leader()) else { return };
     let partitions = &mut share.share_partitions;
     partitions.generation_count += 1;
     let generation = partitions.generation_count;
@@ -190,7 +190,7 @@ fn load(
     };
     partitions.entries.insert((id, Arc::clone(group)), entry);
     let key = SharePartitionId { id, group: Arc::clone(group), generation };
-    persister::load(share, cx, &key, partition.leader_epoch);
+    persister::load(share, cx, &key, partition.leader_epoch());
 }
 
 /// Resumes the dead letters of a share partition after its load has ended, or else removes it if it is idle.
@@ -271,7 +271,7 @@ pub(super) fn loaded(
         Ok(log) => log.log_start_offset(),
         Err(error) => return fail(share, cx, key, &share_error(error)),
     };
-    let (high_watermark, topic) = (partition.high_watermark, partition.topic.to_string());
+    let (high_watermark, topic) = (partition.high_watermark(), partition.topic().to_string());
     let duration = match cx.share_offset_reset(&key.group) {
         OffsetReset::Latest => return start(share, cx, replicas, key, &state, high_watermark),
         OffsetReset::Earliest => return start(share, cx, replicas, key, &state, log_start),
@@ -307,7 +307,7 @@ pub(super) fn start_found(
     let Some(found) = found.filter(|found| found.error_code == 0) else {
         return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_SERVER_ERROR));
     };
-    let latest = replicas.partition(key.id).map_or(Offset::ZERO, |partition| partition.high_watermark);
+    let latest = replicas.partition(key.id).map_or(Offset::ZERO, |partition| partition.high_watermark());
     let start_offset = if found.offset < 0 { latest } else { Offset(found.offset) };
     let entry = share.share_partitions.entry(key);
     if let Some(EntryState::FindingStart(state)) = entry.map(|entry| &entry.state) {
@@ -325,10 +325,10 @@ fn start(
     start_offset: Offset,
 ) {
     let limits = cx.share_limits(&key.group);
-    let Some(partition) = replicas.partition(key.id).filter(|partition| partition.is_leader) else {
+    let Some(partition) = replicas.partition(key.id).filter(|partition| partition.is_leader()) else {
         return fail(share, cx, key, &share_error(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     };
-    let leader_epoch = partition.leader_epoch;
+    let leader_epoch = partition.leader_epoch();
     let mut active = match SharePartition::new(state, start_offset, leader_epoch, limits) {
         Ok(active) => Box::new(active),
         Err(error) => {
@@ -508,7 +508,7 @@ impl SharePartitionManager {
     /// Returns the error for an acknowledgement of a share partition that is not active on this shard.
     fn inactive_partition_error(cx: &ShardContext, replicas: &ReplicaManager, id: PartitionId) -> ErrorCode {
         match replicas.partition(id) {
-            Some(partition) if !partition.is_leader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            Some(partition) if !partition.is_leader() => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             Some(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             None => cx.missing_partition_error(id),
         }
@@ -543,7 +543,7 @@ impl SharePartitionManager {
         if self.share_partitions.entries.is_empty() {
             return;
         }
-        let Some(high_watermark) = replicas.partition(id).map(|partition| partition.high_watermark) else {
+        let Some(high_watermark) = replicas.partition(id).map(|partition| partition.high_watermark()) else {
             return;
         };
         for key in self.share_partitions.keys_of(id) {

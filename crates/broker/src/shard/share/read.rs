@@ -191,7 +191,8 @@ fn watch(
     request: &ShareReadRequest,
     id: PartitionId,
 ) {
-    let high_watermark = replicas.partition(id).map_or(Offset::UNKNOWN, |partition| partition.high_watermark);
+    let high_watermark =
+        replicas.partition(id).map_or(Offset::UNKNOWN, |partition| partition.high_watermark());
     if let Some(entry) = share.share_partitions.entries.get_mut(&(id, Arc::clone(&request.member.group))) {
         entry.watch(&request.member.id, (request.from, request.waiter), high_watermark);
     }
@@ -207,7 +208,7 @@ fn read_one(
 ) -> Result<Read, ShareError> {
     let missing = cx.missing_partition_error(id);
     let is_committed = cx.reads_share_committed(&request.member.group);
-    let partition = replicas.partition_mut(id).filter(|partition| partition.is_leader);
+    let partition = replicas.partition_mut(id).filter(|partition| partition.is_leader());
     let partition = partition.ok_or_else(|| share_error(missing))?;
     let entry_key = (id, Arc::clone(&request.member.group));
     let Some(entry) = share.share_partitions.entries.get_mut(&entry_key) else { return Ok(Read::Nothing) };
@@ -216,7 +217,7 @@ fn read_one(
         return Ok(Read::Nothing);
     }
     let active = match &mut entry.state {
-        EntryState::Active(active) if active.leader_epoch() == partition.leader_epoch => active,
+        EntryState::Active(active) if active.leader_epoch() == partition.leader_epoch() => active,
         EntryState::Active(_) => {
             share.share_partitions.entries.remove(&entry_key);
             share.recovery.retry(cx, &request.member.group, id, now);
@@ -233,7 +234,7 @@ fn read_one(
     };
     // Opening the log initializes the high watermark.
     partition.get_or_open_log(cx, now).map_err(share_error)?;
-    let high_watermark = partition.high_watermark;
+    let high_watermark = partition.high_watermark();
     let log = partition.get_or_open_log(cx, now).map_err(share_error)?;
     let bound = if is_committed { log.last_stable_offset(high_watermark) } else { high_watermark };
     let read = acquire(active, log, request, &Bounds { id, bound, is_committed }, now);

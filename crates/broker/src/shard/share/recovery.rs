@@ -84,8 +84,9 @@ pub(super) fn scan(
         groups.filter(|it| it.kind == ConfigResourceType::Group && cx.dead_letter_topic(&it.name).is_some());
     let groups: Vec<Arc<str>> = groups.map(|resource| Arc::from(&*resource.name)).collect();
     if !groups.is_empty() && cx.image.topics.by_name(SHARE_GROUP_STATE).is_some() {
-        let led = replicas.partitions().filter(|it| it.is_leader && !INTERNAL_TOPICS.contains(&&*it.topic));
-        let led: BTreeMap<_, _> = led.map(|partition| (partition.id, partition.leader_epoch)).collect();
+        let led =
+            replicas.partitions().filter(|it| it.is_leader() && !INTERNAL_TOPICS.contains(&&**it.topic()));
+        let led: BTreeMap<_, _> = led.map(|partition| (partition.id(), partition.leader_epoch())).collect();
         let new = led.iter().filter(|(id, epoch)| recovery.scanned.get(id) != Some(epoch));
         let new: Arc<[PartitionId]> = new.map(|(id, _)| *id).collect();
         recovery.scanned = led;
@@ -116,7 +117,7 @@ pub(super) fn on_summaries(
 ) {
     for (ShareStateRequest { key, .. }, response) in summaries {
         let id = PartitionId { topic_id: key.topic_id, partition: key.partition };
-        let is_led = replicas.partition(id).is_some_and(|partition| partition.is_leader);
+        let is_led = replicas.partition(id).is_some_and(|partition| partition.is_leader());
         if !is_led || cx.is_stopping || cx.dead_letter_topic(&key.group).is_none() {
             continue;
         }

@@ -94,7 +94,7 @@ pub(super) fn read_one(
     let kind = reader.params.reader();
     let is_follower = kind == ReaderKind::Follower;
     let disk = LocalRead {
-        access: if replicas.log_dirs().get(partition.log_dir).is_stalled {
+        access: if replicas.log_dirs().get(partition.log_dir()).is_stalled {
             Access::Overdue
         } else {
             reader.access
@@ -122,7 +122,7 @@ pub(super) fn read_one(
         }
     }
     let partition = replicas.partition_mut(id).ok_or(missing)?;
-    let high_watermark = partition.high_watermark;
+    let high_watermark = partition.high_watermark();
     let end = partition.readable_end(kind);
     let preferred = preferred_read_replica(&cx.image, partition, target.fetch_offset, reader.params);
     let log = partition.get_or_open_log(cx, reader.now)?;
@@ -178,14 +178,14 @@ fn check_reader(
     partition.check_epoch(target.current_leader_epoch)?;
     let is_served = match params.reader() {
         ReaderKind::Consumer if params.version >= FOLLOWERS_SERVE_FROM => partition.serves_consumers(),
-        ReaderKind::Consumer | ReaderKind::Follower => partition.is_leader,
+        ReaderKind::Consumer | ReaderKind::Follower => partition.is_leader(),
     };
     if !is_served {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let follower = BrokerId(params.replica_id);
     if params.reader() == ReaderKind::Follower
-        && !image.topics.partition(partition.id).is_some_and(|it| it.replicas.contains(&follower))
+        && !image.topics.partition(partition.id()).is_some_and(|it| it.replicas.contains(&follower))
     {
         let is_fenced = target.current_leader_epoch != LeaderEpoch::UNKNOWN;
         return Err(if is_fenced {
@@ -216,7 +216,7 @@ fn read_local(
     reader: &Reader<'_>,
     mut fetched: Fetched,
 ) -> Result<Read, ErrorCode> {
-    fetched.topic_id = Some(partition.id.topic_id);
+    fetched.topic_id = Some(partition.id().topic_id);
     fetched.is_throttled = is_throttled;
     if is_throttled && fetch_offset < request.upper_bound {
         fetched.held_until = cx.budgets.replication.leader.exceeded_until(reader.now.mono);
@@ -296,7 +296,7 @@ fn preferred_read_replica(
     params: &FetchParams,
 ) -> Option<BrokerId> {
     let rack = params.rack.as_ref().filter(|_| params.reader() == ReaderKind::Consumer)?;
-    let replicas = partition.replicas.as_ref()?;
+    let replicas = partition.replicas()?;
     let is_in_rack = |id: BrokerId| {
         image
             .cluster
@@ -330,7 +330,7 @@ fn update_follower_state(
         offset,
         log_start: target.follower_log_start_offset,
     };
-    let Some(replicas) = &mut partition.replicas else { return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) };
+    let Some(replicas) = partition.replicas_mut() else { return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) };
     replicas.fetched(&fetch, reader.params.connection, reader.now.mono)?;
     partition.advance_high_watermark(reader.now.mono);
     Ok(())

@@ -80,10 +80,10 @@ fn append_to(
     let verifies = apis.cx.config.transactions.is_partition_verification_enabled;
     let missing = apis.cx.missing_partition_error(id);
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
-    if !partition.is_leader {
+    if !partition.is_leader() {
         return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
-    let (topic_config, log_dir) = (Arc::clone(&partition.topic_config), partition.log_dir);
+    let (topic_config, log_dir) = (Arc::clone(partition.topic_config()), partition.log_dir());
     if acks == -1 && !partition.has_enough_replicas() {
         return Err(Rejection::Code(ErrorCode::NOT_ENOUGH_REPLICAS));
     }
@@ -100,7 +100,7 @@ fn append_to(
     let adds = header.attributes.is_transactional() && operation == Operation::Add;
     let context = AppendContext {
         origin: AppendOrigin::Client,
-        leader_epoch: partition.leader_epoch,
+        leader_epoch: partition.leader_epoch(),
         transaction_version: if adds { 2 } else { 0 },
         now,
     };
@@ -116,7 +116,7 @@ fn append_to(
     if header.attributes.is_transactional() {
         check_verified(partition, &header, verifies, verification_result)?;
     }
-    let topic = Arc::clone(&partition.topic);
+    let topic = Arc::clone(partition.topic());
     let is_empty = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?.log_end_offset().0 == 0;
     // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the
     // producers of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
@@ -136,7 +136,7 @@ fn append_to(
     let log_start_offset = log.log_start_offset();
     let is_stamped = topic_config.rules.timestamp_type == TimestampType::LogAppendTime;
     let appended = batch.into_outcome().map_err(Rejection::Append)?;
-    partition.verifications.appended(&header);
+    partition.verifications_mut().appended(&header);
     partition.advance_high_watermark(now.mono);
     let end = appended.last_offset.next();
     if rolled {
@@ -174,11 +174,11 @@ fn check_verified(
     {
         return Ok(());
     }
-    let holds = matches!(verification_result, VerificationResult::Verified(guard) if partition.verifications.holds(producer_id, guard));
+    let holds = matches!(verification_result, VerificationResult::Verified(guard) if partition.verifications().holds(producer_id, guard));
     if verifies && !holds {
         return Err(Rejection::Code(ErrorCode::INVALID_TXN_STATE));
     }
-    match partition.verifications.sequence_min(producer_id) {
+    match partition.verifications().sequence_min(producer_id) {
         Some(min) if header.base_sequence > min => {
             Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER))
         }

@@ -109,7 +109,7 @@ pub(super) fn enqueue(
     for (batch, verification_result) in batches {
         let bytes = size_of::<QueuedBatch>() + batch.records.len();
         let topic_config =
-            apis.replicas.partition(batch.id).map(|partition| Arc::clone(&partition.topic_config));
+            apis.replicas.partition(batch.id).map(|partition| Arc::clone(partition.topic_config()));
         let reservation = apis.cx.budgets.validation_queue_bytes.try_reserve(bytes, limit);
         let Some((topic_config, _reservation)) = topic_config.zip(reservation) else {
             let response = super::append::rejected(batch.id.partition, ErrorCode::REQUEST_TIMED_OUT);

@@ -81,7 +81,7 @@ pub(super) fn commit(
         return apis.cx.respond_with(&origin, &response);
     }
     request.topics = known;
-    let is_led = id.and_then(|id| apis.replicas.partition(id)).is_some_and(|partition| partition.is_leader);
+    let is_led = id.and_then(|id| apis.replicas.partition(id)).is_some_and(|partition| partition.is_leader());
     let pending = UnverifiedCommit { origin, request, rejected };
     match id.filter(|_| is_led && !pending.request.group_id.is_empty()) {
         Some(id) => verify(apis, pending, id, now),
@@ -142,7 +142,7 @@ pub(crate) fn verified(
     let error = match verification_result {
         VerificationResult::Rejected(error) => Some(error),
         VerificationResult::Verified(guard)
-            if !partition.is_some_and(|partition| partition.verifications.holds(producer_id, guard)) =>
+            if !partition.is_some_and(|partition| partition.verifications().holds(producer_id, guard)) =>
         {
             Some(ErrorCode::INVALID_TXN_STATE)
         }
