@@ -1,9 +1,9 @@
 //! Checks that the config table marks exactly those keys as implemented that the code reads.
 //!
 //! A key counts as read if its name appears as a string literal (in the controller or the commands), or if
-//! the code uses the resolved field whose doc comment names the key. Only uses in [`READERS`] count. A broker
-//! key also counts if it is the default of a topic key that is read. The tests of the reading code check the
-//! value's effect.
+//! the code uses a field that is declared with the key or whose doc comment names it. Only uses in
+//! [`READERS`] count. A broker key also counts if it is the default of a topic key that is read. The tests of
+//! the reading code check the value's effect.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,9 @@ use anyhow::Context;
 use crate::root;
 
 const CONFIG: &str = "crates/metadata/src/config";
+/// The tables in `table.rs` that the keys of `broker.rs` and `topic.rs` complete.
+const BROKER_KEYS: &str = "OTHER_BROKER_KEYS";
+const TOPIC_KEYS: &str = "OTHER_TOPIC_KEYS";
 /// The code in which configs take effect.
 const READERS: &[&str] = &[
     "crates/metadata/src/authorizer.rs",
@@ -51,7 +54,16 @@ const PARTLY: &[&str] = &[
 
 /// Returns one message for each key whose mark contradicts the code. Errors: a file is unreadable.
 pub fn check() -> anyhow::Result<Vec<String>> {
-    Ok(Sources::read()?.wrong_marks(&read(&format!("{CONFIG}/table.rs"))?))
+    let sources = Sources::read()?;
+    let mut wrong = Vec::new();
+    for (file, table) in [("table.rs", ""), ("broker.rs", BROKER_KEYS), ("topic.rs", TOPIC_KEYS)] {
+        let declarations = read(&format!("{CONFIG}/{file}"))?;
+        anyhow::ensure!(rows(&declarations, table).next().is_some(), "found no keys in {CONFIG}/{file}");
+        wrong.extend(
+            sources.wrong_marks(&declarations, table).iter().map(|it| format!("{CONFIG}/{file}: {it}")),
+        );
+    }
+    Ok(wrong)
 }
 
 /// The code that reads configs.
@@ -73,20 +85,14 @@ impl Sources {
         Ok(Self { readers, broker_fields, synonyms: synonyms(&read(&format!("{CONFIG}/table.rs"))?) })
     }
 
-    fn wrong_marks(&self, table: &str) -> Vec<String> {
+    fn wrong_marks(&self, declarations: &str, table: &str) -> Vec<String> {
         let mut wrong = Vec::new();
-        for row in rows(table) {
+        for row in rows(declarations, table) {
             let is_read = self.is_read(row);
             if row.is_implemented && !is_read {
-                wrong.push(format!(
-                    "{} is marked as implemented, but no code reads it: fix table.rs",
-                    row.key
-                ));
+                wrong.push(format!("{} is marked as implemented, but no code reads it", row.key));
             } else if !row.is_implemented && is_read && !PARTLY.contains(&row.key) {
-                wrong.push(format!(
-                    "{} is marked as not implemented, but the code reads it: fix table.rs",
-                    row.key
-                ));
+                wrong.push(format!("{} is marked as not implemented, but the code reads it", row.key));
             }
         }
         wrong
@@ -94,8 +100,8 @@ impl Sources {
 
     fn is_read(&self, row: Row<'_>) -> bool {
         match row.table {
-            "TOPIC_CONFIGS" | "OTTLA_TOPIC_CONFIGS" => self.is_topic_key_read(row.key),
-            "BROKER_CONFIGS" | "OTTLA_BROKER_CONFIGS" | "DYNAMIC_ONLY_BROKER_CONFIGS" => {
+            TOPIC_KEYS => self.is_topic_key_read(row.key),
+            BROKER_KEYS => {
                 let synonym = self.synonyms.get(row.key);
                 self.is_broker_key_read(row.key) || synonym.is_some_and(|topic| self.is_topic_key_read(topic))
             }
@@ -154,39 +160,45 @@ struct Row<'a> {
     is_implemented: bool,
 }
 
-/// Parses the table's source, which has one row per line.
-fn rows(source: &str) -> impl Iterator<Item = Row<'_>> {
-    let mut table = "";
+/// Parses declarations, which have one row per line. Rows before the first `static` belong to `table`.
+fn rows<'a>(source: &'a str, mut table: &'a str) -> impl Iterator<Item = Row<'a>> {
     source.lines().filter_map(move |line| {
-        if let Some(rest) = line.strip_prefix("pub(super) static ") {
+        if let Some(rest) = line.trim_start_matches("pub(super) ").strip_prefix("static ") {
             table = rest.split(':').next().unwrap_or_default();
         }
-        let row = line.trim();
-        let rest = row.strip_prefix("key(\"").or_else(|| row.strip_prefix("internal(\""))?;
-        let key = rest.split('"').next()?;
-        Some(Row { table, key, is_implemented: row.ends_with("Implemented),") })
+        let is_implemented = line.trim_end_matches([',', ';']).ends_with("Implemented)");
+        Some(Row { table, key: key_of_row(line)?, is_implemented })
     })
 }
 
-/// Maps each key that a field's doc comment names in backticks to its section and field.
+fn key_of_row(line: &str) -> Option<&str> {
+    let (_, rest) = line.split_once(" key(\"").or_else(|| line.split_once(" internal(\""))?;
+    rest.split('"').next()
+}
+
+/// Maps each key to the fields that are declared with it, or whose doc comment names it in backticks.
 fn broker_fields(source: &str) -> BTreeMap<String, Vec<Field>> {
     let sections = sections(source);
     let mut fields: BTreeMap<String, Vec<Field>> = BTreeMap::new();
-    let (mut section, mut keys) = (None, Vec::new());
+    let mut section = None;
+    let mut field = "";
+    let mut keys = Vec::new();
     for line in source.lines().map(str::trim) {
-        if let Some(name) = line.strip_prefix("pub struct ").and_then(|rest| rest.strip_suffix(" {")) {
-            section = sections.get_key_value(name);
+        if let Some(rest) = line.strip_prefix("pub struct ") {
+            section = rest.split(' ').next().and_then(|name| sections.get_key_value(name));
             keys.clear();
         } else if let Some(doc) = line.strip_prefix("///") {
-            keys.extend(doc.split('`').skip(1).step_by(2).map(str::to_owned));
-        } else if let Some(field) = line.strip_prefix("pub ").and_then(|rest| rest.split(':').next()) {
-            for key in keys.drain(..) {
-                let location = section.map(|(section_type, section)| Field {
-                    section: section.clone(),
-                    section_type: section_type.clone(),
-                    name: field.to_owned(),
-                });
-                fields.entry(key).or_default().extend(location);
+            keys.extend(doc.split('`').skip(1).step_by(2));
+        } else {
+            field = line.split_once(": ").map(|it| it.0).filter(|name| !name.contains(' ')).unwrap_or(field);
+            for key in keys.drain(..).chain(key_of_row(line)) {
+                fields.entry(key.to_owned()).or_default().extend(section.map(|(section_type, section)| {
+                    Field {
+                        section: section.clone(),
+                        section_type: section_type.clone(),
+                        name: field.to_owned(),
+                    }
+                }));
             }
         }
     }
@@ -270,23 +282,23 @@ mod tests {
             ],
             broker_fields: broker_fields(
                 "pub struct BrokerConfig {\n    /// Limits.\n    pub network: NetworkConfig,\n}\n\
-                 pub struct NetworkConfig {\n    /// `used.max`.\n    pub used_max: i32,\n    \
-                 /// `unused.max`.\n    pub used_max_not: i32,\n}\n",
+                 pub struct NetworkConfig from keys {\n    used_max: i32 = key(\"used.max\", Int);\n    \
+                 used_max_not: i32 {\n    let it: i32 = key(\"unused.max\", Int);\n    => it\n    };\n}\n",
             ),
             synonyms: synonyms("    synonyms(\"topic.key\", &[(\"log.topic.key\", Unit::Same)]),"),
         };
         let row = |key: &str, status: &str| format!("    key(\"{key}\", Int, Any, \"meaning\", {status}),\n");
         let table = format!(
-            "pub(super) static BROKER_CONFIGS: [ConfigDef; 4] = [\n{}{}{}{}];\n",
+            "static OTHER_BROKER_KEYS: &[ConfigDef] = &[\n{}{}{}{}];\n",
             row("used.max", "NotYet(LIMITS)"),
             row("unused.max", "Implemented"),
             row("by.name", "Implemented"),
             row("log.topic.key", "Implemented"),
         );
         let expected = [
-            "used.max is marked as not implemented, but the code reads it: fix table.rs",
-            "unused.max is marked as implemented, but no code reads it: fix table.rs",
+            "used.max is marked as not implemented, but the code reads it",
+            "unused.max is marked as implemented, but no code reads it",
         ];
-        assert_eq!(sources.wrong_marks(&table), expected);
+        assert_eq!(sources.wrong_marks(&table, ""), expected);
     }
 }

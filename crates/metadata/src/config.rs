@@ -15,6 +15,7 @@ mod layers;
 mod listeners;
 pub mod markdown;
 mod placeholder;
+mod section;
 mod static_config;
 pub mod support;
 mod table;
@@ -81,12 +82,12 @@ pub fn client_metrics_def(name: &str) -> Option<&'static ConfigDef> {
 
 /// Returns Kafka's broker keys followed by Ottla's, each sorted by name. Dynamic-only keys are excluded.
 pub fn broker_defs() -> impl Iterator<Item = &'static ConfigDef> {
-    table::BROKER_CONFIGS.iter().chain(&table::OTTLA_BROKER_CONFIGS)
+    table::BROKER_CONFIGS.iter().chain(table::OTTLA_BROKER_CONFIGS.iter())
 }
 
 /// Returns Kafka's topic keys followed by Ottla's, each sorted by name.
 pub fn topic_defs() -> impl Iterator<Item = &'static ConfigDef> {
-    table::TOPIC_CONFIGS.iter().chain(&table::OTTLA_TOPIC_CONFIGS)
+    table::TOPIC_CONFIGS.iter().chain(table::OTTLA_TOPIC_CONFIGS.iter())
 }
 
 /// Returns the group keys, sorted by name.
@@ -102,7 +103,7 @@ pub fn client_metrics_defs() -> impl Iterator<Item = &'static ConfigDef> {
 /// Returns every definition in the config table.
 pub fn all_defs() -> impl Iterator<Item = &'static ConfigDef> {
     broker_defs()
-        .chain(&table::DYNAMIC_ONLY_BROKER_CONFIGS)
+        .chain(table::DYNAMIC_ONLY_BROKER_CONFIGS.iter())
         .chain(topic_defs())
         .chain(group_defs())
         .chain(client_metrics_defs())

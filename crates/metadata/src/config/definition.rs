@@ -147,7 +147,7 @@ pub enum Status {
 }
 
 /// The definition of one config key: a row of the config table.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct ConfigDef {
     /// The key.
     pub name: &'static str,

@@ -4,14 +4,21 @@
 //! defaults, validators and update modes are those of Kafka 4.4.0 (`AbstractKafkaConfig`, `LogConfig`,
 //! `GroupConfig`, `ClientMetricsConfigs`, `DynamicBrokerConfig`).
 //!
-//! `xtask/src/configs.rs` parses this file, so each row must stay on one line.
+//! A key that has a field is declared with it, in `broker.rs` or `topic.rs`, using the names that this module
+//! exports. This file has the other keys. `xtask/src/configs.rs` parses it, so each row must stay on one line.
 
-use super::definition::ConfigType::{Boolean, Class, Double, Int, List, Long, Password, Short, String};
-use super::definition::DefaultValue::{Null, Required, Text};
-use super::definition::EmptyList::{AllowEmpty, NotEmpty};
-use super::definition::Status::{Implemented, NotApplicable, NotYet, Rejected};
-use super::definition::UpdateMode::{ClusterWide, OnResource, PerBroker, ReadOnly};
-use super::definition::Validator::{
+use std::sync::LazyLock;
+
+use super::TopicConfig;
+use super::broker::SECTION_KEYS;
+pub(super) use super::definition::ConfigType::{
+    Boolean, Class, Double, Int, List, Long, Password, Short, String,
+};
+pub(super) use super::definition::DefaultValue::{Null, Required, Text};
+pub(super) use super::definition::EmptyList::{AllowEmpty, NotEmpty};
+pub(super) use super::definition::Status::{Implemented, NotApplicable, NotYet, Rejected};
+pub(super) use super::definition::UpdateMode::{ClusterWide, OnResource, PerBroker, ReadOnly};
+pub(super) use super::definition::Validator::{
     Any, AtLeast, Between, BetweenOr, ListOf, NotEmptyText, OffsetReset, OneOf, OneOfAnyCase, QuorumVoters,
     ThrottledReplicas,
 };
@@ -19,7 +26,7 @@ use super::definition::{ConfigDef, ConfigType, DefaultValue, Status, UpdateMode,
 
 const CLIENT_TAGS: &str = "the task assignor does not use client tags yet";
 const LIMITS: &str = "this limit is not enforced yet";
-const PREALLOCATE: &str = "segment files grow as they are written";
+pub(super) const PREALLOCATE: &str = "segment files grow as they are written";
 const SASL: &str = "this option for the node's own SASL logins is not supported yet";
 const UNSTABLE: &str = "unstable versions are not supported yet";
 const WARMUP: &str = "warm-up tasks are not assigned yet";
@@ -29,11 +36,11 @@ const TICKETS: &str = "the Kerberos library renews tickets from the key table wh
 const JVM: &str = "it tunes a part of the Java broker that Ottla does not have";
 const LOAD_BUFFER: &str = "coordinator logs are loaded incrementally, regardless of their size";
 const METRICS: &str = "metrics are served over HTTP, not through Java reporters";
-const NO_OP: &str = "an idle controller writes no NoOpRecords";
+pub(super) const NO_OP: &str = "an idle controller writes no NoOpRecords";
 const NO_WINDOWS: &str = "each transfer delays the next one, without sample windows";
-const ONE_BATCH: &str = "a metadata batch is written as soon as the previous one is committed";
+pub(super) const ONE_BATCH: &str = "a metadata batch is written as soon as the previous one is committed";
 const PLUGIN: &str = "Java classes cannot be loaded";
-const PRODUCERS: &str = "producer ids are expired during the log retention check";
+pub(super) const PRODUCERS: &str = "producer ids are expired during the log retention check";
 const PURGATORY: &str = "completed requests are removed from the purgatory immediately";
 const NO_LINGER: &str = "a coordinator appends its pending records as one batch, without lingering";
 const NO_CUSTOM_METADATA: &str = "Ottla reads custom metadata of remote segments, but writes none";
@@ -41,7 +48,7 @@ const REMOTE_CACHE: &str = "remote indexes share the memory cache of ottla.remot
 const REMOTE_LISTENER: &str = "remote log metadata is read and written through the inter-broker listener";
 const SHARDS: &str = "work runs on one shard per core instead of thread pools";
 
-const fn key(
+pub(super) const fn key(
     name: &'static str,
     value_type: ConfigType,
     default: DefaultValue,
@@ -53,7 +60,7 @@ const fn key(
     ConfigDef { name, value_type, default, validator, update_mode, internal: false, doc, status }
 }
 
-const fn internal(
+pub(super) const fn internal(
     name: &'static str,
     value_type: ConfigType,
     default: DefaultValue,
@@ -65,24 +72,57 @@ const fn internal(
     ConfigDef { name, value_type, default, validator, update_mode, internal: true, doc, status }
 }
 
-/// Kafka's broker keys, sorted by name.
+/// Broker keys that cannot be set in the configuration file.
+const DYNAMIC_ONLY: [&str; 3] = [
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
+/// Kafka's broker keys that the configuration file can have.
+pub(super) static BROKER_CONFIGS: Table =
+    LazyLock::new(|| broker_keys(|name| !is_ottla_key(name) && !DYNAMIC_ONLY.contains(&name)));
+/// Kafka's other broker keys.
+pub(super) static DYNAMIC_ONLY_BROKER_CONFIGS: Table =
+    LazyLock::new(|| broker_keys(|name| DYNAMIC_ONLY.contains(&name)));
+/// Ottla-specific broker keys.
+pub(super) static OTTLA_BROKER_CONFIGS: Table = LazyLock::new(|| broker_keys(is_ottla_key));
+/// Kafka's topic keys.
+pub(super) static TOPIC_CONFIGS: Table = LazyLock::new(|| topic_keys(|name| !is_ottla_key(name)));
+/// Ottla-specific topic keys.
+pub(super) static OTTLA_TOPIC_CONFIGS: Table = LazyLock::new(|| topic_keys(is_ottla_key));
+
+/// Definitions, sorted by name.
+type Table = LazyLock<Vec<ConfigDef>>;
+
+fn is_ottla_key(name: &str) -> bool {
+    name.starts_with("ottla.") || name == "ack.durability"
+}
+
+fn broker_keys(is_selected: fn(&str) -> bool) -> Vec<ConfigDef> {
+    sorted(SECTION_KEYS.into_iter().flatten().chain(OTHER_BROKER_KEYS), is_selected)
+}
+
+fn topic_keys(is_selected: fn(&str) -> bool) -> Vec<ConfigDef> {
+    sorted(TopicConfig::KEYS.iter().chain(OTHER_TOPIC_KEYS), is_selected)
+}
+
+fn sorted<'a>(defs: impl Iterator<Item = &'a ConfigDef>, is_selected: fn(&str) -> bool) -> Vec<ConfigDef> {
+    let mut defs: Vec<_> = defs.filter(|def| is_selected(def.name)).cloned().collect();
+    defs.sort_by_key(|def| def.name);
+    defs
+}
+
+/// Broker keys without a field: they have no effect, are the default of a topic key, or are read by name, as
+/// those of a listener are.
 #[rustfmt::skip]
-pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
-    key("add.partitions.to.txn.retry.backoff.max.ms", Int, Text("100"), AtLeast(0.0), ReadOnly, "total time for which the broker retries implicitly adding a partition to a transaction", Implemented),
-    key("add.partitions.to.txn.retry.backoff.ms", Int, Text("20"), AtLeast(1.0), ReadOnly, "backoff before the broker retries adding a partition to a transaction after CONCURRENT_TRANSACTIONS", Implemented),
-    key("advertised.listeners", List, Null, ListOf(NotEmpty, &[]), ReadOnly, "addresses advertised to clients; a controller may also list its controller listeners", Implemented),
-    internal("allow.everyone.if.no.acl.found", Boolean, Text("false"), Any, ReadOnly, "allow every operation on a resource that no ACL covers", Implemented),
+static OTHER_BROKER_KEYS: &[ConfigDef] = &[
+    key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "durability of a record acknowledged with acks=all: synced = fdatasync on every in-sync replica, replicated = in the page cache of every in-sync replica, auto = synced if min.insync.replicas is 1 or ELR is disabled, otherwise replicated", Implemented),
     key("alter.config.policy.class.name", Class, Null, Any, ReadOnly, "config change policy plug-in (runs on controller)", Rejected(PLUGIN)),
     key("alter.log.dirs.replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "number of quota windows for moves between log directories", NotApplicable(NO_WINDOWS)),
     key("alter.log.dirs.replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "length of a quota window for moves between log directories", NotApplicable(NO_WINDOWS)),
-    key("authorizer.class.name", String, Text(""), Any, ReadOnly, "org.apache.kafka.metadata.authorizer.StandardAuthorizer enforces ACLs, with super.users and allow.everyone.if.no.acl.found; empty = no authorization; other classes are rejected", Implemented),
-    key("auto.create.topics.enable", Boolean, Text("true"), Any, ReadOnly, "create unknown topics named in Metadata requests", Implemented),
     key("auto.leader.rebalance.enable", Boolean, Text("true"), Any, ReadOnly, "periodically move leadership back to preferred replicas", Implemented),
     key("background.threads", Int, Text("10"), AtLeast(1.0), ClusterWide, "scheduler threads", NotApplicable(SHARDS)),
-    key("broker.heartbeat.interval.ms", Int, Text("2000"), Any, ReadOnly, "interval between broker heartbeats", Implemented),
-    key("broker.id", Int, Text("-1"), Any, ReadOnly, "legacy node id; must equal node.id if both set", Implemented),
-    key("broker.rack", String, Null, Any, ReadOnly, "rack name", Implemented),
-    key("broker.session.timeout.ms", Int, Text("9000"), Any, ReadOnly, "time without a heartbeat after which the controller fences a broker", Implemented),
     key("client.quota.callback.class", Class, Null, Any, ReadOnly, "quota plug-in", Rejected(PLUGIN)),
     key("compression.gzip.level", Int, Text("-1"), BetweenOr(1.0, 9.0, -1.0), ClusterWide, "gzip level when recompressing; -1 default", Implemented),
     key("compression.lz4.level", Int, Text("9"), Between(1.0, 17.0), ClusterWide, "lz4 level", Implemented),
@@ -90,144 +130,43 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("compression.zstd.level", Int, Text("3"), Between(-131072.0, 22.0), ClusterWide, "zstd level", Implemented),
     key("config.providers", List, Text(""), ListOf(AllowEmpty, &[]), ClusterWide, "aliases of the providers that resolve placeholders in the configuration file: Kafka's EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider", Implemented),
     key("connection.failed.authentication.delay.ms", Int, Text("100"), AtLeast(0.0), ReadOnly, "delay before closing a connection after failed authentication", Implemented),
-    key("connections.max.idle.ms", Long, Text("600000"), Any, ReadOnly, "idle time after which a connection is closed", Implemented),
     key("connections.max.reauth.ms", Long, Text("0"), Any, ReadOnly, "maximum SASL session lifetime; 0 = unlimited", Implemented),
-    key("controlled.shutdown.enable", Boolean, Text("true"), Any, ReadOnly, "move leadership to other brokers before shutting down", Implemented),
-    key("controller.listener.names", List, Required, ListOf(NotEmpty, &[]), ReadOnly, "names of the controller listeners; first is used by brokers", Implemented),
     internal("controller.performance.always.log.threshold.ms", Long, Text("2000"), AtLeast(0.0), ReadOnly, "duration above which a controller event is logged as slow", NotApplicable(JVM)),
     internal("controller.performance.sample.period.ms", Long, Text("60000"), AtLeast(100.0), ReadOnly, "interval of the controller's performance log", NotApplicable(JVM)),
-    key("controller.quorum.append.linger.ms", Int, Text("25"), AtLeast(0.0), ReadOnly, "time for which the quorum leader accumulates a batch", NotApplicable(ONE_BATCH)),
-    key("controller.quorum.auto.join.enable", Boolean, Text("false"), Any, ReadOnly, "observer controllers add themselves as voters", Implemented),
-    key("controller.quorum.bootstrap.servers", List, Text(""), Any, ReadOnly, "controller addresses used to discover the quorum leader", Implemented),
-    key("controller.quorum.election.backoff.max.ms", Int, Text("1000"), AtLeast(0.0), ReadOnly, "maximum exponential backoff between elections", Implemented),
-    key("controller.quorum.election.timeout.ms", Int, Text("1000"), AtLeast(0.0), ReadOnly, "base election timeout", Implemented),
-    key("controller.quorum.fetch.max.bytes", Int, Text("1048576"), AtLeast(1.0), ReadOnly, "maximum size of a Raft Fetch response", Implemented),
-    key("controller.quorum.fetch.snapshot.max.bytes", Int, Text("1048576"), AtLeast(1.0), ReadOnly, "maximum size of a FetchSnapshot chunk", Implemented),
-    key("controller.quorum.fetch.timeout.ms", Int, Text("2000"), AtLeast(0.0), ReadOnly, "fetch timeout of followers; also the basis of the timeout after which a leader resigns", Implemented),
-    key("controller.quorum.request.timeout.ms", Int, Text("2000"), AtLeast(0.0), ReadOnly, "raft request timeout", Implemented),
-    key("controller.quorum.retry.backoff.ms", Int, Text("20"), AtLeast(0.0), ReadOnly, "backoff before retrying a Raft request", Implemented),
-    key("controller.quorum.voters", List, Text(""), QuorumVoters, ReadOnly, "static voters id@host:port (kraft.version 0)", Implemented),
-    key("controller.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "mutation quota windows", Implemented),
-    key("controller.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "mutation quota window length", Implemented),
-    key("controller.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "broker to controller request timeout", Implemented),
-    key("cordoned.log.dirs", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "log directories that get no new replicas; * = all (KIP-1066)", Implemented),
     key("create.topic.policy.class.name", Class, Null, Any, ReadOnly, "topic creation policy plug-in (runs on controller)", Rejected(PLUGIN)),
-    key("default.replication.factor", Int, Text("1"), Any, ReadOnly, "replication factor of topics that are auto-created or created with -1", Implemented),
-    key("delegation.token.expiry.check.interval.ms", Long, Text("3600000"), AtLeast(1.0), ReadOnly, "interval between removals of expired tokens", Implemented),
-    key("delegation.token.expiry.time.ms", Long, Text("86400000"), AtLeast(1.0), ReadOnly, "default time until a token must be renewed", Implemented),
-    key("delegation.token.max.lifetime.ms", Long, Text("604800000"), AtLeast(1.0), ReadOnly, "maximum lifetime of a token", Implemented),
-    key("delegation.token.secret.key", Password, Null, Any, ReadOnly, "HMAC master key, the same on all nodes; unset = tokens disabled", Implemented),
     key("delete.records.purgatory.purge.interval.requests", Int, Text("1"), Any, ReadOnly, "number of requests between purges of the purgatory", NotApplicable(PURGATORY)),
-    key("delete.topic.enable", Boolean, Text("true"), Any, ReadOnly, "allow topic deletion; if false, DeleteTopics returns TOPIC_DELETION_DISABLED", Implemented),
     key("early.start.listeners", List, Null, ListOf(AllowEmpty, &[]), ReadOnly, "listeners opened before the authorizer is ready (default: controller listeners)", NotApplicable(EARLY_START)),
-    key("errors.deadletterqueue.auto.create.topics.enable", Boolean, Text("false"), Any, ClusterWide, "create a share group's dead-letter topic if it does not exist", Implemented),
-    key("errors.deadletterqueue.topic.name.prefix", String, Text("dlq."), Any, ClusterWide, "required prefix of dead-letter topics; empty = any name", Implemented),
-    key("fetch.max.bytes", Int, Text("57671680"), AtLeast(1024.0), ReadOnly, "maximum size of a Fetch response", Implemented),
     key("fetch.purgatory.purge.interval.requests", Int, Text("1000"), Any, ReadOnly, "number of requests between purges of the purgatory", NotApplicable(PURGATORY)),
-    key("follower.fetch.last.tiered.offset.enable", Boolean, Text("false"), Any, ClusterWide, "new follower starts at the last tiered offset; if the key is not set, true with ottla.remote.storage.url", Implemented),
-    key("group.consumer.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), ClusterWide, "minimum time between target assignment computations", Implemented),
     internal("group.consumer.assignor.offload.enable", Boolean, Text("true"), Any, ClusterWide, "compute the assignments of consumer groups on a background thread", NotApplicable(SHARDS)),
-    key("group.consumer.assignors", List, Text("uniform,range"), ListOf(NotEmpty, &[]), ReadOnly, "server-side assignors; first is default", Implemented),
-    key("group.consumer.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "heartbeat interval given to members", Implemented),
-    key("group.consumer.max.assignment.interval.ms", Int, Text("15000"), AtLeast(0.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.consumer.max.heartbeat.interval.ms", Int, Text("15000"), AtLeast(1.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.consumer.max.session.timeout.ms", Int, Text("60000"), AtLeast(1.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.consumer.max.size", Int, Text("2147483647"), AtLeast(1.0), ReadOnly, "maximum number of members in a group", Implemented),
-    key("group.consumer.migration.policy", String, Text("bidirectional"), OneOfAnyCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]), ReadOnly, "online classic/consumer conversion", Implemented),
-    key("group.consumer.min.assignment.interval.ms", Int, Text("0"), AtLeast(0.0), ReadOnly, "lower bound for group config", Implemented),
-    key("group.consumer.min.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "lower bound for group config", Implemented),
-    key("group.consumer.min.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "lower bound for group config", Implemented),
-    internal("group.consumer.regex.refresh.interval.ms", Int, Text("600000"), AtLeast(10000.0), ReadOnly, "interval between re-resolutions of regex subscriptions", Implemented),
-    key("group.consumer.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "KIP-848 session timeout", Implemented),
     key("group.coordinator.append.linger.ms", Int, Text("-1"), AtLeast(-1.0), ReadOnly, "time for which the coordinator accumulates a batch; -1 = adaptive", NotApplicable(NO_LINGER)),
     key("group.coordinator.background.threads", Int, Text("2"), AtLeast(1.0), ReadOnly, "threads for background work such as regex resolution", NotApplicable(SHARDS)),
     key("group.coordinator.cached.buffer.max.bytes", Int, Text("1048588"), AtLeast(524288.0), ClusterWide, "maximum size of a cached write buffer", NotApplicable(JVM)),
-    key("group.coordinator.rebalance.protocols", List, Text("classic,consumer,streams"), ListOf(NotEmpty, &["consumer", "classic", "share", "streams"]), ReadOnly, "enabled rebalance protocols; share is governed by share.version", Implemented),
     key("group.coordinator.threads", Int, Text("4"), AtLeast(1.0), ReadOnly, "coordinator event threads", NotApplicable(SHARDS)),
-    key("group.initial.rebalance.delay.ms", Int, Text("3000"), Any, ReadOnly, "wait for more members on first classic rebalance", Implemented),
-    key("group.max.session.timeout.ms", Int, Text("1800000"), Any, ReadOnly, "classic maximum session timeout", Implemented),
-    key("group.max.size", Int, Text("2147483647"), AtLeast(1.0), ReadOnly, "maximum number of members in a classic group", Implemented),
-    key("group.min.session.timeout.ms", Int, Text("6000"), Any, ReadOnly, "classic minimum session timeout", Implemented),
-    key("group.share.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), ClusterWide, "minimum time between share assignments", Implemented),
     internal("group.share.assignor.offload.enable", Boolean, Text("true"), Any, ClusterWide, "compute the assignments of share groups on a background thread", NotApplicable(SHARDS)),
     key("group.share.assignors", List, Text("simple"), ListOf(NotEmpty, &[]), ReadOnly, "share group assignor (exactly one)", Rejected(PLUGIN)),
-    key("group.share.delivery.count.limit", Int, Text("5"), Between(2.0, 10.0), ReadOnly, "maximum number of delivery attempts per record", Implemented),
     internal("group.share.dlq.manager.class.name", String, Text("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager"), Any, ReadOnly, "plug-in that writes to the dead-letter queues of share groups", Rejected(PLUGIN)),
-    key("group.share.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "share heartbeat interval", Implemented),
-    internal("group.share.initialize.retry.interval.ms", Int, Text("30000"), AtLeast(1.0), ReadOnly, "retry interval of share-partition initialization", Implemented),
-    key("group.share.max.assignment.interval.ms", Int, Text("15000"), AtLeast(0.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.share.max.delivery.count.limit", Int, Text("10"), Between(5.0, 25.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.share.max.heartbeat.interval.ms", Int, Text("15000"), AtLeast(1.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.share.max.partition.max.record.locks", Int, Text("4000"), Between(2000.0, 10000.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.share.max.record.lock.duration.ms", Int, Text("60000"), Between(30000.0, 3600000.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.share.max.session.timeout.ms", Int, Text("60000"), AtLeast(1.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.share.max.share.sessions", Int, Text("2000"), AtLeast(1.0), ReadOnly, "share session cache size", Implemented),
-    key("group.share.max.size", Int, Text("200"), Between(1.0, 1000.0), ReadOnly, "maximum number of members in a group", Implemented),
-    key("group.share.min.assignment.interval.ms", Int, Text("0"), AtLeast(0.0), ReadOnly, "lower bound for group config", Implemented),
-    key("group.share.min.delivery.count.limit", Int, Text("2"), Between(2.0, 5.0), ReadOnly, "lower bound for group config", Implemented),
-    key("group.share.min.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "lower bound for group config", Implemented),
-    key("group.share.min.partition.max.record.locks", Int, Text("100"), Between(100.0, 2000.0), ReadOnly, "lower bound for group config", Implemented),
-    key("group.share.min.record.lock.duration.ms", Int, Text("15000"), Between(1000.0, 30000.0), ReadOnly, "lower bound for group config", Implemented),
-    key("group.share.min.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "lower bound for group config", Implemented),
-    key("group.share.partition.max.record.locks", Int, Text("2000"), Between(100.0, 10000.0), ReadOnly, "maximum number of in-flight records per share-partition", Implemented),
     internal("group.share.persister.class.name", String, Text("org.apache.kafka.server.share.persister.DefaultStatePersister"), Any, ReadOnly, "share state persister", Rejected(PLUGIN)),
-    key("group.share.record.lock.duration.ms", Int, Text("30000"), Between(1000.0, 3600000.0), ReadOnly, "acquisition lock duration", Implemented),
-    key("group.share.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "share member session timeout", Implemented),
-    internal("group.streams.acceptable.recovery.lag", Long, Text("10000"), AtLeast(0.0), ReadOnly, "lag in offsets up to which a member considers a task caught up", Implemented),
-    key("group.streams.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), ClusterWide, "minimum time between streams assignments", Implemented),
     internal("group.streams.assignor.offload.enable", Boolean, Text("true"), Any, ClusterWide, "compute assignments on a background thread", NotApplicable(SHARDS)),
     key("group.streams.assignors", List, Text("sticky"), ListOf(NotEmpty, &[]), ReadOnly, "task assignors of streams groups", Rejected(PLUGIN)),
-    key("group.streams.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "streams heartbeat interval", Implemented),
-    key("group.streams.initial.rebalance.delay.ms", Int, Text("3000"), AtLeast(0.0), ReadOnly, "delay before the first assignment", Implemented),
-    key("group.streams.max.assignment.interval.ms", Int, Text("15000"), AtLeast(0.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.streams.max.heartbeat.interval.ms", Int, Text("15000"), AtLeast(1.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.streams.max.session.timeout.ms", Int, Text("60000"), AtLeast(1.0), ReadOnly, "upper bound for group config", Implemented),
-    key("group.streams.max.size", Int, Text("2147483647"), AtLeast(1.0), ReadOnly, "maximum number of members in a group", Implemented),
-    key("group.streams.max.standby.replicas", Int, Text("2"), AtLeast(0.0), ReadOnly, "upper bound for the number of standby replicas", Implemented),
     internal("group.streams.max.warmup.replicas", Int, Text("20"), AtLeast(0.0), ReadOnly, "upper bound for group config", NotYet(WARMUP)),
-    key("group.streams.min.assignment.interval.ms", Int, Text("0"), AtLeast(0.0), ReadOnly, "lower bound for group config", Implemented),
-    key("group.streams.min.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "lower bound for group config", Implemented),
-    key("group.streams.min.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "lower bound for group config", Implemented),
-    internal("group.streams.min.task.offset.interval.ms", Int, Text("15000"), AtLeast(1.0), ReadOnly, "lower bound for group config", Implemented),
-    key("group.streams.num.standby.replicas", Int, Text("0"), AtLeast(0.0), ReadOnly, "number of standby replicas per task", Implemented),
     internal("group.streams.num.warmup.replicas", Int, Text("2"), AtLeast(0.0), ReadOnly, "maximum number of warm-up tasks", NotYet(WARMUP)),
     key("group.streams.rack.aware.assignment.tags", List, Text(""), ListOf(AllowEmpty, &[]), ReadOnly, "client tags across which standby tasks are spread", NotYet(CLIENT_TAGS)),
-    key("group.streams.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "streams member session timeout", Implemented),
-    internal("group.streams.task.offset.interval.ms", Int, Text("60000"), AtLeast(1.0), ReadOnly, "interval at which members report task offsets", Implemented),
-    key("group.streams.topology.description.plugin.class", Class, Null, Any, ReadOnly, "store for topology descriptions: unset, or org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin", Implemented),
-    key("initial.broker.registration.timeout.ms", Int, Text("60000"), Any, ReadOnly, "time within which the broker must register, or startup fails", Implemented),
-    key("inter.broker.listener.name", String, Null, Any, ReadOnly, "inter-broker listener; mutually exclusive with security.inter.broker.protocol", Implemented),
     internal("internal.metadata.delete.delay.millis", Long, Text("60000"), Any, ReadOnly, "delay before deleting old metadata files", NotApplicable(JVM)),
     internal("internal.metadata.log.segment.bytes", Int, Null, Any, ReadOnly, "test override of segment size", NotApplicable(JVM)),
     internal("internal.metadata.max.batch.size.in.bytes", Int, Text("8388608"), Any, ReadOnly, "maximum size of a Raft batch", NotApplicable(JVM)),
     key("kafka.metrics.polling.interval.secs", Int, Text("10"), AtLeast(1.0), ReadOnly, "polling interval of kafka.metrics.reporters", NotApplicable(METRICS)),
     key("kafka.metrics.reporters", List, Text(""), ListOf(AllowEmpty, &[]), ReadOnly, "Yammer reporter classes", NotApplicable(METRICS)),
     key("leader.imbalance.check.interval.seconds", Long, Text("300"), AtLeast(1.0), ReadOnly, "interval between checks for partitions not led by their preferred replica", Implemented),
-    key("listener.security.protocol.map", String, Text("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"), Any, PerBroker, "map from listener name to security protocol", Implemented),
-    key("listeners", List, Text("PLAINTEXT://:9092"), ListOf(NotEmpty, &[]), PerBroker, "NAME://host:port list to bind; dynamic changes are limited to listeners that are neither advertised nor controller listeners", Implemented),
-    key("log.cleaner.backoff.ms", Long, Text("15000"), AtLeast(0.0), ClusterWide, "cleaner backoff when there are no logs to clean", Implemented),
-    key("log.cleaner.dedupe.buffer.size", Long, Text("134217728"), Any, ClusterWide, "total offset-map memory", Implemented),
     key("log.cleaner.delete.retention.ms", Long, Text("86400000"), AtLeast(0.0), ClusterWide, "default delete.retention.ms", Implemented),
-    key("log.cleaner.enable", Boolean, Text("true"), Any, ReadOnly, "enable the log cleaner (deprecated)", Implemented),
-    key("log.cleaner.io.buffer.load.factor", Double, Text("0.9"), Any, ClusterWide, "load factor of the offset map", Implemented),
-    key("log.cleaner.io.buffer.size", Int, Text("524288"), AtLeast(0.0), ClusterWide, "total size of the cleaner's I/O buffers", Implemented),
-    key("log.cleaner.io.max.bytes.per.second", Double, Text("1.7976931348623157E308"), Any, ClusterWide, "compaction I/O throttle (read+write)", Implemented),
     key("log.cleaner.max.compaction.lag.ms", Long, Text("9223372036854775807"), AtLeast(1.0), ClusterWide, "default max.compaction.lag.ms", Implemented),
     key("log.cleaner.min.cleanable.ratio", Double, Text("0.5"), Between(0.0, 1.0), ClusterWide, "default min.cleanable.dirty.ratio", Implemented),
     key("log.cleaner.min.compaction.lag.ms", Long, Text("0"), AtLeast(0.0), ClusterWide, "default min.compaction.lag.ms", Implemented),
-    key("log.cleaner.threads", Int, Text("1"), AtLeast(0.0), ClusterWide, "compaction threads", Implemented),
     key("log.cleanup.policy", List, Text("delete"), ListOf(AllowEmpty, &["compact", "delete"]), ClusterWide, "default cleanup.policy", Implemented),
-    key("log.dir", List, Text("/tmp/kafka-logs"), ListOf(NotEmpty, &[]), ReadOnly, "log directories if log.dirs is unset", Implemented),
-    key("log.dir.failure.timeout.ms", Long, Text("30000"), AtLeast(1.0), ReadOnly, "time within which the broker must report a failed log directory to the controller, or it shuts down; if a directory's I/O hangs for half of this time, the broker resigns as leader of its partitions", Implemented),
-    key("log.dirs", List, Null, ListOf(NotEmpty, &[]), ReadOnly, "log directories", Implemented),
     key("log.flush.interval.messages", Long, Text("9223372036854775807"), AtLeast(1.0), ClusterWide, "default flush.messages", Implemented),
     key("log.flush.interval.ms", Long, Null, Any, ClusterWide, "default flush.ms; falls back to log.flush.scheduler.interval.ms", Implemented),
-    key("log.flush.offset.checkpoint.interval.ms", Int, Text("60000"), AtLeast(0.0), ReadOnly, "recovery-point checkpoint interval", Implemented),
     key("log.flush.scheduler.interval.ms", Long, Text("9223372036854775807"), Any, ReadOnly, "default of log.flush.interval.ms", Implemented),
-    key("log.flush.start.offset.checkpoint.interval.ms", Int, Text("60000"), AtLeast(0.0), ReadOnly, "log-start checkpoint interval", Implemented),
     key("log.index.interval.bytes", Int, Text("4096"), AtLeast(0.0), ClusterWide, "default index.interval.bytes", Implemented),
     key("log.index.size.max.bytes", Int, Text("10485760"), AtLeast(4.0), ClusterWide, "default segment.index.bytes", Implemented),
-    internal("log.initial.task.delay.ms", Long, Text("30000"), AtLeast(0.0), ReadOnly, "initial delay of background log tasks", Implemented),
     key("log.local.retention.bytes", Long, Text("-2"), AtLeast(-2.0), ClusterWide, "default local size when tiered; -2 = use retention.bytes", Implemented),
     key("log.local.retention.ms", Long, Text("-2"), AtLeast(-2.0), ClusterWide, "default local retention when tiered; -2 = use retention.ms", Implemented),
     key("log.message.timestamp.after.max.ms", Long, Text("3600000"), AtLeast(0.0), ClusterWide, "default message.timestamp.after.max.ms", Implemented),
@@ -237,7 +176,6 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("log.remote.copy.lag.bytes", Long, Text("-1"), AtLeast(-1.0), ClusterWide, "size of newer local data after which a segment is copied to remote storage; -1 = the local retention size", Implemented),
     key("log.remote.copy.lag.ms", Long, Text("0"), AtLeast(-1.0), ClusterWide, "age at which a segment is copied to remote storage; -1 = the local retention time", Implemented),
     key("log.retention.bytes", Long, Text("-1"), Any, ClusterWide, "default retention.bytes", Implemented),
-    key("log.retention.check.interval.ms", Long, Text("300000"), AtLeast(1.0), ReadOnly, "interval between retention checks", Implemented),
     key("log.retention.hours", Int, Text("168"), Any, ReadOnly, "default retention.ms in hours, if log.retention.ms and log.retention.minutes are unset", Implemented),
     key("log.retention.minutes", Int, Null, Any, ReadOnly, "default retention.ms in minutes, if log.retention.ms is unset", Implemented),
     key("log.retention.ms", Long, Null, Any, ClusterWide, "default retention.ms; -1 = unlimited", Implemented),
@@ -248,93 +186,43 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("log.segment.bytes", Int, Text("1073741824"), AtLeast(1048576.0), ClusterWide, "default segment.bytes", Implemented),
     key("log.segment.delete.delay.ms", Long, Text("60000"), AtLeast(0.0), ClusterWide, "default file.delete.delay.ms", Implemented),
     key("max.connection.creation.rate", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "maximum new connections per second (also with listener prefix)", Implemented),
-    key("max.connections", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "maximum number of connections to the broker (also with listener prefix)", Implemented),
-    key("max.connections.per.ip", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "maximum number of connections per IP address", Implemented),
     key("max.connections.per.ip.overrides", String, Text(""), Any, ClusterWide, "comma-separated host:count overrides of max.connections.per.ip", Implemented),
     key("max.decompressed.message.bytes", Int, Text("2147483639"), Between(1.0, 2147483639.0), ClusterWide, "maximum size of one record after decompression", NotYet(LIMITS)),
-    key("max.incremental.fetch.session.cache.slots", Int, Text("1000"), AtLeast(0.0), ReadOnly, "fetch session cache size (whole broker, 8 shards)", Implemented),
-    key("max.request.partition.size.limit", Int, Text("2000"), AtLeast(1.0), ReadOnly, "maximum number of partitions in one DescribeTopicPartitions response", Implemented),
     key("message.max.bytes", Int, Text("1048588"), AtLeast(0.0), ClusterWide, "maximum batch size after compression; default max.message.bytes", Implemented),
-    key("metadata.log.dir", String, Null, Any, ReadOnly, "directory of __cluster_metadata-0; null = first log directory", Implemented),
-    key("metadata.log.max.record.bytes.between.snapshots", Long, Text("20971520"), AtLeast(1.0), ReadOnly, "number of new bytes after which a snapshot is taken", Implemented),
-    key("metadata.log.max.snapshot.interval.ms", Long, Text("3600000"), AtLeast(0.0), ReadOnly, "time after which a snapshot is taken; 0 = disabled", Implemented),
-    key("metadata.log.segment.bytes", Int, Text("1073741824"), AtLeast(8388608.0), ReadOnly, "metadata segment size", Implemented),
-    key("metadata.log.segment.ms", Long, Text("604800000"), Any, ReadOnly, "age at which a metadata segment is rolled", Implemented),
-    key("metadata.max.idle.interval.ms", Int, Text("500"), AtLeast(0.0), ReadOnly, "interval between NoOpRecords; 0 = disabled", NotApplicable(NO_OP)),
-    key("metadata.max.retention.bytes", Long, Text("104857600"), Any, ReadOnly, "maximum total size of the metadata log and its snapshots; -1 = unlimited", Implemented),
-    key("metadata.max.retention.ms", Long, Text("604800000"), Any, ReadOnly, "maximum age of the metadata log; -1 = unlimited", Implemented),
     key("metric.reporters", List, Text("org.apache.kafka.common.metrics.JmxReporter"), ListOf(AllowEmpty, &[]), ClusterWide, "reporter classes", NotApplicable(METRICS)),
     key("metrics.num.samples", Int, Text("2"), AtLeast(1.0), ReadOnly, "samples kept", NotApplicable(METRICS)),
     key("metrics.recording.level", String, Text("INFO"), Any, ReadOnly, "INFO, DEBUG or TRACE", NotApplicable(METRICS)),
     key("metrics.sample.window.ms", Long, Text("30000"), AtLeast(1.0), ReadOnly, "sample window", NotApplicable(METRICS)),
     key("min.insync.replicas", Int, Text("1"), AtLeast(1.0), ClusterWide, "minimum ISR size for acks=all writes (with ELR enabled, the broker default is cluster-wide only)", Implemented),
-    key("node.id", Int, Required, AtLeast(0.0), ReadOnly, "node id", Implemented),
     key("num.io.threads", Int, Text("8"), AtLeast(1.0), ClusterWide, "request handler threads", NotApplicable(SHARDS)),
     key("num.network.threads", Int, Text("3"), AtLeast(1.0), ClusterWide, "network threads per listener", NotApplicable(SHARDS)),
-    key("num.partitions", Int, Text("1"), AtLeast(1.0), ReadOnly, "partition count of topics that are auto-created or created with -1", Implemented),
     key("num.recovery.threads.per.data.dir", Int, Text("2"), AtLeast(1.0), ClusterWide, "load/flush threads per dir", NotApplicable(SHARDS)),
     key("num.replica.alter.log.dirs.threads", Int, Null, Any, ReadOnly, "threads moving replicas between dirs; null = number of dirs", NotApplicable(SHARDS)),
     key("num.replica.fetchers", Int, Text("1"), AtLeast(1.0), ClusterWide, "fetcher threads per source broker", NotApplicable(SHARDS)),
-    key("offset.metadata.max.bytes", Int, Text("4096"), Any, ReadOnly, "maximum size of a commit metadata string", Implemented),
-    key("offsets.commit.timeout.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "coordinator write timeout", Implemented),
     key("offsets.load.buffer.size", Int, Text("5242880"), AtLeast(1.0), ReadOnly, "read buffer size for loading coordinator state", NotApplicable(LOAD_BUFFER)),
-    key("offsets.retention.check.interval.ms", Long, Text("600000"), AtLeast(1.0), ReadOnly, "interval between checks for expired offsets", Implemented),
-    key("offsets.retention.minutes", Int, Text("10080"), AtLeast(1.0), ReadOnly, "time for which committed offsets are retained after their group becomes empty", Implemented),
-    key("offsets.topic.compression.codec", Int, Text("0"), Any, ReadOnly, "codec id of coordinator batches (0-4)", Implemented),
-    key("offsets.topic.num.partitions", Int, Text("50"), AtLeast(1.0), ReadOnly, "partitions of __consumer_offsets", Implemented),
-    key("offsets.topic.replication.factor", Short, Text("3"), AtLeast(1.0), ReadOnly, "replication factor of __consumer_offsets", Implemented),
-    key("offsets.topic.segment.bytes", Int, Text("104857600"), AtLeast(1.0), ReadOnly, "segment size of __consumer_offsets", Implemented),
+    key("ottla.ignore.unsupported.dynamic.configs", Boolean, Text("false"), Any, ReadOnly, "start although a rejected key is stored as a dynamic broker config, so that it can be deleted; the key has no effect", Implemented),
+    key("ottla.initial.broker.count", Int, Text("0"), AtLeast(0.0), ReadOnly, "number of brokers that ottla.replication.factor.max assumes while fewer are registered; --join sets it on the node that forms a cluster", Implemented),
+    key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "internal topics and topics without a replication factor get one replica per registered broker, up to this number, unless Kafka's key for them is set; internal topics grow as brokers join; 0 = off", Implemented),
+    key("ottla.zookeeper.rollback.enable", Boolean, Text("false"), Any, ClusterWide, "set by the takeover of a ZooKeeper-based cluster, and deleted by `ottla migrate finalize`; while it is set, feature levels cannot be raised and offsets are written in the format of Kafka 2.4", Implemented),
     key("principal.builder.class", Class, Text("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"), Any, PerBroker, "principal builder; must also be a principal serde for forwarding", Rejected(PLUGIN)),
-    key("process.roles", List, Required, ListOf(NotEmpty, &["broker", "controller"]), ReadOnly, "broker, controller or both", Implemented),
-    internal("producer.id.expiration.check.interval.ms", Int, Text("600000"), AtLeast(1.0), ReadOnly, "interval between checks for expired producer ids", NotApplicable(PRODUCERS)),
-    key("producer.id.expiration.ms", Int, Text("86400000"), AtLeast(1.0), ClusterWide, "idle time after which producer state expires", Implemented),
     key("producer.purgatory.purge.interval.requests", Int, Text("1000"), Any, ReadOnly, "number of requests between purges of the purgatory", NotApplicable(PURGATORY)),
-    key("queued.max.request.bytes", Long, Text("-1"), Any, ReadOnly, "maximum bytes of queued requests; -1 = unlimited", Implemented),
     key("queued.max.requests", Int, Text("500"), AtLeast(1.0), ReadOnly, "request queue length", NotApplicable(SHARDS)),
-    key("quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "client quota windows", Implemented),
-    key("quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "client quota window length", Implemented),
-    key("remote.fetch.max.wait.ms", Int, Text("500"), AtLeast(1.0), ClusterWide, "maximum wait for a remote read", Implemented),
-    key("remote.list.offsets.request.timeout.ms", Long, Text("30000"), AtLeast(1.0), ClusterWide, "timeout of a remote ListOffsets", Implemented),
     key("remote.log.index.file.cache.total.size.bytes", Long, Text("1073741824"), AtLeast(1.0), ClusterWide, "disk cache size for remote index files", NotApplicable(REMOTE_CACHE)),
     internal("remote.log.index.file.cache.ttl.ms", Long, Text("900000"), AtLeast(-1.0), ReadOnly, "idle time after which a cached remote index is evicted", NotApplicable(REMOTE_CACHE)),
-    key("remote.log.manager.copier.thread.pool.size", Int, Text("10"), AtLeast(1.0), ClusterWide, "segment copy threads", Implemented),
-    key("remote.log.manager.copy.max.bytes.per.second", Long, Text("9223372036854775807"), AtLeast(1.0), ClusterWide, "copy quota", Implemented),
     key("remote.log.manager.copy.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "copy quota windows", NotApplicable(NO_WINDOWS)),
     key("remote.log.manager.copy.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "copy quota window length", NotApplicable(NO_WINDOWS)),
-    key("remote.log.manager.expiration.thread.pool.size", Int, Text("10"), AtLeast(1.0), ClusterWide, "remote segment expiry threads", Implemented),
-    key("remote.log.manager.fetch.max.bytes.per.second", Long, Text("9223372036854775807"), AtLeast(1.0), ClusterWide, "remote fetch quota", Implemented),
     key("remote.log.manager.fetch.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "fetch quota windows", NotApplicable(NO_WINDOWS)),
     key("remote.log.manager.fetch.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "fetch quota window length", NotApplicable(NO_WINDOWS)),
     key("remote.log.manager.follower.thread.pool.size", Int, Text("2"), AtLeast(1.0), ClusterWide, "follower-side remote task threads", NotApplicable(SHARDS)),
-    key("remote.log.manager.task.interval.ms", Long, Text("30000"), AtLeast(1.0), ReadOnly, "interval of the copy and expiration tasks", Implemented),
-    internal("remote.log.manager.task.retry.backoff.max.ms", Long, Text("30000"), AtLeast(1.0), ReadOnly, "maximum retry backoff of remote tasks", Implemented),
-    internal("remote.log.manager.task.retry.backoff.ms", Long, Text("500"), AtLeast(1.0), ReadOnly, "initial retry backoff of remote tasks", Implemented),
-    internal("remote.log.manager.task.retry.jitter", Double, Text("0.2"), Between(0.0, 0.5), ReadOnly, "jitter factor of the retry backoff", Implemented),
     key("remote.log.manager.thread.pool.size", Int, Text("2"), AtLeast(1.0), ReadOnly, "deprecated common pool size", NotApplicable(SHARDS)),
     key("remote.log.metadata.custom.metadata.max.bytes", Int, Text("128"), AtLeast(0.0), ReadOnly, "limit on per-segment custom metadata from the plug-in; larger fails the copy", NotApplicable(NO_CUSTOM_METADATA)),
     key("remote.log.metadata.manager.class.name", String, Text("org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager"), NotEmptyText, ReadOnly, "remote log metadata plug-in class", Rejected(PLUGIN)),
     key("remote.log.metadata.manager.class.path", String, Null, Any, ReadOnly, "class path of the remote log metadata plug-in", NotApplicable(PLUGIN)),
     key("remote.log.metadata.manager.impl.prefix", String, Text("rlmm.config."), NotEmptyText, ReadOnly, "prefix of keys handed to the remote metadata plug-in", Implemented),
     key("remote.log.metadata.manager.listener.name", String, Null, NotEmptyText, ReadOnly, "broker listener the metadata manager's own clients use", NotApplicable(REMOTE_LISTENER)),
-    key("remote.log.reader.max.pending.tasks", Int, Text("100"), AtLeast(1.0), ReadOnly, "remote read queue length; full = request rejected", Implemented),
-    key("remote.log.reader.threads", Int, Text("10"), AtLeast(1.0), ClusterWide, "remote read threads", Implemented),
-    key("remote.log.storage.manager.class.name", String, Null, NotEmptyText, ReadOnly, "remote storage plug-in class", Implemented),
     key("remote.log.storage.manager.class.path", String, Null, Any, ReadOnly, "class path of the remote storage plug-in", NotApplicable(PLUGIN)),
-    key("remote.log.storage.manager.impl.prefix", String, Text("rsm.config."), NotEmptyText, ReadOnly, "prefix of keys handed to the remote storage plug-in", Implemented),
-    key("remote.log.storage.system.enable", Boolean, Text("false"), Any, ReadOnly, "enable tiered storage on this broker", Implemented),
-    key("replica.fetch.backoff.ms", Int, Text("1000"), AtLeast(0.0), ReadOnly, "backoff after a follower fetch error", Implemented),
-    key("replica.fetch.max.bytes", Int, Text("1048576"), AtLeast(0.0), ReadOnly, "maximum bytes per partition in a follower fetch; if not set, it grows on links with a long round trip", Implemented),
-    key("replica.fetch.min.bytes", Int, Text("1"), Any, ReadOnly, "minimum bytes of a follower fetch response", Implemented),
-    key("replica.fetch.response.max.bytes", Int, Text("10485760"), AtLeast(0.0), ReadOnly, "maximum bytes of a follower fetch response", Implemented),
-    key("replica.fetch.wait.max.ms", Int, Text("500"), Any, ReadOnly, "maximum wait of a follower fetch", Implemented),
-    key("replica.high.watermark.checkpoint.interval.ms", Long, Text("5000"), Any, ReadOnly, "interval between high watermark checkpoints", Implemented),
-    key("replica.lag.time.max.ms", Long, Text("30000"), Any, ReadOnly, "lag time after which a follower is removed from the ISR", Implemented),
-    key("replica.selector.class", String, Null, Any, ReadOnly, "follower-fetch selector; RackAwareReplicaSelector", Implemented),
-    key("replica.socket.receive.buffer.bytes", Int, Text("65536"), Any, ReadOnly, "fetcher SO_RCVBUF; -1 or not set: the kernel tunes it", Implemented),
-    key("replica.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "fetcher socket timeout", Implemented),
     key("replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "replication quota windows", NotApplicable(NO_WINDOWS)),
     key("replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "replication quota window length", NotApplicable(NO_WINDOWS)),
-    key("request.timeout.ms", Int, Text("30000"), Any, ReadOnly, "timeout of requests that the node sends to other nodes", Implemented),
     key("sasl.client.callback.handler.class", Class, Null, Any, ReadOnly, "client callback class", NotApplicable(PLUGIN)),
     key("sasl.enabled.mechanisms", List, Text("GSSAPI"), ListOf(AllowEmpty, &[]), PerBroker, "mechanisms offered", Implemented),
     key("sasl.jaas.config", Password, Null, Any, PerBroker, "JAAS of one listener+mechanism", Implemented),
@@ -386,29 +274,13 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("sasl.oauthbearer.token.endpoint.url", String, Null, Any, ReadOnly, "OAuth: token endpoint url", Implemented),
     key("sasl.server.callback.handler.class", Class, Null, Any, ReadOnly, "server callback class", Implemented),
     key("sasl.server.max.receive.size", Int, Text("524288"), Any, ReadOnly, "maximum size of a pre-auth SASL frame", Implemented),
-    key("security.inter.broker.protocol", String, Text("PLAINTEXT"), OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), ReadOnly, "security protocol for inter-broker connections", Implemented),
     key("security.providers", String, Null, Any, ReadOnly, "JCA providers", NotApplicable(PLUGIN)),
     internal("server.max.startup.time.ms", Long, Text("9223372036854775807"), AtLeast(0.0), ReadOnly, "start-up time limit", NotApplicable(JVM)),
     key("share.coordinator.append.linger.ms", Int, Text("-1"), AtLeast(-1.0), ReadOnly, "time for which the coordinator accumulates a batch; -1 = adaptive", NotApplicable(NO_LINGER)),
     key("share.coordinator.cached.buffer.max.bytes", Int, Text("1048588"), AtLeast(524288.0), ClusterWide, "maximum size of a cached write buffer", NotApplicable(JVM)),
-    internal("share.coordinator.cold.partition.snapshot.interval.ms", Int, Text("300000"), AtLeast(1.0), ReadOnly, "interval between snapshots of idle share-partitions", Implemented),
     key("share.coordinator.load.buffer.size", Int, Text("5242880"), AtLeast(1.0), ReadOnly, "read buffer size for loading coordinator state", NotApplicable(LOAD_BUFFER)),
-    key("share.coordinator.snapshot.update.records.per.snapshot", Int, Text("500"), Between(0.0, 500.0), ReadOnly, "updates before a full snapshot record", Implemented),
-    key("share.coordinator.state.topic.compression.codec", Int, Text("0"), Any, ReadOnly, "codec id of __share_group_state batches (0-4)", Implemented),
-    key("share.coordinator.state.topic.min.isr", Short, Text("2"), AtLeast(1.0), ReadOnly, "min ISR of __share_group_state", Implemented),
-    key("share.coordinator.state.topic.num.partitions", Int, Text("50"), AtLeast(1.0), ReadOnly, "partitions of __share_group_state", Implemented),
-    internal("share.coordinator.state.topic.prune.interval.ms", Int, Text("300000"), AtLeast(1.0), ReadOnly, "interval between deletions of obsolete records in __share_group_state", Implemented),
-    key("share.coordinator.state.topic.replication.factor", Short, Text("3"), AtLeast(1.0), ReadOnly, "replication factor of __share_group_state", Implemented),
-    key("share.coordinator.state.topic.segment.bytes", Int, Text("104857600"), AtLeast(1.0), ReadOnly, "segment size of __share_group_state", Implemented),
     key("share.coordinator.threads", Int, Text("1"), AtLeast(1.0), ReadOnly, "event threads", NotApplicable(SHARDS)),
-    key("share.coordinator.write.timeout.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "write timeout", Implemented),
     key("share.fetch.purgatory.purge.interval.requests", Int, Text("1000"), Any, ReadOnly, "number of requests between purges of the purgatory", NotApplicable(PURGATORY)),
-    key("socket.connection.setup.timeout.max.ms", Long, Text("30000"), Any, ReadOnly, "maximum connection setup timeout for connections to other nodes", Implemented),
-    key("socket.connection.setup.timeout.ms", Long, Text("10000"), Any, ReadOnly, "initial connection setup timeout for connections to other nodes", Implemented),
-    key("socket.listen.backlog.size", Int, Text("50"), AtLeast(1.0), ReadOnly, "accept backlog", Implemented),
-    key("socket.receive.buffer.bytes", Int, Text("102400"), Any, ReadOnly, "SO_RCVBUF of listeners; if unset or -1, the operating system tunes it", Implemented),
-    key("socket.request.max.bytes", Int, Text("104857600"), AtLeast(1.0), ReadOnly, "maximum size of a request frame", Implemented),
-    key("socket.send.buffer.bytes", Int, Text("102400"), Any, ReadOnly, "SO_SNDBUF of listeners; if unset or -1, the operating system tunes it", Implemented),
     key("ssl.allow.dn.changes", Boolean, Text("false"), Any, ReadOnly, "allow new keystore with another DN on reload", Implemented),
     key("ssl.allow.san.changes", Boolean, Text("false"), Any, ReadOnly, "allow new keystore with other SANs on reload", Implemented),
     key("ssl.cipher.suites", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "TLS: cipher suites", Implemented),
@@ -432,66 +304,18 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 381] = [
     key("ssl.truststore.location", String, Null, Any, PerBroker, "TLS: truststore location", Implemented),
     key("ssl.truststore.password", Password, Null, Any, PerBroker, "TLS: truststore password", Implemented),
     key("ssl.truststore.type", String, Text("JKS"), Any, PerBroker, "TLS: truststore type", Implemented),
-    internal("super.users", String, Text(""), Any, ReadOnly, "principals that are allowed every operation, separated by semicolons", Implemented),
-    key("telemetry.max.bytes", Int, Text("1048576"), AtLeast(1.0), ReadOnly, "maximum size of a PushTelemetry payload", Implemented),
-    key("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Text("10000"), AtLeast(1.0), ReadOnly, "interval between checks for timed-out transactions", Implemented),
-    key("transaction.max.timeout.ms", Int, Text("900000"), AtLeast(1.0), ReadOnly, "maximum transaction timeout that a client may request", Implemented),
-    key("transaction.partition.verification.enable", Boolean, Text("true"), Any, ClusterWide, "verify that a partition is in the transaction before appending (KIP-890, transaction version 1)", Implemented),
-    key("transaction.remove.expired.transaction.cleanup.interval.ms", Int, Text("3600000"), AtLeast(1.0), ReadOnly, "interval between checks for expired transactional ids", Implemented),
     key("transaction.state.log.load.buffer.size", Int, Text("5242880"), AtLeast(1.0), ReadOnly, "read buffer size for loading coordinator state", NotApplicable(LOAD_BUFFER)),
-    key("transaction.state.log.min.isr", Int, Text("2"), AtLeast(1.0), ReadOnly, "min ISR of __transaction_state", Implemented),
-    key("transaction.state.log.num.partitions", Int, Text("50"), AtLeast(1.0), ReadOnly, "partitions of __transaction_state", Implemented),
-    key("transaction.state.log.replication.factor", Short, Text("3"), AtLeast(1.0), ReadOnly, "replication factor of __transaction_state", Implemented),
-    key("transaction.state.log.segment.bytes", Int, Text("104857600"), AtLeast(1.0), ReadOnly, "segment size of __transaction_state", Implemented),
-    key("transaction.two.phase.commit.enable", Boolean, Text("false"), Any, ReadOnly, "allow 2PC (KIP-939)", Implemented),
-    key("transactional.id.expiration.ms", Int, Text("604800000"), AtLeast(1.0), ReadOnly, "idle time after which a transactional id expires", Implemented),
     key("unclean.leader.election.enable", Boolean, Text("false"), Any, ClusterWide, "allow electing a leader outside the ISR, which may lose data", Implemented),
     internal("unclean.leader.election.interval.ms", Long, Text("300000"), AtLeast(1.0), ReadOnly, "interval between the controller's checks for unclean elections", Implemented),
     internal("unstable.api.versions.enable", Boolean, Text("false"), Any, ReadOnly, "advertise unstable RPC versions", NotYet(UNSTABLE)),
     internal("unstable.feature.versions.enable", Boolean, Text("false"), Any, ReadOnly, "allow unstable feature levels", NotYet(UNSTABLE)),
 ];
 
-/// Kafka's topic keys, sorted by name.
+/// Topic keys without a field.
 #[rustfmt::skip]
-pub(super) static TOPIC_CONFIGS: [ConfigDef; 38] = [
-    key("cleanup.policy", List, Text("delete"), ListOf(AllowEmpty, &["compact", "delete"]), OnResource, "delete, compact, both, or empty list (keep all)", Implemented),
-    key("compression.gzip.level", Int, Text("-1"), BetweenOr(1.0, 9.0, -1.0), OnResource, "gzip level when recompressing; -1 default", Implemented),
-    key("compression.lz4.level", Int, Text("9"), Between(1.0, 17.0), OnResource, "lz4 level", Implemented),
-    key("compression.type", String, Text("producer"), OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), OnResource, "default codec of stored batches; producer = keep", Implemented),
-    key("compression.zstd.level", Int, Text("3"), Between(-131072.0, 22.0), OnResource, "zstd level", Implemented),
-    key("delete.retention.ms", Long, Text("86400000"), AtLeast(0.0), OnResource, "retention time of tombstones and transaction markers in a compacted log", Implemented),
-    key("errors.deadletterqueue.group.enable", Boolean, Text("false"), Any, OnResource, "allow share groups to use this topic as their dead-letter topic", Implemented),
-    key("file.delete.delay.ms", Long, Text("60000"), AtLeast(0.0), OnResource, "delay between renaming a file to .deleted and deleting it", Implemented),
-    key("flush.messages", Long, Text("9223372036854775807"), AtLeast(1.0), OnResource, "fsync after this many messages", Implemented),
-    key("flush.ms", Long, Text("9223372036854775807"), AtLeast(0.0), OnResource, "maximum time for which a record stays unflushed", Implemented),
-    key("follower.replication.throttled.replicas", List, Text(""), ThrottledReplicas, OnResource, "replicas throttled on the follower side; * = all", Implemented),
-    key("index.interval.bytes", Int, Text("4096"), AtLeast(0.0), OnResource, "bytes between index entries", Implemented),
+static OTHER_TOPIC_KEYS: &[ConfigDef] = &[
     internal("internal.segment.bytes", Int, Null, Any, OnResource, "test override", NotApplicable(JVM)),
-    key("leader.replication.throttled.replicas", List, Text(""), ThrottledReplicas, OnResource, "replicas throttled on the leader side; * = all", Implemented),
-    key("local.retention.bytes", Long, Text("-2"), AtLeast(-2.0), OnResource, "maximum local size when tiered; -2 = use retention.bytes", Implemented),
-    key("local.retention.ms", Long, Text("-2"), AtLeast(-2.0), OnResource, "local retention time when tiered; -2 = use retention.ms", Implemented),
-    key("max.compaction.lag.ms", Long, Text("9223372036854775807"), AtLeast(1.0), OnResource, "roll the active segment and compact it once its first record is this old", Implemented),
     key("max.decompressed.message.bytes", Int, Text("2147483639"), Between(1.0, 2147483639.0), OnResource, "maximum size of one record after decompression", NotYet(LIMITS)),
-    key("max.message.bytes", Int, Text("1048588"), AtLeast(0.0), OnResource, "maximum batch size", Implemented),
-    key("message.timestamp.after.max.ms", Long, Text("3600000"), AtLeast(0.0), OnResource, "maximum time by which a record's timestamp may be later than the broker's clock", Implemented),
-    key("message.timestamp.before.max.ms", Long, Text("9223372036854775807"), AtLeast(0.0), OnResource, "maximum time by which a record's timestamp may be earlier than the broker's clock", Implemented),
-    key("message.timestamp.type", String, Text("CreateTime"), OneOf(&["CreateTime", "LogAppendTime"]), OnResource, "CreateTime or LogAppendTime", Implemented),
-    key("min.cleanable.dirty.ratio", Double, Text("0.5"), Between(0.0, 1.0), OnResource, "minimum fraction of uncompacted bytes at which a log is compacted", Implemented),
-    key("min.compaction.lag.ms", Long, Text("0"), AtLeast(0.0), OnResource, "records younger than this stay uncompacted", Implemented),
-    key("min.insync.replicas", Int, Text("1"), AtLeast(1.0), OnResource, "minimum ISR size for acks=all writes (with ELR enabled, the broker default is cluster-wide only)", Implemented),
-    key("preallocate", Boolean, Text("false"), Any, OnResource, "allocate segment file up front", NotYet(PREALLOCATE)),
-    key("remote.copy.lag.bytes", Long, Text("-1"), AtLeast(-1.0), OnResource, "size of newer local data after which a segment is copied to remote storage; -1 = the local retention size", Implemented),
-    key("remote.copy.lag.ms", Long, Text("0"), AtLeast(-1.0), OnResource, "age at which a segment is copied to remote storage; -1 = the local retention time", Implemented),
-    key("remote.log.copy.disable", Boolean, Text("false"), Any, OnResource, "stop copying segments to remote storage but keep reading from it", Implemented),
-    key("remote.log.delete.on.disable", Boolean, Text("false"), Any, OnResource, "drop remote data when remote.storage.enable is set false", Implemented),
-    key("remote.storage.enable", Boolean, Text("false"), Any, OnResource, "tiered storage on the topic", Implemented),
-    key("retention.bytes", Long, Text("-1"), Any, OnResource, "maximum size per partition under the delete policy; -1 = unlimited", Implemented),
-    key("retention.ms", Long, Text("604800000"), AtLeast(-1.0), OnResource, "maximum age of records under the delete policy; -1 = unlimited", Implemented),
-    key("segment.bytes", Int, Text("1073741824"), AtLeast(1048576.0), OnResource, "size at which a segment is rolled", Implemented),
-    key("segment.index.bytes", Int, Text("10485760"), AtLeast(4.0), OnResource, "index file size (pre-allocated)", Implemented),
-    key("segment.jitter.ms", Long, Text("0"), AtLeast(0.0), OnResource, "maximum random jitter subtracted from segment.ms", Implemented),
-    key("segment.ms", Long, Text("604800000"), AtLeast(1.0), OnResource, "age at which a segment is rolled", Implemented),
-    key("unclean.leader.election.enable", Boolean, Text("false"), Any, OnResource, "allow electing a leader outside the ISR, which may lose data", Implemented),
 ];
 
 /// Kafka's group keys, sorted by name.
@@ -534,50 +358,7 @@ pub(super) static CLIENT_METRICS_CONFIGS: [ConfigDef; 3] = [
     key("metrics", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "telemetry metric name prefixes; * = all", Implemented),
 ];
 
-/// Kafka's dynamic-only broker keys, which cannot be set in the configuration file.
-#[rustfmt::skip]
-pub(super) static DYNAMIC_ONLY_BROKER_CONFIGS: [ConfigDef; 3] = [
-    key("follower.replication.throttled.rate", Long, Text("9223372036854775807"), AtLeast(0.0), ClusterWide, "follower side replication throttle, bytes/s", Implemented),
-    key("leader.replication.throttled.rate", Long, Text("9223372036854775807"), AtLeast(0.0), ClusterWide, "leader side replication throttle, bytes/s", Implemented),
-    key("replica.alter.log.dirs.io.max.bytes.per.second", Long, Text("9223372036854775807"), AtLeast(0.0), ClusterWide, "throttle for moves between log directories, bytes/s", Implemented),
-];
-
-/// Ottla-specific broker keys, sorted by name.
-#[rustfmt::skip]
-pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 24] = [
-    key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "durability of a record acknowledged with acks=all: synced = fdatasync on every in-sync replica, replicated = in the page cache of every in-sync replica, auto = synced if min.insync.replicas is 1 or ELR is disabled, otherwise replicated", Implemented),
-    key("ottla.authorizer.node.acls.enable", Boolean, Text("false"), Any, ReadOnly, "a principal with ClusterAction on the cluster can run a node without being a super user: it may change the voters and the broker configs, and elections are authorized with the ACLs of the local metadata log; the default with zookeeper.connect", Implemented),
-    key("ottla.coordinator.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ClusterWide, "estimated memory of a broker's groups, offsets, transactions and share state at which new groups, members and transactional ids are rejected; existing ones may exceed it by 25%; 0 = a quarter of the memory", Implemented),
-    key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "free space on a log directory's file system that is reserved for the broker's own writes and not available to producers; at most 5% of the file system", Implemented),
-    key("ottla.http.allowed.hosts", List, Text(""), ListOf(AllowEmpty, &[]), ReadOnly, "host names under which browsers may reach the console, besides IP addresses, localhost and the names of this node; * = any", Implemented),
-    key("ottla.http.listener", String, Text("localhost:9404"), Any, ReadOnly, "HOST:PORT of the console, the metrics and the health probes; if the key is not set and the port is taken, a free one is used; empty = no HTTP", Implemented),
-    key("ottla.http.metrics.login.required", Boolean, Text("true"), Any, ReadOnly, "require a login for /metrics on a secured node", Implemented),
-    key("ottla.http.read.only", String, Text("auto"), OneOf(&["auto", "true", "false"]), ReadOnly, "reject changes through the console; auto = if it has no login and is not on a loopback address", Implemented),
-    key("ottla.http.security.listener.name", String, Null, Any, ReadOnly, "listener whose certificate and logins the console uses; by default the best secured client listener", Implemented),
-    key("ottla.ignore.unsupported.dynamic.configs", Boolean, Text("false"), Any, ReadOnly, "start although a rejected key is stored as a dynamic broker config, so that it can be deleted; the key has no effect", Implemented),
-    key("ottla.initial.broker.count", Int, Text("0"), AtLeast(0.0), ReadOnly, "number of brokers that ottla.replication.factor.max assumes while fewer are registered; --join sets it on the node that forms a cluster", Implemented),
-    key("ottla.journal.file.bytes", Long, Text("16777216"), Between(4096.0, 1073741824.0), ReadOnly, "size of each of the two journal files of a log directory, but at most 1/64 of its file system; the file system is synced whenever one is full", Implemented),
-    key("ottla.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "maximum bytes that connections may buffer for their clients; 0 = a quarter of the memory", Implemented),
-    key("ottla.metrics.per.partition.enable", Boolean, Text("true"), Any, ReadOnly, "include the series of each partition and replica in /metrics", Implemented),
-    key("ottla.monitor.interval.ms", Int, Text("5000"), Between(100.0, 60000.0), ReadOnly, "interval between the samples for lag, charts and diagnosis", Implemented),
-    key("ottla.remote.backup.interval.ms", Long, Text("60000"), AtLeast(100.0), ClusterWide, "interval between the copies of changed topics, configs, ACLs and group offsets to remote storage, for ottla restore", Implemented),
-    key("ottla.remote.cache.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "memory for downloaded records and indexes, at least 1 MiB; 0 = an eighth of the memory, at most 512 MiB", Implemented),
-    key("ottla.remote.storage.restore.enable", Boolean, Text("false"), Any, ReadOnly, "start although the remote storage belongs to another cluster, allow ottla restore, and write nothing to the store until that has finished", Implemented),
-    key("ottla.remote.storage.timeout.ms", Long, Text("60000"), AtLeast(100.0), ReadOnly, "deadline of one call to the object store, including its retries", Implemented),
-    key("ottla.remote.storage.url", String, Null, NotEmptyText, ReadOnly, "bucket and prefix of tiered storage: s3://, gs://, az:// or file://", Implemented),
-    key("ottla.remote.upload.delay.max.ms", Long, Text("3600000"), AtLeast(100.0), ClusterWide, "time after which the active segment of a tiered partition is rolled, so that its records are copied; it bounds what a restore loses", Implemented),
-    key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "internal topics and topics without a replication factor get one replica per registered broker, up to this number, unless Kafka's key for them is set; internal topics grow as brokers join; 0 = off", Implemented),
-    key("ottla.shard.count", Int, Text("0"), Between(0.0, 256.0), ReadOnly, "number of data-plane shards; 0 = the number of cores minus one, at most 8", Implemented),
-    key("ottla.zookeeper.rollback.enable", Boolean, Text("false"), Any, ClusterWide, "set by the takeover of a ZooKeeper-based cluster, and deleted by `ottla migrate finalize`; while it is set, feature levels cannot be raised and offsets are written in the format of Kafka 2.4", Implemented),
-];
-
-/// Ottla-specific topic keys, sorted by name.
-#[rustfmt::skip]
-pub(super) static OTTLA_TOPIC_CONFIGS: [ConfigDef; 1] = [
-    key("ack.durability", String, Text("auto"), OneOf(DURABILITY), OnResource, "durability of a record acknowledged with acks=all: synced = fdatasync on every in-sync replica, replicated = in the page cache of every in-sync replica, auto = synced if min.insync.replicas is 1 or ELR is disabled, otherwise replicated", Implemented),
-];
-
-const DURABILITY: &[&str] = &["auto", "replicated", "synced"];
+pub(super) const DURABILITY: &[&str] = &["auto", "replicated", "synced"];
 
 /// The unit of a broker key, relative to the topic key whose default it provides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

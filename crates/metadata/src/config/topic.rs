@@ -1,10 +1,11 @@
 //! Typed topic configs, as used by logs and partitions.
 
-use super::{ConfigDef, ConfigValue};
-use super::{ConfigLayers, topic_def, topic_defs};
-use crate::image::ConfigMap;
 use ottla_protocol::record::{Compression, TimestampType};
 use ottla_protocol::types::{BrokerId, CleanupPolicy};
+
+use super::section::FromValue;
+use super::{ConfigDef, ConfigLayers, ConfigValue, topic_def};
+use crate::image::ConfigMap;
 
 /// The durability guarantee for a record acknowledged with acks=all (`ack.durability`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,70 +42,90 @@ impl ThrottledReplicas {
     }
 }
 
-/// The resolved configs of one topic. Fields are named after their keys; sizes are in bytes.
-#[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)] // Each field is named after its key, which the config table documents.
-pub struct TopicConfig {
-    pub ack_durability: AckDurability,
-    pub cleanup_policy: CleanupPolicy,
-    pub compression_gzip_level: i32,
-    pub compression_lz4_level: i32,
+/// Declares [`TopicConfig`]: each field with its row in the config table, on one line. The types implement
+/// [`FromValue`].
+macro_rules! topic_config {
+    ($($(#[$doc:meta])* $field:ident: $type:ty = key($key:literal $($column:tt)*);)*) => {
+        /// The resolved configs of one topic. Fields are named after their keys; sizes are in bytes.
+        #[derive(Clone, Debug, PartialEq)]
+        pub struct TopicConfig {$(
+            #[doc = concat!("`", $key, "`.")]
+            $(#[$doc])*
+            pub $field: $type,
+        )*}
+
+        impl TopicConfig {
+            pub(super) const KEYS: &[ConfigDef] = {
+                use super::table::*;
+                &[$(key($key $($column)*)),*]
+            };
+
+            /// Resolves the configs of a topic without overrides on this broker.
+            #[must_use]
+            pub fn defaults(layers: &ConfigLayers) -> Self {
+                Self { $($field: default_of(layers, $key)),* }
+            }
+
+            fn set(&mut self, key: &str, value: ConfigValue) {
+                match key {
+                    $($key => self.$field = convert(key, value),)*
+                    _ => {}
+                }
+            }
+        }
+    };
+}
+
+topic_config! {
+    ack_durability: AckDurability = key("ack.durability", String, Text("auto"), OneOf(DURABILITY), OnResource, "durability of a record acknowledged with acks=all: synced = fdatasync on every in-sync replica, replicated = in the page cache of every in-sync replica, auto = synced if min.insync.replicas is 1 or ELR is disabled, otherwise replicated", Implemented);
+    cleanup_policy: CleanupPolicy = key("cleanup.policy", List, Text("delete"), ListOf(AllowEmpty, &["compact", "delete"]), OnResource, "delete, compact, both, or empty list (keep all)", Implemented);
+    compression_gzip_level: i32 = key("compression.gzip.level", Int, Text("-1"), BetweenOr(1.0, 9.0, -1.0), OnResource, "gzip level when recompressing; -1 default", Implemented);
+    compression_lz4_level: i32 = key("compression.lz4.level", Int, Text("9"), Between(1.0, 17.0), OnResource, "lz4 level", Implemented);
     /// `None` keeps the producer's codec.
-    pub compression_type: Option<Compression>,
-    pub compression_zstd_level: i32,
-    pub delete_retention_ms: i64,
-    pub errors_deadletterqueue_group_enable: bool,
-    pub file_delete_delay_ms: i64,
-    pub flush_messages: i64,
-    pub flush_ms: i64,
-    pub follower_replication_throttled_replicas: ThrottledReplicas,
-    pub index_interval_bytes: i32,
-    pub leader_replication_throttled_replicas: ThrottledReplicas,
-    pub local_retention_bytes: i64,
-    pub local_retention_ms: i64,
-    pub max_compaction_lag_ms: i64,
-    pub max_message_bytes: i32,
-    pub message_timestamp_after_max_ms: i64,
-    pub message_timestamp_before_max_ms: i64,
-    pub message_timestamp_type: TimestampType,
-    pub min_cleanable_dirty_ratio: f64,
-    pub min_compaction_lag_ms: i64,
-    pub min_insync_replicas: i32,
-    pub preallocate: bool,
-    pub remote_copy_lag_bytes: i64,
-    pub remote_copy_lag_ms: i64,
-    pub remote_log_copy_disable: bool,
-    pub remote_log_delete_on_disable: bool,
-    pub remote_storage_enable: bool,
-    pub retention_bytes: i64,
-    pub retention_ms: i64,
-    pub segment_bytes: i32,
-    pub segment_index_bytes: i32,
-    pub segment_jitter_ms: i64,
-    pub segment_ms: i64,
-    pub unclean_leader_election_enable: bool,
+    compression_type: Option<Compression> = key("compression.type", String, Text("producer"), OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), OnResource, "default codec of stored batches; producer = keep", Implemented);
+    compression_zstd_level: i32 = key("compression.zstd.level", Int, Text("3"), Between(-131072.0, 22.0), OnResource, "zstd level", Implemented);
+    delete_retention_ms: i64 = key("delete.retention.ms", Long, Text("86400000"), AtLeast(0.0), OnResource, "retention time of tombstones and transaction markers in a compacted log", Implemented);
+    errors_deadletterqueue_group_enable: bool = key("errors.deadletterqueue.group.enable", Boolean, Text("false"), Any, OnResource, "allow share groups to use this topic as their dead-letter topic", Implemented);
+    file_delete_delay_ms: i64 = key("file.delete.delay.ms", Long, Text("60000"), AtLeast(0.0), OnResource, "delay between renaming a file to .deleted and deleting it", Implemented);
+    flush_messages: i64 = key("flush.messages", Long, Text("9223372036854775807"), AtLeast(1.0), OnResource, "fsync after this many messages", Implemented);
+    flush_ms: i64 = key("flush.ms", Long, Text("9223372036854775807"), AtLeast(0.0), OnResource, "maximum time for which a record stays unflushed", Implemented);
+    follower_replication_throttled_replicas: ThrottledReplicas = key("follower.replication.throttled.replicas", List, Text(""), ThrottledReplicas, OnResource, "replicas throttled on the follower side; * = all", Implemented);
+    index_interval_bytes: i32 = key("index.interval.bytes", Int, Text("4096"), AtLeast(0.0), OnResource, "bytes between index entries", Implemented);
+    leader_replication_throttled_replicas: ThrottledReplicas = key("leader.replication.throttled.replicas", List, Text(""), ThrottledReplicas, OnResource, "replicas throttled on the leader side; * = all", Implemented);
+    local_retention_bytes: i64 = key("local.retention.bytes", Long, Text("-2"), AtLeast(-2.0), OnResource, "maximum local size when tiered; -2 = use retention.bytes", Implemented);
+    local_retention_ms: i64 = key("local.retention.ms", Long, Text("-2"), AtLeast(-2.0), OnResource, "local retention time when tiered; -2 = use retention.ms", Implemented);
+    max_compaction_lag_ms: i64 = key("max.compaction.lag.ms", Long, Text("9223372036854775807"), AtLeast(1.0), OnResource, "roll the active segment and compact it once its first record is this old", Implemented);
+    max_message_bytes: i32 = key("max.message.bytes", Int, Text("1048588"), AtLeast(0.0), OnResource, "maximum batch size", Implemented);
+    message_timestamp_after_max_ms: i64 = key("message.timestamp.after.max.ms", Long, Text("3600000"), AtLeast(0.0), OnResource, "maximum time by which a record's timestamp may be later than the broker's clock", Implemented);
+    message_timestamp_before_max_ms: i64 = key("message.timestamp.before.max.ms", Long, Text("9223372036854775807"), AtLeast(0.0), OnResource, "maximum time by which a record's timestamp may be earlier than the broker's clock", Implemented);
+    message_timestamp_type: TimestampType = key("message.timestamp.type", String, Text("CreateTime"), OneOf(&["CreateTime", "LogAppendTime"]), OnResource, "CreateTime or LogAppendTime", Implemented);
+    min_cleanable_dirty_ratio: f64 = key("min.cleanable.dirty.ratio", Double, Text("0.5"), Between(0.0, 1.0), OnResource, "minimum fraction of uncompacted bytes at which a log is compacted", Implemented);
+    min_compaction_lag_ms: i64 = key("min.compaction.lag.ms", Long, Text("0"), AtLeast(0.0), OnResource, "records younger than this stay uncompacted", Implemented);
+    min_insync_replicas: i32 = key("min.insync.replicas", Int, Text("1"), AtLeast(1.0), OnResource, "minimum ISR size for acks=all writes (with ELR enabled, the broker default is cluster-wide only)", Implemented);
+    preallocate: bool = key("preallocate", Boolean, Text("false"), Any, OnResource, "allocate segment file up front", NotYet(PREALLOCATE));
+    remote_copy_lag_bytes: i64 = key("remote.copy.lag.bytes", Long, Text("-1"), AtLeast(-1.0), OnResource, "size of newer local data after which a segment is copied to remote storage; -1 = the local retention size", Implemented);
+    remote_copy_lag_ms: i64 = key("remote.copy.lag.ms", Long, Text("0"), AtLeast(-1.0), OnResource, "age at which a segment is copied to remote storage; -1 = the local retention time", Implemented);
+    remote_log_copy_disable: bool = key("remote.log.copy.disable", Boolean, Text("false"), Any, OnResource, "stop copying segments to remote storage but keep reading from it", Implemented);
+    remote_log_delete_on_disable: bool = key("remote.log.delete.on.disable", Boolean, Text("false"), Any, OnResource, "drop remote data when remote.storage.enable is set false", Implemented);
+    remote_storage_enable: bool = key("remote.storage.enable", Boolean, Text("false"), Any, OnResource, "tiered storage on the topic", Implemented);
+    retention_bytes: i64 = key("retention.bytes", Long, Text("-1"), Any, OnResource, "maximum size per partition under the delete policy; -1 = unlimited", Implemented);
+    retention_ms: i64 = key("retention.ms", Long, Text("604800000"), AtLeast(-1.0), OnResource, "maximum age of records under the delete policy; -1 = unlimited", Implemented);
+    segment_bytes: i32 = key("segment.bytes", Int, Text("1073741824"), AtLeast(1048576.0), OnResource, "size at which a segment is rolled", Implemented);
+    segment_index_bytes: i32 = key("segment.index.bytes", Int, Text("10485760"), AtLeast(4.0), OnResource, "index file size (pre-allocated)", Implemented);
+    segment_jitter_ms: i64 = key("segment.jitter.ms", Long, Text("0"), AtLeast(0.0), OnResource, "maximum random jitter subtracted from segment.ms", Implemented);
+    segment_ms: i64 = key("segment.ms", Long, Text("604800000"), AtLeast(1.0), OnResource, "age at which a segment is rolled", Implemented);
+    unclean_leader_election_enable: bool = key("unclean.leader.election.enable", Boolean, Text("false"), Any, OnResource, "allow electing a leader outside the ISR, which may lose data", Implemented);
 }
 
 impl TopicConfig {
-    /// Resolves the configs of a topic without overrides on this broker.
-    #[must_use]
-    pub fn defaults(layers: &ConfigLayers) -> Self {
-        let mut config = Self::blank();
-        for def in topic_defs() {
-            config.apply_text(def, def.default_text());
-            config.apply_text(def, layers.topic_default(def).value.as_deref());
-        }
-        config
-    }
-
     /// Returns these configs with the topic's `overrides` applied. Invalid values are ignored, except for an
     /// [old segment size](Self::old_segment_bytes).
     #[must_use]
     pub fn with_overrides(&self, overrides: &ConfigMap) -> Self {
         let mut config = self.clone();
         for (key, text) in overrides {
-            if let Some(def) = topic_def(key) {
-                config.apply_text(def, Some(text));
+            if let Some(value) = topic_def(key).and_then(|def| def.parse(text).ok()) {
+                config.set(if &**key == "internal.segment.bytes" { "segment.bytes" } else { key }, value);
             }
         }
         if let Some(size) = overrides.get("segment.bytes").and_then(|text| Self::old_segment_bytes(text)) {
@@ -129,120 +150,6 @@ impl TopicConfig {
             AckDurability::Synced => true,
         }
     }
-
-    fn apply_text(&mut self, def: &ConfigDef, text: Option<&str>) {
-        if let Some(value) = text.and_then(|text| def.parse(text).ok()) {
-            self.apply(def.name, &value);
-        }
-    }
-
-    /// Sets the field for `key`. The test `every_implemented_key_sets_its_field` checks that no key is
-    /// missing.
-    fn apply(&mut self, key: &str, value: &ConfigValue) {
-        match (key, value) {
-            ("ack.durability", ConfigValue::Text(text)) => self.ack_durability = ack_durability(text),
-            ("cleanup.policy", ConfigValue::List(items)) => self.cleanup_policy = cleanup_policy(items),
-            ("compression.gzip.level", ConfigValue::Int(level)) => self.compression_gzip_level = *level,
-            ("compression.lz4.level", ConfigValue::Int(level)) => self.compression_lz4_level = *level,
-            ("compression.type", ConfigValue::Text(text)) => self.compression_type = compression_type(text),
-            ("compression.zstd.level", ConfigValue::Int(level)) => self.compression_zstd_level = *level,
-            ("delete.retention.ms", ConfigValue::Long(ms)) => self.delete_retention_ms = *ms,
-            ("errors.deadletterqueue.group.enable", ConfigValue::Boolean(on)) => {
-                self.errors_deadletterqueue_group_enable = *on
-            }
-            ("file.delete.delay.ms", ConfigValue::Long(ms)) => self.file_delete_delay_ms = *ms,
-            ("flush.messages", ConfigValue::Long(count)) => self.flush_messages = *count,
-            ("flush.ms", ConfigValue::Long(ms)) => self.flush_ms = *ms,
-            ("follower.replication.throttled.replicas", ConfigValue::List(items)) => {
-                self.follower_replication_throttled_replicas = throttled_replicas(items);
-            }
-            ("index.interval.bytes", ConfigValue::Int(bytes)) => self.index_interval_bytes = *bytes,
-            // This key has no default, so it replaces `segment.bytes` only if it is set.
-            ("internal.segment.bytes", ConfigValue::Int(bytes)) => self.segment_bytes = *bytes,
-            ("leader.replication.throttled.replicas", ConfigValue::List(items)) => {
-                self.leader_replication_throttled_replicas = throttled_replicas(items);
-            }
-            ("local.retention.bytes", ConfigValue::Long(bytes)) => self.local_retention_bytes = *bytes,
-            ("local.retention.ms", ConfigValue::Long(ms)) => self.local_retention_ms = *ms,
-            ("max.compaction.lag.ms", ConfigValue::Long(ms)) => self.max_compaction_lag_ms = *ms,
-            ("max.message.bytes", ConfigValue::Int(bytes)) => self.max_message_bytes = *bytes,
-            ("message.timestamp.after.max.ms", ConfigValue::Long(ms)) => {
-                self.message_timestamp_after_max_ms = *ms
-            }
-            ("message.timestamp.before.max.ms", ConfigValue::Long(ms)) => {
-                self.message_timestamp_before_max_ms = *ms
-            }
-            ("message.timestamp.type", ConfigValue::Text(text)) => {
-                self.message_timestamp_type = TimestampType::from_name(text).unwrap_or_default()
-            }
-            ("min.cleanable.dirty.ratio", ConfigValue::Double(ratio)) => {
-                self.min_cleanable_dirty_ratio = *ratio
-            }
-            ("min.compaction.lag.ms", ConfigValue::Long(ms)) => self.min_compaction_lag_ms = *ms,
-            ("min.insync.replicas", ConfigValue::Int(count)) => self.min_insync_replicas = *count,
-            ("preallocate", ConfigValue::Boolean(on)) => self.preallocate = *on,
-            ("remote.copy.lag.bytes", ConfigValue::Long(bytes)) => self.remote_copy_lag_bytes = *bytes,
-            ("remote.copy.lag.ms", ConfigValue::Long(ms)) => self.remote_copy_lag_ms = *ms,
-            ("remote.log.copy.disable", ConfigValue::Boolean(on)) => self.remote_log_copy_disable = *on,
-            ("remote.log.delete.on.disable", ConfigValue::Boolean(on)) => {
-                self.remote_log_delete_on_disable = *on
-            }
-            ("remote.storage.enable", ConfigValue::Boolean(on)) => self.remote_storage_enable = *on,
-            ("retention.bytes", ConfigValue::Long(bytes)) => self.retention_bytes = *bytes,
-            ("retention.ms", ConfigValue::Long(ms)) => self.retention_ms = *ms,
-            ("segment.bytes", ConfigValue::Int(bytes)) => self.segment_bytes = *bytes,
-            ("segment.index.bytes", ConfigValue::Int(bytes)) => self.segment_index_bytes = *bytes,
-            ("segment.jitter.ms", ConfigValue::Long(ms)) => self.segment_jitter_ms = *ms,
-            ("segment.ms", ConfigValue::Long(ms)) => self.segment_ms = *ms,
-            ("unclean.leader.election.enable", ConfigValue::Boolean(on)) => {
-                self.unclean_leader_election_enable = *on
-            }
-            _ => {}
-        }
-    }
-
-    /// Returns placeholder values, which [`Self::defaults`] overwrites.
-    const fn blank() -> Self {
-        Self {
-            ack_durability: AckDurability::Auto,
-            cleanup_policy: CleanupPolicy { compact: false, delete: true },
-            compression_gzip_level: 0,
-            compression_lz4_level: 0,
-            compression_type: None,
-            compression_zstd_level: 0,
-            delete_retention_ms: 0,
-            errors_deadletterqueue_group_enable: false,
-            file_delete_delay_ms: 0,
-            flush_messages: 0,
-            flush_ms: 0,
-            follower_replication_throttled_replicas: ThrottledReplicas::None,
-            index_interval_bytes: 0,
-            leader_replication_throttled_replicas: ThrottledReplicas::None,
-            local_retention_bytes: 0,
-            local_retention_ms: 0,
-            max_compaction_lag_ms: 0,
-            max_message_bytes: 0,
-            message_timestamp_after_max_ms: 0,
-            message_timestamp_before_max_ms: 0,
-            message_timestamp_type: TimestampType::CreateTime,
-            min_cleanable_dirty_ratio: 0.0,
-            min_compaction_lag_ms: 0,
-            min_insync_replicas: 0,
-            preallocate: false,
-            remote_copy_lag_bytes: 0,
-            remote_copy_lag_ms: 0,
-            remote_log_copy_disable: false,
-            remote_log_delete_on_disable: false,
-            remote_storage_enable: false,
-            retention_bytes: 0,
-            retention_ms: 0,
-            segment_bytes: 0,
-            segment_index_bytes: 0,
-            segment_jitter_ms: 0,
-            segment_ms: 0,
-            unclean_leader_election_enable: false,
-        }
-    }
 }
 
 impl Default for TopicConfig {
@@ -252,39 +159,68 @@ impl Default for TopicConfig {
     }
 }
 
-fn ack_durability(text: &str) -> AckDurability {
-    match text {
-        "replicated" => AckDurability::Replicated,
-        "synced" => AckDurability::Synced,
-        _ => AckDurability::Auto,
+/// Returns the broker's default for the topic key if it is valid, or else the key's own.
+fn default_of<T: FromValue>(layers: &ConfigLayers, key: &str) -> T {
+    let def = topic_def(key).expect("the macro declares the key");
+    let parse = |text: &str| def.parse(text).ok();
+    let value =
+        layers.topic_default(def).value.as_deref().and_then(parse).or_else(|| parse(def.default_text()?));
+    convert(key, value.unwrap_or_else(|| panic!("{key} has no valid default")))
+}
+
+fn convert<T: FromValue>(key: &str, value: ConfigValue) -> T {
+    T::from_value(value).unwrap_or_else(|| panic!("{key} does not have the type of its field"))
+}
+
+impl FromValue for AckDurability {
+    fn from_value(value: ConfigValue) -> Option<Self> {
+        Some(match String::from_value(value)?.as_str() {
+            "replicated" => Self::Replicated,
+            "synced" => Self::Synced,
+            _ => Self::Auto,
+        })
     }
 }
 
-fn cleanup_policy(items: &[String]) -> CleanupPolicy {
-    let has = |policy: &str| items.iter().any(|item| item == policy);
-    CleanupPolicy { compact: has("compact"), delete: has("delete") }
-}
-
-fn throttled_replicas(items: &[String]) -> ThrottledReplicas {
-    if items.concat() == "*" {
-        return ThrottledReplicas::All;
+impl FromValue for CleanupPolicy {
+    fn from_value(value: ConfigValue) -> Option<Self> {
+        let items = Vec::from_value(value)?;
+        let has = |policy: &str| items.iter().any(|item| item == policy);
+        Some(Self { compact: has("compact"), delete: has("delete") })
     }
-    let replica = |item: &String| {
-        let (partition, broker) = item.split_once(':')?;
-        Some((partition.parse().ok()?, BrokerId(broker.parse().ok()?)))
-    };
-    let replicas: Vec<_> = items.iter().filter_map(replica).collect();
-    if replicas.is_empty() { ThrottledReplicas::None } else { ThrottledReplicas::Some(replicas) }
 }
 
-fn compression_type(text: &str) -> Option<Compression> {
-    match text {
-        "uncompressed" => Some(Compression::None),
-        "gzip" => Some(Compression::Gzip),
-        "snappy" => Some(Compression::Snappy),
-        "lz4" => Some(Compression::Lz4),
-        "zstd" => Some(Compression::Zstd),
-        _ => None,
+impl FromValue for ThrottledReplicas {
+    fn from_value(value: ConfigValue) -> Option<Self> {
+        let items = Vec::from_value(value)?;
+        if items.concat() == "*" {
+            return Some(Self::All);
+        }
+        let replica = |item: &String| {
+            let (partition, broker) = item.split_once(':')?;
+            Some((partition.parse().ok()?, BrokerId(broker.parse().ok()?)))
+        };
+        let replicas: Vec<_> = items.iter().filter_map(replica).collect();
+        Some(if replicas.is_empty() { Self::None } else { Self::Some(replicas) })
+    }
+}
+
+impl FromValue for TimestampType {
+    fn from_value(value: ConfigValue) -> Option<Self> {
+        Some(Self::from_name(&String::from_value(value)?).unwrap_or_default())
+    }
+}
+
+impl FromValue for Option<Compression> {
+    fn from_value(value: ConfigValue) -> Option<Self> {
+        Some(match String::from_value(value)?.as_str() {
+            "uncompressed" => Some(Compression::None),
+            "gzip" => Some(Compression::Gzip),
+            "snappy" => Some(Compression::Snappy),
+            "lz4" => Some(Compression::Lz4),
+            "zstd" => Some(Compression::Zstd),
+            _ => None,
+        })
     }
 }
 
@@ -293,7 +229,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::config::{ConfigType, Status};
+    use crate::config::{ConfigType, Status, topic_defs};
 
     fn overrides(pairs: &[(&str, &str)]) -> ConfigMap {
         pairs.iter().map(|(key, value)| (Arc::from(*key), Arc::from(*value))).collect()

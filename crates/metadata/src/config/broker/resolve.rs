@@ -1,58 +1,58 @@
-//! Resolution of config layers into a typed [`BrokerConfig`].
+//! Resolution of config layers into a typed [`BrokerConfig`], and the conversions that span several keys.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use ottla_protocol::types::BrokerId;
 
 use super::{
-    AuthorizerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelegationTokenConfig,
-    GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy,
-    MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig,
-    QuotaWindows, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig,
+    AuthorizerConfig, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelegationTokenConfig,
+    GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MonitorConfig,
+    NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig,
+    RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig,
     ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
-use crate::config::validate::assignor_name;
-use crate::config::{
-    ConfigLayers, ConfigValue, Listener, StaticConfigError, TokenSecret, TopicConfig, broker_def,
-    parse_listeners,
-};
+use crate::config::section::Keys;
+use crate::config::{ConfigLayers, Listener, StaticConfigError, TopicConfig, parse_listeners};
 use crate::image::SecurityProtocol;
-use crate::topic_name::INTERNAL_TOPICS;
+
+const REMOTE_STORAGE_ENABLE: &str = "remote.log.storage.system.enable";
+const REMOTE_STORAGE_URL: &str = "ottla.remote.storage.url";
+const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
 impl BrokerConfig {
     /// Resolves the typed configs from `layers`. An invalid value is skipped in favor of the next layer.
     ///
     /// Errors: a required key is missing, or keys conflict with each other.
     pub fn resolve(layers: &ConfigLayers) -> Result<Self, StaticConfigError> {
-        let keys = Keys(layers);
-        let (node, quorum) = (keys.node()?, keys.quorum()?);
+        let node = NodeConfig::read(layers)?;
+        let quorum = QuorumConfig::read(layers)?;
         check_quorum(&node, &quorum)?;
         // A Kafka controller stores `super.users` as a dynamic config, because it does not know the key. That
         // must not make a user with ALTER_CONFIGS a super user.
         let static_layers = ConfigLayers::of_static(layers.static_config().clone());
         Ok(Self {
             node,
-            network: keys.network(),
-            quotas: keys.quotas(),
-            inter_node: keys.inter_node(),
-            monitor: Keys(&static_layers).monitor(),
-            authorizer: Keys(&static_layers).authorizer()?,
-            delegation_tokens: Keys(&static_layers).delegation_tokens(),
-            topics: keys.topics(),
-            topic_config: TopicConfig::defaults(layers),
-            log_manager: keys.log_manager(),
-            remote_storage: keys.remote_storage()?,
-            metadata_log: keys.metadata_log(),
             quorum,
-            replication: keys.replication(),
-            groups: keys.groups(),
-            consumer_groups: keys.consumer_groups(),
-            streams_groups: keys.streams_groups(),
-            share_groups: keys.share_groups(),
-            dead_letters: keys.dead_letters(),
-            share_coordinator: keys.share_coordinator(),
-            transactions: keys.transactions(),
+            topic_config: TopicConfig::defaults(layers),
+            monitor: MonitorConfig::read(&static_layers)?,
+            network: NetworkConfig::read(layers)?,
+            quotas: QuotaConfig::read(layers)?,
+            inter_node: InterNodeConfig::read(layers)?,
+            authorizer: AuthorizerConfig::read(&static_layers)?,
+            delegation_tokens: DelegationTokenConfig::read(&static_layers)?,
+            topics: TopicDefaults::read(layers)?,
+            log_manager: LogManagerConfig::read(layers)?,
+            remote_storage: RemoteStorageConfig::read(layers)?,
+            metadata_log: MetadataLogConfig::read(layers)?,
+            replication: ReplicationConfig::read(layers)?,
+            groups: GroupCoordinatorConfig::read(layers)?,
+            consumer_groups: ConsumerGroupConfig::read(layers)?,
+            streams_groups: StreamsGroupConfig::read(layers)?,
+            share_groups: ShareGroupConfig::read(layers)?,
+            dead_letters: DeadLetterConfig::read(layers)?,
+            share_coordinator: ShareCoordinatorConfig::read(layers)?,
+            transactions: TransactionConfig::read(layers)?,
         })
     }
 }
@@ -61,7 +61,8 @@ impl DelegationTokenConfig {
     /// Resolves this part of a [`BrokerConfig`] alone.
     #[must_use]
     pub fn resolve(layers: &ConfigLayers) -> Self {
-        Keys(&ConfigLayers::of_static(layers.static_config().clone())).delegation_tokens()
+        let static_layers = ConfigLayers::of_static(layers.static_config().clone());
+        Self::read(&static_layers).expect("no key of this section can be rejected")
     }
 }
 
@@ -70,7 +71,7 @@ impl RemoteStorageConfig {
     #[must_use]
     pub fn is_enabled_in(layers: &ConfigLayers) -> bool {
         let keys = Keys(layers);
-        keys.is_set("ottla.remote.storage.url") || keys.boolean("remote.log.storage.system.enable")
+        keys.is_set(REMOTE_STORAGE_URL) || keys.get(REMOTE_STORAGE_ENABLE)
     }
 }
 
@@ -78,642 +79,203 @@ impl RemoteMetadataTopicConfig {
     /// Returns the broker key of the topic's setting `name`, such as `replication.factor`.
     #[must_use]
     pub fn key(layers: &ConfigLayers, name: &str) -> String {
-        let prefix = Keys(layers).text("remote.log.metadata.manager.impl.prefix").unwrap_or_default();
+        let prefix: String = Keys(layers).get("remote.log.metadata.manager.impl.prefix");
         format!("{prefix}remote.log.metadata.topic.{name}")
     }
-}
 
-impl Default for GroupCoordinatorConfig {
-    /// Returns the defaults of the config table.
-    fn default() -> Self {
-        Keys(&ConfigLayers::default()).groups()
-    }
-}
-
-impl Default for ConsumerGroupConfig {
-    /// Returns the defaults of the config table.
-    fn default() -> Self {
-        Keys(&ConfigLayers::default()).consumer_groups()
-    }
-}
-
-impl Default for StreamsGroupConfig {
-    /// Returns the defaults of the config table.
-    fn default() -> Self {
-        Keys(&ConfigLayers::default()).streams_groups()
-    }
-}
-
-impl Default for ShareGroupConfig {
-    /// Returns the defaults of the config table.
-    fn default() -> Self {
-        Keys(&ConfigLayers::default()).share_groups()
-    }
-}
-
-impl Default for ShareCoordinatorConfig {
-    /// Returns the defaults of the config table.
-    fn default() -> Self {
-        Keys(&ConfigLayers::default()).share_coordinator()
-    }
-}
-
-impl Default for TransactionConfig {
-    /// Returns the defaults of the config table.
-    fn default() -> Self {
-        Keys(&ConfigLayers::default()).transactions()
-    }
-}
-
-/// Typed access to the effective values of broker keys.
-///
-/// The methods panic if a key is missing from the table or has another type. That is a programming error: the
-/// keys are literals in this file, and the tests below read all of them.
-struct Keys<'a>(&'a ConfigLayers);
-
-impl Keys<'_> {
-    fn value(&self, key: &str) -> Option<ConfigValue> {
-        self.0.value(broker_def(key).unwrap_or_else(|| panic!("{key} is not in the config table")))
-    }
-
-    fn int(&self, key: &str) -> i32 {
-        match self.value(key) {
-            Some(ConfigValue::Int(value)) => value,
-            other => panic!("{key} is not an integer: {other:?}"),
-        }
-    }
-
-    fn short(&self, key: &str) -> i16 {
-        match self.value(key) {
-            Some(ConfigValue::Short(value)) => value,
-            other => panic!("{key} is not a short integer: {other:?}"),
-        }
-    }
-
-    fn long(&self, key: &str) -> i64 {
-        match self.value(key) {
-            Some(ConfigValue::Long(value)) => value,
-            other => panic!("{key} is not a long integer: {other:?}"),
-        }
-    }
-
-    fn double(&self, key: &str) -> f64 {
-        match self.value(key) {
-            Some(ConfigValue::Double(value)) => value,
-            other => panic!("{key} is not a number: {other:?}"),
-        }
-    }
-
-    fn boolean(&self, key: &str) -> bool {
-        match self.value(key) {
-            Some(ConfigValue::Boolean(value)) => value,
-            other => panic!("{key} is not a boolean: {other:?}"),
-        }
-    }
-
-    fn text(&self, key: &str) -> Option<String> {
-        match self.value(key) {
-            Some(ConfigValue::Text(value)) => Some(value),
-            None => None,
-            other => panic!("{key} is not a string: {other:?}"),
-        }
-    }
-
-    fn list(&self, key: &str) -> Option<Vec<String>> {
-        match self.value(key) {
-            Some(ConfigValue::List(items)) => Some(items),
-            None => None,
-            other => panic!("{key} is not a list: {other:?}"),
-        }
-    }
-
-    fn is_set(&self, key: &str) -> bool {
-        self.0.static_config().get(key).is_some()
-    }
-
-    fn node(&self) -> Result<NodeConfig, StaticConfigError> {
-        let id = self.node_id()?;
-        let roles = self.roles()?;
-        let names = self.list("controller.listener.names").unwrap_or_default();
-        let protocols = parse_protocol_map(
-            &self.text("listener.security.protocol.map").unwrap_or_default(),
-            !self.is_set("listener.security.protocol.map"),
-            &names,
-        )?;
-        let listeners = self.list("listeners").unwrap_or_default();
-        let listeners = parse_listeners("listeners", &listeners, &protocols)?;
-        let controller_listener_names: Vec<_> = names.iter().map(|name| name.to_uppercase()).collect();
-        check_controller_listeners(roles, &controller_listener_names, &listeners)?;
-        if !self.is_set("listener.security.protocol.map") {
-            check_default_protocols(&controller_listener_names, &listeners)?;
-        }
-        let is_controller_listener = |listener: &Listener| controller_listener_names.contains(&listener.name);
-        let (controller_listeners, advertised_listeners): (Vec<_>, Vec<_>) =
-            match self.list("advertised.listeners") {
-                Some(items) => {
-                    let advertised = parse_listeners("advertised.listeners", &items, &protocols)?;
-                    check_routable(&advertised)?;
-                    advertised.into_iter().partition(is_controller_listener)
-                }
-                None => (
-                    Vec::new(),
-                    listeners.iter().filter(|listener| !is_controller_listener(listener)).cloned().collect(),
-                ),
-            };
-        check_advertised_listeners(roles, &advertised_listeners, &listeners)?;
-        let voters = self.quorum()?.voters;
-        // Source: Kafka `KafkaConfig.effectiveAdvertisedControllerListeners`.
-        let advertised = |listener: &Listener| {
-            if let Some(explicit) =
-                controller_listeners.iter().find(|advertised| advertised.name == listener.name)
-            {
-                return explicit.clone();
-            }
-            let is_default = controller_listener_names.first() == Some(&listener.name);
-            match voters.iter().find(|voter| voter.id == id).filter(|_| is_default && listener.is_wildcard())
-            {
-                Some(voter) => Listener { host: voter.host.clone(), port: voter.port, ..listener.clone() },
-                None => listener.clone(),
-            }
-        };
-        let advertised_controller_listeners =
-            listeners.iter().filter(|listener| is_controller_listener(listener)).map(advertised).collect();
-        let log_dirs = self.list("log.dirs").or_else(|| self.list("log.dir")).unwrap_or_default();
-        let first_log_dir = log_dirs.first().cloned().unwrap_or_default();
-        Ok(NodeConfig {
-            id,
-            roles,
-            rack: self.text("broker.rack"),
-            inter_broker_listener: self.inter_broker_listener(&advertised_listeners)?,
-            listeners,
-            advertised_listeners,
-            advertised_controller_listeners,
-            controller_listener_names,
-            cordoned_log_dirs: self.list("cordoned.log.dirs").unwrap_or_default(),
-            metadata_log_dir: self.text("metadata.log.dir").unwrap_or(first_log_dir),
-            log_dirs,
-            shard_count: u16::try_from(self.int("ottla.shard.count")).ok().filter(|count| *count > 0),
-            heartbeat_interval_ms: self.int("broker.heartbeat.interval.ms"),
-            session_timeout_ms: self.int("broker.session.timeout.ms"),
-            registration_timeout_ms: self.int("initial.broker.registration.timeout.ms"),
-            is_controlled_shutdown_enabled: self.boolean("controlled.shutdown.enable"),
-            log_dir_failure_timeout_ms: self.long("log.dir.failure.timeout.ms"),
+    pub(super) fn resolve(layers: &ConfigLayers) -> Result<Self, StaticConfigError> {
+        Ok(Self {
+            partition_count: Self::setting(layers, "num.partitions", 1)?.unwrap_or(50),
+            replication_factor: Self::setting(layers, "replication.factor", 1)?,
+            isr_size_min: Self::setting(layers, "min.isr", 1)?,
+            retention_ms: Self::setting(layers, "retention.ms", -1)?.unwrap_or(-1),
         })
     }
 
-    fn node_id(&self) -> Result<BrokerId, StaticConfigError> {
-        let broker_id = self.int("broker.id");
-        match self.value("node.id") {
-            Some(ConfigValue::Int(id)) if broker_id == -1 || broker_id == id => Ok(BrokerId(id)),
-            Some(_) => {
-                let reason = "You must set `node.id` to the same value as `broker.id`.";
-                Err(StaticConfigError::Conflict(reason.into()))
-            }
-            None if broker_id >= 0 => Ok(BrokerId(broker_id)),
-            None => Err(StaticConfigError::Missing("node.id")),
-        }
-    }
-
-    fn roles(&self) -> Result<ProcessRoles, StaticConfigError> {
-        let roles = self.list("process.roles").ok_or(StaticConfigError::Missing("process.roles"))?;
-        let has = |role: &str| roles.iter().any(|item| item == role);
-        Ok(ProcessRoles { broker: has("broker"), controller: has("controller") })
-    }
-
-    fn inter_broker_listener(&self, advertised: &[Listener]) -> Result<String, StaticConfigError> {
-        if let Some(name) = self.text("inter.broker.listener.name") {
-            if self.is_set("security.inter.broker.protocol") {
-                let reason = "Only one of inter.broker.listener.name and security.inter.broker.protocol should be set.";
-                return Err(StaticConfigError::Conflict(reason.into()));
-            }
-            return Ok(name.to_uppercase());
-        }
-        let protocol = self.text("security.inter.broker.protocol").unwrap_or_default();
-        let named = advertised.iter().find(|listener| listener.name == protocol);
-        let found = named
-            .or_else(|| advertised.iter().find(|listener| listener.security_protocol.name() == protocol));
-        Ok(found.map_or(protocol, |listener| listener.name.clone()))
-    }
-
-    fn network(&self) -> NetworkConfig {
-        // A fixed size turns off the kernel's autotuning, so Kafka's default is not applied.
-        let buffer = |key| Some(self.int(key)).filter(|bytes| *bytes >= 0 && self.is_set(key));
-        NetworkConfig {
-            request_bytes_max: self.int("socket.request.max.bytes"),
-            memory_bytes_max: ["queued.max.request.bytes", "ottla.memory.max.bytes"]
-                .into_iter()
-                .filter_map(|key| u64::try_from(self.long(key)).ok().filter(|bytes| *bytes > 0))
-                .min(),
-            socket_send_buffer_bytes: buffer("socket.send.buffer.bytes"),
-            socket_receive_buffer_bytes: buffer("socket.receive.buffer.bytes"),
-            listen_backlog: self.int("socket.listen.backlog.size"),
-            connection_idle_ms_max: self.long("connections.max.idle.ms"),
-            connections_max: self.int("max.connections"),
-            connections_per_ip_max: self.int("max.connections.per.ip"),
-            fetch_bytes_max: self.int("fetch.max.bytes"),
-            fetch_session_cache_slots: self.int("max.incremental.fetch.session.cache.slots"),
-            describe_partitions_max: self.int("max.request.partition.size.limit"),
-        }
-    }
-
-    fn monitor(&self) -> MonitorConfig {
-        MonitorConfig {
-            listener: self.text("ottla.http.listener").filter(|address| !address.is_empty()),
-            is_default_listener: !self.is_set("ottla.http.listener"),
-            allowed_hosts: self.list("ottla.http.allowed.hosts").unwrap_or_default(),
-            metrics_need_login: self.boolean("ottla.http.metrics.login.required"),
-            is_read_only: self.text("ottla.http.read.only").and_then(|value| value.parse().ok()),
-            security_listener: self.text("ottla.http.security.listener.name").map(|it| it.to_uppercase()),
-            has_partition_metrics: self.boolean("ottla.metrics.per.partition.enable"),
-            interval: Duration::from_millis(self.int("ottla.monitor.interval.ms").unsigned_abs().into()),
-            telemetry_bytes_max: self.int("telemetry.max.bytes"),
-        }
-    }
-
-    fn quotas(&self) -> QuotaConfig {
-        let windows = |count, seconds| QuotaWindows {
-            count: self.int(count).unsigned_abs(),
-            size: Duration::from_secs(self.int(seconds).unsigned_abs().into()),
-        };
-        QuotaConfig {
-            client_windows: windows("quota.window.num", "quota.window.size.seconds"),
-            mutation_windows: windows("controller.quota.window.num", "controller.quota.window.size.seconds"),
-        }
-    }
-
-    fn inter_node(&self) -> InterNodeConfig {
-        let millis = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
-        let buffer = "replica.socket.receive.buffer.bytes";
-        InterNodeConfig {
-            request_timeout: millis(self.int("request.timeout.ms").into()),
-            controller_request_timeout: millis(self.int("controller.socket.timeout.ms").into()),
-            connection_setup_timeout: millis(self.long("socket.connection.setup.timeout.ms")),
-            connection_setup_timeout_max: millis(self.long("socket.connection.setup.timeout.max.ms")),
-            fetcher_receive_buffer_bytes: u32::try_from(self.int(buffer))
-                .ok()
-                .filter(|_| self.is_set(buffer)),
-        }
-    }
-
-    fn authorizer(&self) -> Result<AuthorizerConfig, StaticConfigError> {
-        let is_enabled = self.text("authorizer.class.name").is_some_and(|name| !name.is_empty());
-        let listed = self.text("super.users").filter(|_| is_enabled).unwrap_or_default();
-        let mut config = AuthorizerConfig {
-            is_enabled,
-            allows_if_no_acl_found: self.boolean("allow.everyone.if.no.acl.found"),
-            has_node_acls: self.boolean("ottla.authorizer.node.acls.enable"),
-            ..Default::default()
-        };
-        for principal in listed.split(';').map(str::trim).filter(|principal| !principal.is_empty()) {
-            match principal.split_once(':') {
-                Some(("User", name)) => config.super_users.extend([name.to_owned()]),
-                // No connection has a principal of another type.
-                Some(_) => {}
-                None => {
-                    return Err(StaticConfigError::InvalidValue(format!(
-                        "Invalid value {principal} for configuration super.users: write each principal as \
-                         User:<name>, and separate them with semicolons"
-                    )));
-                }
-            }
-        }
-        Ok(config)
-    }
-
-    fn delegation_tokens(&self) -> DelegationTokenConfig {
-        DelegationTokenConfig {
-            secret: match self.value("delegation.token.secret.key") {
-                Some(ConfigValue::Password(key)) => TokenSecret::new(&key),
-                _ => None,
-            },
-            lifetime_ms_max: self.long("delegation.token.max.lifetime.ms"),
-            renew_period_ms_max: self.long("delegation.token.expiry.time.ms"),
-            expiry_check_interval_ms: self.long("delegation.token.expiry.check.interval.ms"),
-        }
-    }
-
-    fn topics(&self) -> TopicDefaults {
-        let num_partitions = self.int("num.partitions");
-        let factor = i16::try_from(self.int("default.replication.factor")).unwrap_or(i16::MAX);
-        TopicDefaults {
-            auto_create: self.boolean("auto.create.topics.enable"),
-            delete_enable: self.boolean("delete.topic.enable"),
-            num_partitions,
-            num_partitions_set: self.is_set("num.partitions").then_some(num_partitions),
-            replication_factor: factor,
-            has_automatic_replication_factor: INTERNAL_TOPICS
-                .map(|topic| self.0.automatic_replication_factor_max(topic).is_some()),
-            replication_factor_set: self.is_set("default.replication.factor").then_some(factor),
-        }
-    }
-
-    fn log_manager(&self) -> LogManagerConfig {
-        LogManagerConfig {
-            initial_task_delay_ms: self.long("log.initial.task.delay.ms"),
-            retention_check_interval_ms: self.long("log.retention.check.interval.ms"),
-            recovery_point_checkpoint_interval_ms: self.int("log.flush.offset.checkpoint.interval.ms"),
-            log_start_checkpoint_interval_ms: self.int("log.flush.start.offset.checkpoint.interval.ms"),
-            high_watermark_checkpoint_interval_ms: self.long("replica.high.watermark.checkpoint.interval.ms"),
-            cleaner_enable: self.boolean("log.cleaner.enable"),
-            cleaner_threads: self.int("log.cleaner.threads"),
-            cleaner_backoff_ms: self.long("log.cleaner.backoff.ms"),
-            cleaner_dedupe_buffer_bytes: self.long("log.cleaner.dedupe.buffer.size"),
-            cleaner_io_buffer_bytes: self.int("log.cleaner.io.buffer.size"),
-            cleaner_load_factor: self.double("log.cleaner.io.buffer.load.factor"),
-            cleaner_bytes_per_second_max: self.double("log.cleaner.io.max.bytes.per.second"),
-            disk_reserve_bytes: u64::try_from(self.long("ottla.disk.reserve.bytes")).unwrap_or(0),
-            journal_file_bytes: self.long("ottla.journal.file.bytes").unsigned_abs(),
-            move_bytes_per_second_max: self.long("replica.alter.log.dirs.io.max.bytes.per.second"),
-        }
-    }
-
-    fn remote_cache_bytes(&self) -> Result<Option<usize>, StaticConfigError> {
-        /// A smaller cache has tiny blocks, each of which costs a request to the store.
-        const MIN: i64 = 1 << 20;
-        match self.long("ottla.remote.cache.bytes") {
-            0 => Ok(None),
-            bytes @ MIN.. => Ok(usize::try_from(bytes).ok()),
-            bytes => Err(StaticConfigError::InvalidValue(format!(
-                "Invalid value {bytes} for configuration ottla.remote.cache.bytes: Value must be at least {MIN} \
-                 (1 MiB), or 0 for the default"
-            ))),
-        }
-    }
-
-    fn remote_storage(&self) -> Result<RemoteStorageConfig, StaticConfigError> {
-        const ENABLE: &str = "remote.log.storage.system.enable";
-        const SKIP: &str = "follower.fetch.last.tiered.offset.enable";
-        let duration = |key| Duration::from_millis(self.long(key).unsigned_abs());
-        let count = |key| self.int(key).unsigned_abs() as usize;
-        // A dynamic config must not redirect the records.
-        let url = self.0.static_config().get("ottla.remote.storage.url").map(|url| url.trim().to_owned());
-        if url.is_some() && self.is_set(ENABLE) && !self.boolean(ENABLE) {
-            return Err(StaticConfigError::Conflict(format!(
-                "ottla.remote.storage.url enables tiered storage, but {ENABLE} is false; remove one of them"
-            )));
-        }
-        Ok(RemoteStorageConfig {
-            is_enabled: RemoteStorageConfig::is_enabled_in(self.0),
-            plugin_class: self.text("remote.log.storage.manager.class.name"),
-            plugin_prefix: self.text("remote.log.storage.manager.impl.prefix").unwrap_or_default(),
-            is_restore_enabled: self.boolean("ottla.remote.storage.restore.enable"),
-            call_timeout: duration("ottla.remote.storage.timeout.ms"),
-            cache_bytes: self.remote_cache_bytes()?,
-            metadata_topic: RemoteMetadataTopicConfig {
-                partition_count: self.remote_topic_setting("num.partitions", 1)?.unwrap_or(50),
-                replication_factor: self.remote_topic_setting("replication.factor", 1)?,
-                isr_size_min: self.remote_topic_setting("min.isr", 1)?,
-                retention_ms: self.remote_topic_setting("retention.ms", -1)?.unwrap_or(-1),
-            },
-            task_interval: duration("remote.log.manager.task.interval.ms"),
-            task_backoff: duration("remote.log.manager.task.retry.backoff.ms"),
-            task_backoff_max: duration("remote.log.manager.task.retry.backoff.max.ms"),
-            task_jitter: self.double("remote.log.manager.task.retry.jitter"),
-            upload_delay_max: duration("ottla.remote.upload.delay.max.ms"),
-            backup_interval: duration("ottla.remote.backup.interval.ms"),
-            copy_threads: count("remote.log.manager.copier.thread.pool.size"),
-            expiration_threads: count("remote.log.manager.expiration.thread.pool.size"),
-            reader_threads: count("remote.log.reader.threads"),
-            pending_reads_max: count("remote.log.reader.max.pending.tasks"),
-            copy_bytes_per_second_max: self.long("remote.log.manager.copy.max.bytes.per.second"),
-            read_bytes_per_second_max: self.long("remote.log.manager.fetch.max.bytes.per.second"),
-            read_wait_max: Duration::from_millis(count("remote.fetch.max.wait.ms") as u64),
-            search_timeout: duration("remote.list.offsets.request.timeout.ms"),
-            skips_tiered_records: self.boolean(SKIP)
-                || (url.is_some() && self.0.set_in(SKIP).next().is_none()),
-            url,
-        })
-    }
-
-    fn remote_topic_setting<T: std::str::FromStr + PartialOrd + std::fmt::Display + Copy>(
-        &self,
+    fn setting<T: std::str::FromStr + PartialOrd + std::fmt::Display + Copy>(
+        layers: &ConfigLayers,
         name: &str,
         min: T,
     ) -> Result<Option<T>, StaticConfigError> {
-        let key = RemoteMetadataTopicConfig::key(self.0, name);
-        let Some(text) = self.0.static_config().get(&key) else { return Ok(None) };
+        let key = Self::key(layers, name);
+        let Some(text) = layers.static_config().get(&key) else { return Ok(None) };
         let invalid =
             || format!("Invalid value {text} for configuration {key}: expected a number from {min}");
         let value = text.trim().parse().ok().filter(|value| *value >= min);
         value.map(Some).ok_or_else(|| StaticConfigError::InvalidValue(invalid()))
     }
+}
 
-    fn metadata_log(&self) -> MetadataLogConfig {
-        MetadataLogConfig {
-            segment_bytes: self.int("metadata.log.segment.bytes"),
-            segment_ms: self.long("metadata.log.segment.ms"),
-            snapshot_bytes_between: self.long("metadata.log.max.record.bytes.between.snapshots"),
-            snapshot_interval_ms: self.long("metadata.log.max.snapshot.interval.ms"),
-            retention_bytes: self.long("metadata.max.retention.bytes"),
-            retention_ms: self.long("metadata.max.retention.ms"),
-            idle_interval_ms: self.int("metadata.max.idle.interval.ms"),
+macro_rules! default_from_keys {
+    ($($section:ty),*) => {$(
+        impl Default for $section {
+            /// Returns the defaults of the config table.
+            fn default() -> Self {
+                Self::read(&ConfigLayers::default()).expect("the defaults are valid")
+            }
+        }
+    )*};
+}
+default_from_keys!(
+    GroupCoordinatorConfig,
+    ConsumerGroupConfig,
+    StreamsGroupConfig,
+    ShareGroupConfig,
+    ShareCoordinatorConfig,
+    TransactionConfig
+);
+
+pub(super) fn node_id(node_id: Option<i32>, broker_id: i32) -> Result<BrokerId, StaticConfigError> {
+    match node_id {
+        Some(id) if broker_id == -1 || broker_id == id => Ok(BrokerId(id)),
+        Some(_) => {
+            let reason = "You must set `node.id` to the same value as `broker.id`.";
+            Err(StaticConfigError::Conflict(reason.into()))
+        }
+        None if broker_id >= 0 => Ok(BrokerId(broker_id)),
+        None => Err(StaticConfigError::Missing("node.id")),
+    }
+}
+
+pub(super) fn roles(names: Option<Vec<String>>) -> Result<ProcessRoles, StaticConfigError> {
+    let names = names.ok_or(StaticConfigError::Missing("process.roles"))?;
+    let has = |role: &str| names.iter().any(|name| name == role);
+    Ok(ProcessRoles { broker: has("broker"), controller: has("controller") })
+}
+
+/// The keys that give every list of listeners its meaning.
+pub(super) struct ListenerKeys<'a> {
+    pub keys: Keys<'a>,
+    /// `listener.security.protocol.map`.
+    pub protocols: &'a str,
+    /// `controller.listener.names`, as written.
+    pub controller_names: &'a [String],
+}
+
+impl ListenerKeys<'_> {
+    pub fn bound(&self, items: &[String], roles: ProcessRoles) -> Result<Vec<Listener>, StaticConfigError> {
+        let listeners = self.parse("listeners", items)?;
+        let names: Vec<_> = self.controller_names.iter().map(|name| name.to_uppercase()).collect();
+        check_controller_listeners(roles, &names, &listeners)?;
+        if !self.keys.is_set(PROTOCOL_MAP) {
+            check_default_protocols(&names, &listeners)?;
+        }
+        Ok(listeners)
+    }
+
+    pub fn advertised_to_clients(
+        &self,
+        items: Option<&[String]>,
+        bound: &[Listener],
+        roles: ProcessRoles,
+    ) -> Result<Vec<Listener>, StaticConfigError> {
+        let mut advertised = match items {
+            Some(items) => self.advertised(items)?,
+            None => bound.to_vec(),
+        };
+        advertised.retain(|listener| self.controller_index(listener).is_none());
+        check_advertised_listeners(roles, &advertised, bound)?;
+        Ok(advertised)
+    }
+
+    /// Source: Kafka `KafkaConfig.effectiveAdvertisedControllerListeners`.
+    pub fn advertised_to_nodes(
+        &self,
+        items: Option<&[String]>,
+        bound: &[Listener],
+        id: BrokerId,
+    ) -> Result<Vec<Listener>, StaticConfigError> {
+        let explicit = self.advertised(items.unwrap_or_default())?;
+        let voter = QuorumConfig::read(self.keys.0)?.voters.into_iter().find(|voter| voter.id == id);
+        let advertise = |listener: &Listener| {
+            let is_default = self.controller_index(listener)? == 0;
+            Some(match (explicit.iter().find(|it| it.name == listener.name), &voter) {
+                (Some(explicit), _) => explicit.clone(),
+                (None, Some(voter)) if is_default && listener.is_wildcard() => {
+                    Listener { host: voter.host.clone(), port: voter.port, ..listener.clone() }
+                }
+                (None, _) => listener.clone(),
+            })
+        };
+        Ok(bound.iter().filter_map(advertise).collect())
+    }
+
+    fn advertised(&self, items: &[String]) -> Result<Vec<Listener>, StaticConfigError> {
+        let advertised = self.parse("advertised.listeners", items)?;
+        check_routable(&advertised)?;
+        Ok(advertised)
+    }
+
+    fn parse(&self, key: &'static str, items: &[String]) -> Result<Vec<Listener>, StaticConfigError> {
+        let is_default = !self.keys.is_set(PROTOCOL_MAP);
+        parse_listeners(key, items, &parse_protocol_map(self.protocols, is_default, self.controller_names)?)
+    }
+
+    fn controller_index(&self, listener: &Listener) -> Option<usize> {
+        self.controller_names.iter().position(|name| name.to_uppercase() == listener.name)
+    }
+}
+
+pub(super) fn inter_broker_listener(
+    keys: Keys<'_>,
+    name: Option<String>,
+    protocol: String,
+    advertised: &[Listener],
+) -> Result<String, StaticConfigError> {
+    if let Some(name) = name {
+        if keys.is_set("security.inter.broker.protocol") {
+            let reason =
+                "Only one of inter.broker.listener.name and security.inter.broker.protocol should be set.";
+            return Err(StaticConfigError::Conflict(reason.into()));
+        }
+        return Ok(name.to_uppercase());
+    }
+    let named = advertised.iter().find(|listener| listener.name == protocol);
+    let found =
+        named.or_else(|| advertised.iter().find(|listener| listener.security_protocol.name() == protocol));
+    Ok(found.map_or(protocol, |listener| listener.name.clone()))
+}
+
+pub(super) fn super_users(listed: &str) -> Result<BTreeSet<String>, StaticConfigError> {
+    let mut names = BTreeSet::new();
+    for principal in listed.split(';').map(str::trim).filter(|principal| !principal.is_empty()) {
+        match principal.split_once(':') {
+            Some(("User", name)) => names.extend([name.to_owned()]),
+            // No connection has a principal of another type.
+            Some(_) => {}
+            None => {
+                return Err(StaticConfigError::InvalidValue(format!(
+                    "Invalid value {principal} for configuration super.users: write each principal as \
+                     User:<name>, and separate them with semicolons"
+                )));
+            }
         }
     }
+    Ok(names)
+}
 
-    fn quorum(&self) -> Result<QuorumConfig, StaticConfigError> {
-        let voters = self.list("controller.quorum.voters").unwrap_or_default();
-        let voters = voters.iter().map(|item| parse_voter(item)).collect::<Result<_, _>>()?;
-        Ok(QuorumConfig {
-            voters,
-            bootstrap_servers: self.list("controller.quorum.bootstrap.servers").unwrap_or_default(),
-            auto_join: self.boolean("controller.quorum.auto.join.enable"),
-            election_timeout_ms: self.int("controller.quorum.election.timeout.ms"),
-            election_backoff_ms_max: self.int("controller.quorum.election.backoff.max.ms"),
-            fetch_timeout_ms: self.int("controller.quorum.fetch.timeout.ms"),
-            append_linger_ms: self.int("controller.quorum.append.linger.ms"),
-            request_timeout_ms: self.int("controller.quorum.request.timeout.ms"),
-            retry_backoff_ms: self.int("controller.quorum.retry.backoff.ms"),
-            fetch_bytes_max: self.int("controller.quorum.fetch.max.bytes"),
-            fetch_snapshot_bytes_max: self.int("controller.quorum.fetch.snapshot.max.bytes"),
-        })
+pub(super) fn is_remote_storage_enabled(
+    keys: Keys<'_>,
+    is_switched_on: Option<bool>,
+) -> Result<bool, StaticConfigError> {
+    if keys.is_set(REMOTE_STORAGE_URL) && is_switched_on == Some(false) {
+        return Err(StaticConfigError::Conflict(format!(
+            "{REMOTE_STORAGE_URL} enables tiered storage, but {REMOTE_STORAGE_ENABLE} is false; remove one of them"
+        )));
     }
+    Ok(RemoteStorageConfig::is_enabled_in(keys.0))
+}
 
-    fn replication(&self) -> ReplicationConfig {
-        ReplicationConfig {
-            lag_ms_max: self.long("replica.lag.time.max.ms"),
-            fetch_bytes_max: self.int("replica.fetch.max.bytes"),
-            is_fetch_size_fixed: self.is_set("replica.fetch.max.bytes"),
-            fetch_wait_ms_max: self.int("replica.fetch.wait.max.ms"),
-            fetch_bytes_min: self.int("replica.fetch.min.bytes"),
-            fetch_response_bytes_max: self.int("replica.fetch.response.max.bytes"),
-            fetch_backoff_ms: self.int("replica.fetch.backoff.ms"),
-            throttled_bytes_in_max: self.long("follower.replication.throttled.rate"),
-            throttled_bytes_out_max: self.long("leader.replication.throttled.rate"),
-            socket_timeout_ms: self.int("replica.socket.timeout.ms"),
-            selects_replicas_by_rack: self
-                .text("replica.selector.class")
-                .is_some_and(|class| class.ends_with("RackAwareReplicaSelector")),
-        }
-    }
-
-    fn groups(&self) -> GroupCoordinatorConfig {
-        GroupCoordinatorConfig {
-            offsets_topic_partitions: self.int("offsets.topic.num.partitions"),
-            offsets_topic_replication_factor: self.short("offsets.topic.replication.factor"),
-            offsets_topic_segment_bytes: self.int("offsets.topic.segment.bytes"),
-            offsets_topic_compression_codec: self.int("offsets.topic.compression.codec"),
-            offset_metadata_size_max: usize::try_from(self.int("offset.metadata.max.bytes")).unwrap_or(0),
-            offsets_retention_ms: i64::from(self.int("offsets.retention.minutes")) * 60_000,
-            offsets_retention_check_interval_ms: self.long("offsets.retention.check.interval.ms"),
-            offsets_commit_timeout_ms: self.int("offsets.commit.timeout.ms"),
-            coordinator_memory_bytes_max: usize::try_from(self.long("ottla.coordinator.memory.max.bytes"))
-                .ok()
-                .filter(|bytes| *bytes > 0),
-            session_timeout_ms_min: self.int("group.min.session.timeout.ms"),
-            session_timeout_ms_max: self.int("group.max.session.timeout.ms"),
-            initial_rebalance_delay_ms: self.int("group.initial.rebalance.delay.ms"),
-            size_max: self.group_size_max("group.max.size"),
-        }
-    }
-
-    fn consumer_groups(&self) -> ConsumerGroupConfig {
-        let protocols = self.list("group.coordinator.rebalance.protocols").unwrap_or_default();
-        let assignors = self.list("group.consumer.assignors").unwrap_or_default();
-        let migration_policy = self.text("group.consumer.migration.policy").unwrap_or_default();
-        ConsumerGroupConfig {
-            enable: protocols.iter().any(|protocol| protocol == "consumer"),
-            session_timeout_ms: self.bounded(
-                "group.consumer.session.timeout.ms",
-                "group.consumer.min.session.timeout.ms",
-                "group.consumer.max.session.timeout.ms",
-            ),
-            heartbeat_interval_ms: self.bounded(
-                "group.consumer.heartbeat.interval.ms",
-                "group.consumer.min.heartbeat.interval.ms",
-                "group.consumer.max.heartbeat.interval.ms",
-            ),
-            assignment_interval_ms: self.bounded(
-                "group.consumer.assignment.interval.ms",
-                "group.consumer.min.assignment.interval.ms",
-                "group.consumer.max.assignment.interval.ms",
-            ),
-            size_max: self.group_size_max("group.consumer.max.size"),
-            assignors: assignors.iter().filter_map(|name| assignor_name(name)).map(str::to_owned).collect(),
-            migration_policy: MigrationPolicy::from_name(&migration_policy).unwrap_or_default(),
-            regex_refresh_interval_ms: self.int("group.consumer.regex.refresh.interval.ms").into(),
-        }
-    }
-
-    fn streams_groups(&self) -> StreamsGroupConfig {
-        let protocols = self.list("group.coordinator.rebalance.protocols").unwrap_or_default();
-        let plugin = self.text("group.streams.topology.description.plugin.class");
-        StreamsGroupConfig {
-            enable: protocols.iter().any(|protocol| protocol == "streams"),
-            session_timeout_ms: self.bounded(
-                "group.streams.session.timeout.ms",
-                "group.streams.min.session.timeout.ms",
-                "group.streams.max.session.timeout.ms",
-            ),
-            heartbeat_interval_ms: self.bounded(
-                "group.streams.heartbeat.interval.ms",
-                "group.streams.min.heartbeat.interval.ms",
-                "group.streams.max.heartbeat.interval.ms",
-            ),
-            assignment_interval_ms: self.bounded(
-                "group.streams.assignment.interval.ms",
-                "group.streams.min.assignment.interval.ms",
-                "group.streams.max.assignment.interval.ms",
-            ),
-            initial_rebalance_delay_ms: self.int("group.streams.initial.rebalance.delay.ms"),
-            standby_replicas: self.int("group.streams.num.standby.replicas"),
-            standby_replicas_max: self.int("group.streams.max.standby.replicas"),
-            task_offset_interval_ms: Bounded {
-                default: self.int("group.streams.task.offset.interval.ms"),
-                min: self.int("group.streams.min.task.offset.interval.ms"),
-                max: i32::MAX,
-            },
-            acceptable_recovery_lag: self.long("group.streams.acceptable.recovery.lag"),
-            stores_topology_descriptions: plugin.is_some_and(|class| !class.is_empty()),
-            size_max: self.group_size_max("group.streams.max.size"),
-        }
-    }
-
-    fn group_size_max(&self, key: &str) -> usize {
-        usize::try_from(self.int(key)).unwrap_or(usize::MAX)
-    }
-
-    fn bounded(&self, default: &str, min: &str, max: &str) -> Bounded {
-        Bounded { default: self.int(default), min: self.int(min), max: self.int(max) }
-    }
-
-    fn share_groups(&self) -> ShareGroupConfig {
-        ShareGroupConfig {
-            session_timeout_ms: self.bounded(
-                "group.share.session.timeout.ms",
-                "group.share.min.session.timeout.ms",
-                "group.share.max.session.timeout.ms",
-            ),
-            heartbeat_interval_ms: self.bounded(
-                "group.share.heartbeat.interval.ms",
-                "group.share.min.heartbeat.interval.ms",
-                "group.share.max.heartbeat.interval.ms",
-            ),
-            assignment_interval_ms: self.bounded(
-                "group.share.assignment.interval.ms",
-                "group.share.min.assignment.interval.ms",
-                "group.share.max.assignment.interval.ms",
-            ),
-            delivery_count_limit: self.bounded(
-                "group.share.delivery.count.limit",
-                "group.share.min.delivery.count.limit",
-                "group.share.max.delivery.count.limit",
-            ),
-            record_lock_duration_ms: self.bounded(
-                "group.share.record.lock.duration.ms",
-                "group.share.min.record.lock.duration.ms",
-                "group.share.max.record.lock.duration.ms",
-            ),
-            partition_record_locks: self.bounded(
-                "group.share.partition.max.record.locks",
-                "group.share.min.partition.max.record.locks",
-                "group.share.max.partition.max.record.locks",
-            ),
-            size_max: self.group_size_max("group.share.max.size"),
-            sessions_max: self.int("group.share.max.share.sessions"),
-            initialize_retry_interval_ms: self.int("group.share.initialize.retry.interval.ms").into(),
-        }
-    }
-
-    fn dead_letters(&self) -> DeadLetterConfig {
-        DeadLetterConfig {
-            creates_topics: self.boolean("errors.deadletterqueue.auto.create.topics.enable"),
-            topic_prefix: self.text("errors.deadletterqueue.topic.name.prefix").unwrap_or_default(),
-        }
-    }
-
-    fn share_coordinator(&self) -> ShareCoordinatorConfig {
-        ShareCoordinatorConfig {
-            topic_partitions: self.int("share.coordinator.state.topic.num.partitions"),
-            topic_replication_factor: self.short("share.coordinator.state.topic.replication.factor"),
-            topic_min_isr: self.short("share.coordinator.state.topic.min.isr"),
-            topic_segment_bytes: self.int("share.coordinator.state.topic.segment.bytes"),
-            topic_compression_codec: self.int("share.coordinator.state.topic.compression.codec"),
-            prune_interval_ms: self.int("share.coordinator.state.topic.prune.interval.ms"),
-            cold_snapshot_interval_ms: self.int("share.coordinator.cold.partition.snapshot.interval.ms"),
-            updates_per_snapshot: self.int("share.coordinator.snapshot.update.records.per.snapshot"),
-            write_timeout_ms: self.int("share.coordinator.write.timeout.ms"),
-        }
-    }
-
-    fn transactions(&self) -> TransactionConfig {
-        TransactionConfig {
-            topic_partitions: self.int("transaction.state.log.num.partitions"),
-            topic_replication_factor: self.short("transaction.state.log.replication.factor"),
-            topic_min_isr: self.int("transaction.state.log.min.isr"),
-            topic_segment_bytes: self.int("transaction.state.log.segment.bytes"),
-            timeout_ms_max: self.int("transaction.max.timeout.ms"),
-            transactional_id_expiration_ms: self.int("transactional.id.expiration.ms"),
-            abort_timed_out_interval_ms: self
-                .int("transaction.abort.timed.out.transaction.cleanup.interval.ms"),
-            remove_expired_interval_ms: self
-                .int("transaction.remove.expired.transaction.cleanup.interval.ms"),
-            is_two_phase_commit_enabled: self.boolean("transaction.two.phase.commit.enable"),
-            is_partition_verification_enabled: self.boolean("transaction.partition.verification.enable"),
-            add_partitions_retry_backoff_ms: self.int("add.partitions.to.txn.retry.backoff.ms"),
-            add_partitions_retry_backoff_ms_max: self.int("add.partitions.to.txn.retry.backoff.max.ms"),
-            producer_id_expiration_ms: self.int("producer.id.expiration.ms"),
-            producer_id_expiration_check_interval_ms: self.int("producer.id.expiration.check.interval.ms"),
-        }
+pub(super) fn remote_cache_bytes(bytes: i64) -> Result<Option<usize>, StaticConfigError> {
+    /// A smaller cache has tiny blocks, each of which costs a request to the store.
+    const MIN: i64 = 1 << 20;
+    match bytes {
+        0 => Ok(None),
+        MIN.. => Ok(usize::try_from(bytes).ok()),
+        _ => Err(StaticConfigError::InvalidValue(format!(
+            "Invalid value {bytes} for configuration ottla.remote.cache.bytes: Value must be at least {MIN} \
+             (1 MiB), or 0 for the default"
+        ))),
     }
 }
 
@@ -805,7 +367,7 @@ fn check_advertised_listeners(
     }
 }
 
-fn parse_voter(item: &str) -> Result<QuorumVoter, StaticConfigError> {
+pub(super) fn parse_voter(item: &str) -> Result<QuorumVoter, StaticConfigError> {
     let parse = || {
         let (id, address) = item.split_once('@')?;
         let (host, port) = address.rsplit_once(':')?;
@@ -840,6 +402,7 @@ fn check_default_protocols(
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Duration;
 
     use super::*;
     use crate::config::StaticConfig;
