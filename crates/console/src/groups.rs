@@ -54,7 +54,7 @@ async fn delete(
     for (_, result) in within(COORDINATOR_TIMEOUT, session.cluster.admin().delete_groups(&[&id])).await? {
         result?;
     }
-    Ok(Json(json!({ "deleted": id })))
+    Ok(Json(json!({ "group": id })))
 }
 
 /// Rejects an id that cannot exist, because it is too long or the cluster has never had a group.

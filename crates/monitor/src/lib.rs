@@ -20,6 +20,7 @@ pub mod format;
 mod groups;
 pub mod health;
 mod host;
+pub mod json;
 pub mod log_line;
 mod logged_errors;
 pub mod metrics;

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
 use ottla_client::{Acl, AclFilter, PatternType};
+use ottla_monitor::json::Acl as Entry;
 use ottla_protocol::error::ErrorCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -27,19 +28,6 @@ pub(super) struct Acls {
     #[serde(flatten)]
     list: Paged<Entry>,
     has_authorizer: bool,
-}
-
-/// One ACL, with Kafka's names for its codes.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Entry {
-    principal: String,
-    host: String,
-    permission: String,
-    operation: String,
-    resource_type: String,
-    pattern_type: String,
-    resource_name: String,
 }
 
 pub(super) async fn json(
@@ -97,7 +85,7 @@ pub(super) async fn page(
 pub(super) async fn create(session: Session, Json(grant): Json<Grant>) -> Result<Json<Value>, HttpError> {
     let acls = grant.to_acls()?;
     session.cluster.admin().create_acls(&acls).await?;
-    Ok(Json(json!({ "items": acls.into_iter().map(Entry::from).collect::<Vec<_>>() })))
+    Ok(Json(json!({ "items": acls.iter().map(Entry::from).collect::<Vec<_>>() })))
 }
 
 pub(super) async fn delete(
@@ -119,7 +107,7 @@ pub(super) async fn delete(
         return Err(HttpError::bad_request("`pattern_type` must be LITERAL or PREFIXED"));
     }
     let deleted = session.cluster.admin().delete_acls(&[acl.into()]).await?.pop();
-    Ok(Json(deleted.ok_or_else(|| HttpError::not_found("this ACL does not exist"))?.into()))
+    Ok(Json(Entry::from(&deleted.ok_or_else(|| HttpError::not_found("this ACL does not exist"))?)))
 }
 
 async fn load(session: &Session, params: &ListParams, options: &Options) -> Result<Acls, HttpError> {
@@ -138,23 +126,9 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         });
         let total = acls.len();
         let Paged { items, total, page, limit } = params.select(acls, total);
-        Paged { items: items.into_iter().map(Entry::from).collect(), total, page, limit }
+        Paged { items: items.iter().map(Entry::from).collect(), total, page, limit }
     });
     Ok(Acls { list: selecting.await?, has_authorizer: true })
-}
-
-impl From<Acl> for Entry {
-    fn from(acl: Acl) -> Self {
-        Self {
-            principal: acl.principal,
-            host: acl.host,
-            permission: acl.permission.to_string(),
-            operation: acl.operation.to_string(),
-            resource_type: acl.resource_type.to_string(),
-            pattern_type: acl.pattern_type.to_string(),
-            resource_name: acl.resource_name,
-        }
-    }
 }
 
 fn rows(acls: &[Entry]) -> Markup {

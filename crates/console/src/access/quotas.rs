@@ -3,6 +3,7 @@
 use axum::Json;
 use maud::{Markup, html};
 use ottla_client::QuotaEntity;
+use ottla_monitor::json::Quotas;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -21,7 +22,8 @@ const KEYS: [(&str, &str); 5] = [
     ("connection_creation_rate", "New connections of an IP address per second"),
 ];
 
-/// One quota of one entity. A name that `scope` includes is `None` for the default entity.
+/// One quota of one entity, as a form sends it. A name that `scope` includes is `None` for the default
+/// entity.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Quota {
@@ -43,8 +45,10 @@ enum Scope {
     Ip,
 }
 
-pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Paged<Quota>>, HttpError> {
-    load(&session, &params).await.map(Json)
+pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Paged<Quotas>>, HttpError> {
+    let all = matching(&session, &params).await?;
+    let total = all.len();
+    Ok(Json(params.select(all, total)))
 }
 
 pub(super) async fn page(session: Session, params: ListParams) -> Result<Markup, HttpError> {
@@ -73,25 +77,27 @@ pub(super) async fn page(session: Session, params: ListParams) -> Result<Markup,
     }))
 }
 
-pub(super) async fn set(session: Session, Json(quota): Json<Quota>) -> Result<Json<Quota>, HttpError> {
+pub(super) async fn set(session: Session, Json(quota): Json<Quota>) -> Result<Json<Quotas>, HttpError> {
     let value = quota.value.ok_or_else(|| HttpError::bad_request("`value` is missing"))?;
-    session.cluster.admin().alter_client_quotas(&quota.entity()?, &[(&quota.key, Some(value))]).await?;
-    Ok(Json(quota))
+    let entity = quota.entity()?;
+    session.cluster.admin().alter_client_quotas(&entity, &[(&quota.key, Some(value))]).await?;
+    Ok(Json(Quotas { entity, quotas: [(quota.key, Some(value))].into() }))
 }
 
 pub(super) async fn delete(
     session: Session,
     confirmation: Confirmation,
     Json(quota): Json<Quota>,
-) -> Result<Json<Quota>, HttpError> {
+) -> Result<Json<Quotas>, HttpError> {
     confirmation.require(&quota.key)?;
-    let (admin, entity) = (session.cluster.admin(), quota.entity()?);
+    let admin = session.cluster.admin();
+    let entity = quota.entity()?;
     let value = admin.describe_client_quotas().await?.get(&entity).and_then(|it| it.get(&quota.key).copied());
     if value.is_none() {
         return Err(HttpError::not_found("this quota does not exist"));
     }
     admin.alter_client_quotas(&entity, &[(&quota.key, None)]).await?;
-    Ok(Json(Quota { value, ..quota }))
+    Ok(Json(Quotas { entity, quotas: [(quota.key, None)].into() }))
 }
 
 /// Formats the value of a quota with its unit.
@@ -103,24 +109,35 @@ pub(crate) fn format_quota(key: &str, value: f64) -> String {
     }
 }
 
+/// Returns the quotas whose entity or key matches the filter.
+async fn matching(session: &Session, params: &ListParams) -> Result<Vec<Quotas>, HttpError> {
+    let all = session.cluster.admin().describe_client_quotas().await?;
+    let filtered = all.into_iter().map(|(entity, mut limits)| {
+        let is_match = entity.values().flatten().any(|name| params.matches(name));
+        limits.retain(|key, _| is_match || params.matches(key));
+        Quotas::new(entity, limits)
+    });
+    Ok(filtered.filter(|it| !it.quotas.is_empty()).collect())
+}
+
+/// Returns the rows of the page.
 async fn load(session: &Session, params: &ListParams) -> Result<Paged<Quota>, HttpError> {
-    let mut quotas = Vec::new();
-    for (entity, values) in session.cluster.admin().describe_client_quotas().await? {
+    let mut rows = Vec::new();
+    for Quotas { entity, quotas } in matching(session, params).await? {
         let scope = match ["user", "client-id"].map(|kind| entity.contains_key(kind)) {
             [true, true] => Scope::UserAndClientId,
             [true, false] => Scope::User,
             [false, true] => Scope::ClientId,
             [false, false] => Scope::Ip,
         };
-        let is_match = entity.values().flatten().any(|name| params.matches(name));
-        for (key, value) in values.into_iter().filter(|(key, _)| is_match || params.matches(key)) {
+        for (key, value) in quotas {
             let [user, client_id, ip] =
                 ["user", "client-id", "ip"].map(|kind| entity.get(kind).cloned().flatten());
-            quotas.push(Quota { scope, user, client_id, ip, key, value: Some(value) });
+            rows.push(Quota { scope, user, client_id, ip, key, value });
         }
     }
-    let total = quotas.len();
-    Ok(params.select(quotas, total))
+    let total = rows.len();
+    Ok(params.select(rows, total))
 }
 
 impl Quota {

@@ -5,6 +5,7 @@ use axum::extract::Query;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use ottla_client::{AclFilter, Admin, ScramCredential, ScramMechanism};
+use ottla_monitor::json::Credential;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -19,6 +20,7 @@ const ITERATIONS: u32 = 8192;
 
 #[derive(Serialize)]
 pub(super) struct User {
+    #[serde(rename = "user")]
     name: String,
     mechanisms: Vec<&'static str>,
 }
@@ -36,8 +38,10 @@ pub(super) struct Selection {
     name: String,
 }
 
-pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Paged<User>>, HttpError> {
-    load(&session, &params).await.map(Json)
+pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Paged<Credential>>, HttpError> {
+    let mut credentials = session.cluster.admin().describe_scram_credentials().await?;
+    credentials.retain(|it| params.matches(&it.user));
+    Ok(Json(params.select(credentials.iter().map(Credential::from), credentials.len())))
 }
 
 pub(super) async fn page(session: Session, params: ListParams) -> Result<Markup, HttpError> {
@@ -117,7 +121,7 @@ pub(super) async fn delete(
     let filter = AclFilter { principal: Some(format!("User:{name}")), ..AclFilter::default() };
     // The request fails on a cluster without an authorizer.
     let remaining_acl_count = admin.describe_acls(&filter).await.map_or(0, |acls| acls.len());
-    Ok(Json(json!({ "name": name, "remaining_acl_count": remaining_acl_count })))
+    Ok(Json(json!({ "user": name, "remaining_acl_count": remaining_acl_count })))
 }
 
 async fn load(session: &Session, params: &ListParams) -> Result<Paged<User>, HttpError> {

@@ -6,7 +6,7 @@ use ottla_client::{GroupDescription, GroupMember};
 use ottla_monitor::report::{
     Finding, FindingsQuery, GroupQuery, GroupSummary, LagSample, PartitionLag, Rebalance, Subject,
 };
-use ottla_monitor::{Cluster, Unavailable};
+use ottla_monitor::{Cluster, Unavailable, json};
 use serde::Serialize;
 
 use super::{COORDINATOR_TIMEOUT, check_exists};
@@ -46,12 +46,8 @@ pub(super) struct Partition {
 
 #[derive(Serialize)]
 pub(super) struct Member {
-    pub id: String,
-    pub instance_id: Option<String>,
-    pub client_id: String,
-    pub host: String,
-    /// The partition indexes, by topic.
-    pub assignment: BTreeMap<String, Vec<i32>>,
+    #[serde(flatten)]
+    pub member: json::Member,
     /// The sum over the assigned partitions whose lag is known.
     pub lag: Option<u64>,
 }
@@ -144,21 +140,8 @@ fn members(group: &GroupDescription, lags: &[PartitionLag], params: &ListParams)
     let mut members: Vec<_> = group.members.iter().filter(is_match).collect();
     members.sort_by_key(|member| (&member.client_id, &member.id));
     let describe = |member: &&GroupMember| {
-        let topics = member.assignment.chunk_by(|a, b| a.topic == b.topic);
-        let assignment = topics
-            .filter_map(|all| {
-                Some((all.first()?.topic.to_string(), all.iter().map(|it| it.partition).collect()))
-            })
-            .collect();
         let known = member.assignment.iter().filter_map(|it| *lags.get(&(&*it.topic, it.partition))?);
-        Member {
-            id: member.id.clone(),
-            instance_id: member.instance_id.clone(),
-            client_id: member.client_id.clone(),
-            host: member.host.trim_start_matches('/').to_owned(),
-            assignment,
-            lag: known.reduce(u64::saturating_add),
-        }
+        Member { member: (*member).into(), lag: known.reduce(u64::saturating_add) }
     };
     params.select(members.iter().map(describe), members.len())
 }

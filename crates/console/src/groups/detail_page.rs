@@ -158,7 +158,8 @@ fn partitions(partitions: &[Partition]) -> Markup {
 
 fn members(members: &[Member]) -> Markup {
     let rows = html! {
-        @for member in members {
+        @for Member { member, lag } in members {
+            @let assignment = view::by_topic(&member.assignment);
             tr {
                 td {
                     (view::name(&member.client_id))
@@ -166,21 +167,21 @@ fn members(members: &[Member]) -> Markup {
                         div.muted.small { "Instance " (view::name(instance)) }
                     }
                 }
-                td { (view::name(&member.host)) }
+                td { (view::name(member.host.trim_start_matches('/'))) }
                 td.wrap {
-                    @for (topic, indexes) in member.assignment.iter().take(TOPIC_COUNT_MAX) {
+                    @for (topic, indexes) in assignment.iter().take(TOPIC_COUNT_MAX) {
                         div {
                             (view::link(&view::topic_url(topic), topic)) " " span.muted { (ranges(indexes)) }
                         }
                     }
-                    @match member.assignment.len() {
+                    @match assignment.len() {
                         0 => span.muted { "No partitions" },
                         ..=TOPIC_COUNT_MAX => {},
                         all => span.muted { "and " (format::plural(all - TOPIC_COUNT_MAX, "more topic")) },
                     }
                 }
-                td.num { (optional(member.lag, count)) }
-                td.muted { (view::name(&member.id)) }
+                td.num { (optional(*lag, count)) }
+                td.muted { (view::name(&member.member_id)) }
             }
         }
     };

@@ -7,6 +7,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use ottla_client::{ConfigResource, ConfigSource};
+use ottla_monitor::json::Config;
 use ottla_monitor::report::{
     BrokerReport, ClusterQuery, DiskReport, DisksQuery, HistoryQuery, NodeQuery, NodeReport, Sample,
 };
@@ -38,14 +39,6 @@ pub(super) struct Broker {
     unavailable: Vec<Unavailable>,
 }
 
-#[derive(Serialize)]
-struct Config {
-    name: String,
-    /// The value, or `None` if it is sensitive.
-    value: Option<String>,
-    source: &'static str,
-}
-
 async fn load(cluster: &Cluster, id: i32) -> Result<Broker, HttpError> {
     let brokers = cluster.query_any(&ClusterQuery {}).await?.brokers;
     let report = brokers.into_iter().find(|broker| broker.id == id);
@@ -74,10 +67,7 @@ async fn configs(cluster: &Cluster, id: BrokerId) -> Result<Vec<Config>, ottla_c
     let mut entries = cluster.admin().describe_configs(&ConfigResource::Broker(id)).await?;
     entries.retain(|entry| entry.source != ConfigSource::Default);
     entries.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(entries
-        .into_iter()
-        .map(|it| Config { name: it.name, value: it.value, source: it.source.name() })
-        .collect())
+    Ok(entries.iter().map(Config::from).collect())
 }
 
 pub(super) async fn json(session: Session, Path(id): Path<i32>) -> Result<Json<Broker>, HttpError> {

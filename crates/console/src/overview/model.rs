@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::{QuorumDescription, QuorumReplica};
 use ottla_monitor::diagnosis::{Health, diagnose};
+use ottla_monitor::json::Quorum;
 use ottla_monitor::report::{
     ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary, HistoryQuery,
     NodeQuery, NodeReport, Sample,
@@ -41,24 +41,6 @@ pub(super) struct Overview {
     pub history: Vec<Sample>,
     pub events: Vec<ClusterEvent>,
     pub unavailable: Vec<Unavailable>,
-}
-
-#[derive(Serialize)]
-pub(super) struct Quorum {
-    pub leader: Option<i32>,
-    pub leader_epoch: i32,
-    pub high_watermark: i64,
-    pub voters: Vec<Replica>,
-    pub observers: Vec<Replica>,
-}
-
-/// A replica of the metadata log.
-#[derive(Serialize)]
-pub(super) struct Replica {
-    pub id: i32,
-    /// Number of committed records that it lacks.
-    pub lag: Option<i64>,
-    pub seconds_since_fetch: Option<f64>,
 }
 
 pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
@@ -131,23 +113,6 @@ fn results<T>(
         }
         Err(error) if is_forbidden(&error) => Ok(Vec::new()),
         Err(error) => Err(error),
-    }
-}
-
-impl From<&QuorumDescription> for Quorum {
-    fn from(quorum: &QuorumDescription) -> Self {
-        let replica = |replica: &QuorumReplica| Replica {
-            id: replica.id.0,
-            lag: replica.log_end_offset.map(|end| quorum.high_watermark.0.saturating_sub(end.0).max(0)),
-            seconds_since_fetch: replica.since_fetch.map(|since| since.as_secs_f64()),
-        };
-        Self {
-            leader: quorum.leader.map(|id| id.0),
-            leader_epoch: quorum.leader_epoch.0,
-            high_watermark: quorum.high_watermark.0,
-            voters: quorum.voters.iter().map(replica).collect(),
-            observers: quorum.observers.iter().map(replica).collect(),
-        }
     }
 }
 

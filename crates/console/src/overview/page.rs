@@ -1,17 +1,16 @@
 //! The page of the overview.
 
 use maud::{Markup, html};
+use ottla_monitor::health::ReplicaState;
+use ottla_monitor::json::Quorum;
 use ottla_monitor::report::Sample;
 
-use super::model::{Overview, Quorum, load};
+use super::model::{Overview, load};
 use super::{broker, events, traffic};
 use crate::view::Column::{Number, Text};
 use crate::view::format::{self, byte_rate, count, optional};
 use crate::view::{self, Icon, Page, Section, Tone};
 use crate::{HttpError, Session, diagnosis, groups};
-
-/// Time without a fetch after which a voter is shown as unresponsive. A healthy one fetches twice a second.
-const SILENCE_SECONDS: f64 = 5.0;
 
 pub(super) async fn show(session: Session) -> Result<Markup, HttpError> {
     let overview = load(&session.cluster).await?;
@@ -192,13 +191,13 @@ fn quorum(quorum: Option<&Quorum>) -> Markup {
     let rows = html! {
         @for voter in &quorum.voters {
             @let is_leader = quorum.leader == Some(voter.id);
-            @let since_fetch = voter.seconds_since_fetch.filter(|_| !is_leader);
+            @let since_fetch = voter.since_fetch_ms.filter(|_| !is_leader).map(|ms| ms as f64 / 1000.0);
             tr {
                 td { "Node " (voter.id) }
                 td {
                     @if is_leader {
                         (view::badge(Tone::Info, "Leader"))
-                    } @else if since_fetch.is_some_and(|seconds| seconds < SILENCE_SECONDS) {
+                    } @else if voter.state != ReplicaState::Away {
                         (view::badge(Tone::Neutral, "Follower"))
                     } @else {
                         (view::badge(Tone::Warning, "Not fetching"))
@@ -210,7 +209,7 @@ fn quorum(quorum: Option<&Quorum>) -> Markup {
         }
     };
     let note = html! {
-        "Epoch " (quorum.leader_epoch)
+        "Epoch " (quorum.epoch)
         @if !quorum.observers.is_empty() { " · " (format::plural(quorum.observers.len(), "observer")) }
     };
     let columns = [Text("Voter"), Text("Role"), Number("Lag"), Number("Last fetch")];

@@ -7,6 +7,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use maud::{Markup, Render, html};
 use ottla_client::NewTopic;
+use ottla_monitor::json::CreatedTopic;
 use ottla_monitor::report::TopicSummary;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -35,7 +36,7 @@ pub(super) struct Growth {
 pub(super) async fn create(
     session: Session,
     Json(creation): Json<Creation>,
-) -> Result<(StatusCode, Json<Value>), HttpError> {
+) -> Result<(StatusCode, Json<CreatedTopic>), HttpError> {
     check_name(&creation.name)?;
     creation.configs.iter().try_for_each(|(key, value)| super::configs::check_size(key, value))?;
     // With -1 the broker uses its default.
@@ -44,13 +45,7 @@ pub(super) async fn create(
         .replication_factor(creation.replication_factor.unwrap_or(-1));
     let topic = creation.configs.into_iter().fold(topic, |topic, (key, value)| topic.config(key, value));
     let created = session.cluster.admin().create_topic(&topic).await?;
-    let result = json!({
-        "name": creation.name,
-        "id": created.id.to_string(),
-        "partition_count": created.partitions,
-        "replication_factor": created.replication_factor,
-    });
-    Ok((StatusCode::CREATED, Json(result)))
+    Ok((StatusCode::CREATED, Json(CreatedTopic::new(&creation.name, &created))))
 }
 
 pub(super) async fn add_partitions(
@@ -60,7 +55,7 @@ pub(super) async fn add_partitions(
 ) -> Result<Json<Value>, HttpError> {
     reject_internal(&session, &name).await?;
     session.cluster.admin().create_partitions(&name, growth.count).await?;
-    Ok(Json(json!({ "name": name, "partition_count": growth.count })))
+    Ok(Json(json!({ "topic": name, "partitions": growth.count })))
 }
 
 pub(super) async fn delete(
@@ -73,7 +68,7 @@ pub(super) async fn delete(
     for (_, result) in session.cluster.admin().delete_topics(&[&name]).await? {
         result?;
     }
-    Ok(Json(json!({ "name": name })))
+    Ok(Json(json!({ "topic": name })))
 }
 
 /// Rejects changes that would lose the state of groups, transactions or tiering. The brokers allow them.

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
 use ottla_client::{ConfigChange, ConfigResource, ConfigSource};
-use ottla_monitor::Cluster;
+use ottla_monitor::{Cluster, json};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -17,13 +17,10 @@ const STRING_SIZE_MAX: usize = i16::MAX as usize;
 
 #[derive(Serialize)]
 pub(super) struct Config {
-    name: String,
-    value: Option<String>,
-    /// Kafka's name of the source.
-    source: &'static str,
+    #[serde(flatten)]
+    entry: json::Config,
     /// `true` if the value is set on the topic.
     is_override: bool,
-    is_read_only: bool,
     description: Option<String>,
     #[serde(skip)]
     source_label: &'static str,
@@ -111,11 +108,8 @@ async fn load(cluster: &Cluster, name: &str, params: &ListParams) -> Result<Page
     entries.sort_by_cached_key(|entry| (entry.source != ConfigSource::Topic, entry.name.clone()));
     let total = entries.len();
     let configs = entries.into_iter().map(|entry| Config {
-        name: entry.name,
-        value: entry.value,
-        source: entry.source.name(),
+        entry: json::Config::from(&entry),
         is_override: entry.source == ConfigSource::Topic,
-        is_read_only: entry.is_read_only,
         description: entry.documentation.filter(|text| !text.is_empty()),
         source_label: match entry.source {
             ConfigSource::Topic => "Topic",
@@ -149,15 +143,15 @@ fn reset_button(url: &str, key: &str) -> Action {
 fn table(url: &str, configs: &[Config]) -> Markup {
     let rows = html! {
         @for config in configs {
-            @let value = config.value.as_deref().unwrap_or_default();
+            @let value = config.entry.value.as_deref().unwrap_or_default();
             tr {
                 td.wrap.config {
-                    span.mono { (config.name) }
+                    span.mono { (config.entry.name) }
                     @if let Some(text) = &config.description { p.muted.small { (view::prose(text)) } }
                 }
                 td {
                     span.mono { (view::name(value)) }
-                    @if let Some(text) = readable(&config.name, value) { p.muted.small { (text) } }
+                    @if let Some(text) = readable(&config.entry.name, value) { p.muted.small { (text) } }
                 }
                 td {
                     @if config.is_override {
@@ -167,11 +161,11 @@ fn table(url: &str, configs: &[Config]) -> Markup {
                     }
                 }
                 td.end.write {
-                    @if config.is_override { (reset_button(url, &config.name)) }
-                    @if !config.is_read_only {
+                    @if config.is_override { (reset_button(url, &config.entry.name)) }
+                    @if !config.entry.is_read_only {
                         button.button.small type="button" data-open="set-config"
-                            aria-label={ "Set " (config.name) }
-                            data-fill=(json!({ "key": config.name, "value": value })) { "Set" }
+                            aria-label={ "Set " (config.entry.name) }
+                            data-fill=(json!({ "key": config.entry.name, "value": value })) { "Set" }
                     }
                 }
             }

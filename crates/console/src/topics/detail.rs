@@ -50,6 +50,7 @@ pub(super) struct TopicRow {
 pub(super) struct TopicDetail {
     #[serde(flatten)]
     pub row: TopicRow,
+    #[serde(rename = "topic_id")]
     pub id: String,
     pub unavailable: Vec<Unavailable>,
 }

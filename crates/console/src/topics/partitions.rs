@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
 use ottla_monitor::report::{ReplicaReport, ReplicasQuery, TieringReport};
-use ottla_monitor::{Cluster, Unavailable};
+use ottla_monitor::{Cluster, Unavailable, json};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use serde::Serialize;
 
@@ -16,11 +16,8 @@ use crate::{HttpError, Session};
 
 #[derive(Serialize)]
 struct Partition {
-    partition: i32,
-    leader: Option<i32>,
-    leader_epoch: i32,
-    replicas: Vec<i32>,
-    isr: Vec<i32>,
+    #[serde(flatten)]
+    state: json::Partition,
     /// The leader's log, or `None` if the leader has not reported it.
     log: Option<ReplicaReport>,
 }
@@ -69,11 +66,7 @@ async fn load(
     }
     let Paged { items, total, page, limit } = params.select(&topic.partitions, topic.partitions.len());
     let items = items.into_iter().map(|each| Partition {
-        partition: each.partition_index,
-        leader: (each.leader_id >= 0).then_some(each.leader_id),
-        leader_epoch: each.leader_epoch,
-        replicas: each.replica_nodes.clone(),
-        isr: each.isr_nodes.clone(),
+        state: each.into(),
         log: logs.remove(&(each.partition_index, each.leader_id)),
     });
     let partitions = Paged { items: items.collect(), total, page, limit };
@@ -101,21 +94,21 @@ fn table(name: &str, partitions: &[Partition]) -> Markup {
         @for each in partitions {
             @let log = each.log.as_ref();
             @let lagging: Vec<i32> =
-                each.replicas.iter().copied().filter(|id| !each.isr.contains(id)).collect();
+                each.state.replicas.iter().copied().filter(|id| !each.state.isr.contains(id)).collect();
             tr {
                 td {
-                    a.resource href={ (view::topic_url(name)) "?partition=" (each.partition) }
-                        title="Browse its records" { (each.partition) }
+                    a.resource href={ (view::topic_url(name)) "?partition=" (each.state.partition) }
+                        title="Browse its records" { (each.state.partition) }
                 }
                 td {
-                    @match each.leader {
+                    @match each.state.leader {
                         Some(leader) => (leader),
                         None => (view::badge(Tone::Critical, "Offline")),
                     }
                 }
-                td { (ids(&each.replicas)) }
+                td { (ids(&each.state.replicas)) }
                 td {
-                    (ids(&each.isr))
+                    (ids(&each.state.isr))
                     @if !lagging.is_empty() {
                         " " (view::badge(Tone::Warning, format!("without {}", ids(&lagging))))
                     }

@@ -1,34 +1,21 @@
 //! One transactional id, with its latest transaction.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
-use serde::{Deserialize, Serialize};
+use ottla_monitor::json::{Transaction, TransactionListing};
+use serde::Deserialize;
 
 use super::{is_open, state_badge};
 use crate::view::{
-    Column, Icon, Page, Section, card, empty_state, format, link, live, table, tile, tiles, topic_url,
+    Column, Icon, Page, Section, by_topic, card, empty_state, format, link, live, table, tile, tiles,
+    topic_url,
 };
 use crate::{HttpError, Session};
 
 #[derive(Deserialize)]
 pub(super) struct Selection {
     id: String,
-}
-
-#[derive(Serialize)]
-pub(super) struct Transaction {
-    id: String,
-    state: String,
-    producer_id: i64,
-    producer_epoch: i16,
-    coordinator: i32,
-    timeout_ms: u64,
-    started_at: Option<i64>,
-    /// The partitions without a marker yet, by topic.
-    partitions: BTreeMap<String, Vec<i32>>,
 }
 
 pub(super) async fn json(
@@ -40,10 +27,11 @@ pub(super) async fn json(
 
 pub(super) async fn page(session: Session, Query(selection): Query<Selection>) -> Result<Markup, HttpError> {
     let transaction = load(&session, &selection.id).await?;
-    let Transaction { id, state, producer_id, producer_epoch, coordinator, partitions, .. } = &transaction;
+    let Transaction { listing, producer_epoch, partitions, .. } = &transaction;
+    let TransactionListing { transactional_id: id, state, producer_id, coordinator } = listing;
     let timeout = format!("The timeout is {}.", format::millis(transaction.timeout_ms as f64));
     let rows = html! {
-        @for (topic, indexes) in partitions {
+        @for (topic, indexes) in by_topic(partitions) {
             tr {
                 td { (link(&topic_url(topic), topic)) }
                 td.wrap { (indexes.iter().map(i32::to_string).collect::<Vec<_>>().join(", ")) }
@@ -52,7 +40,7 @@ pub(super) async fn page(session: Session, Query(selection): Query<Selection>) -
     };
     let content = html! {
         (tiles(html! {
-            @match transaction.started_at {
+            @match transaction.started {
                 Some(at) if is_open(state) => {
                     @let age_ms = format::now().saturating_sub(at).max(0);
                     (tile("Open for", format::millis(age_ms as f64), timeout))
@@ -82,19 +70,5 @@ async fn load(session: &Session, id: &str) -> Result<Transaction, HttpError> {
     if session.cluster.lacks_internal_topic(|topics| topics.has_transaction_state).await {
         return Err(HttpError::not_found("the cluster has no transactions yet (TRANSACTIONAL_ID_NOT_FOUND)"));
     }
-    let described = session.cluster.admin().describe_transaction(id).await?;
-    let mut partitions = BTreeMap::<String, Vec<i32>>::new();
-    for partition in described.partitions {
-        partitions.entry(partition.topic.to_string()).or_default().push(partition.partition);
-    }
-    Ok(Transaction {
-        id: described.transactional_id,
-        state: described.state,
-        producer_id: described.producer_id.0,
-        producer_epoch: described.producer_epoch.0,
-        coordinator: described.coordinator.0,
-        timeout_ms: u64::try_from(described.timeout.as_millis()).unwrap_or(u64::MAX),
-        started_at: described.started.map(|at| at.0),
-        partitions,
-    })
+    Ok(Transaction::from(&session.cluster.admin().describe_transaction(id).await?))
 }

@@ -12,8 +12,9 @@ use axum::extract::Query;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use ottla_client::{Admin, HangingTransaction, Offset, TopicPartition};
+use ottla_monitor::json::OpenTransaction;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::tabs;
 use crate::view::{
@@ -40,20 +41,10 @@ pub(super) struct Options {
 #[derive(Serialize)]
 pub(super) struct Search {
     #[serde(flatten)]
-    list: Paged<Hanging>,
+    list: Paged<OpenTransaction>,
     checked_partition_count: usize,
     /// Number of partitions without a leader, or that the user may not read.
     skipped_partition_count: usize,
-}
-
-#[derive(Serialize)]
-struct Hanging {
-    topic: String,
-    partition: i32,
-    start_offset: i64,
-    producer_id: i64,
-    producer_epoch: i16,
-    last_record_at: i64,
 }
 
 #[derive(Deserialize)]
@@ -118,9 +109,10 @@ pub(super) async fn abort(
     session: Session,
     confirmation: Confirmation,
     Json(Abort { topic, partition, start_offset }): Json<Abort>,
-) -> Result<Json<Value>, HttpError> {
+) -> Result<Json<OpenTransaction>, HttpError> {
     confirmation.require(&topic)?;
-    let (admin, start_offset) = (session.cluster.admin(), Offset(start_offset));
+    let admin = session.cluster.admin();
+    let start_offset = Offset(start_offset);
     let partitions = [TopicPartition::new(topic.as_str(), partition)];
     let hanging = admin.find_hanging_transactions(&partitions, Duration::ZERO).await?;
     if !hanging.iter().any(|transaction| transaction.start_offset == start_offset) {
@@ -128,7 +120,8 @@ pub(super) async fn abort(
         return Err(HttpError::new(StatusCode::CONFLICT, message));
     }
     let producer = admin.abort_transaction(&partitions[0], start_offset).await?;
-    Ok(Json(json!({ "producer_id": producer.producer_id.0, "producer_epoch": producer.producer_epoch.0 })))
+    let [partition] = partitions;
+    Ok(Json(OpenTransaction::from(&HangingTransaction { partition, producer, start_offset })))
 }
 
 async fn search(admin: &Admin, params: &ListParams, options: &Options) -> Result<Search, HttpError> {
@@ -153,19 +146,12 @@ async fn search(admin: &Admin, params: &ListParams, options: &Options) -> Result
     let older_than = Duration::from_secs(options.older_than.unwrap_or(OLDER_THAN_SECONDS_DEFAULT));
     let found = admin.find_hanging_transactions(&open, older_than).await?;
     let total = found.len();
-    let items = found.into_iter().map(|HangingTransaction { partition, producer, start_offset }| Hanging {
-        topic: partition.topic.to_string(),
-        partition: partition.partition,
-        start_offset: start_offset.0,
-        producer_id: producer.producer_id.0,
-        producer_epoch: producer.producer_epoch.0,
-        last_record_at: producer.last_timestamp.0,
-    });
+    let items = found.iter().map(OpenTransaction::from);
     let skipped_partition_count = partition_count - checked_partition_count;
     Ok(Search { list: params.select(items, total), checked_partition_count, skipped_partition_count })
 }
 
-fn rows(transactions: &[Hanging]) -> Markup {
+fn rows(transactions: &[OpenTransaction]) -> Markup {
     use Column::{Actions, Number, Text};
     let columns = [
         Text("Topic"),
@@ -176,7 +162,8 @@ fn rows(transactions: &[Hanging]) -> Markup {
         Actions,
     ];
     let rows = html! {
-        @for Hanging { topic, partition, start_offset, producer_id, last_record_at, .. } in transactions {
+        @for transaction in transactions {
+            @let OpenTransaction { topic, partition, start_offset, producer_id, .. } = transaction;
             @let consequence = format!(
                 "The records that producer {producer_id} has written to partition {partition} since offset \
                  {start_offset} are aborted, and read_committed consumers will never see them."
@@ -187,7 +174,7 @@ fn rows(transactions: &[Hanging]) -> Markup {
                 td.num { (partition) }
                 td.num { (format::count(*start_offset)) }
                 td.num { (producer_id) }
-                td { (format::ago(*last_record_at)) }
+                td { (format::ago(transaction.last_timestamp)) }
                 td.end.write {
                     (Action::new("Abort", "POST", "/api/v1/transactions/abort")
                         .class("small danger")

@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::Query;
 use futures_util::future::join_all;
 use maud::{Markup, html};
+use ottla_monitor::json::TransactionListing;
 use ottla_monitor::{QueryError, Unavailable};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
@@ -42,12 +43,10 @@ pub(super) struct Transactions {
 /// A transactional id. The optional fields are `None` if its coordinator did not describe it.
 #[derive(Serialize)]
 struct Transaction {
-    id: String,
-    state: String,
-    producer_id: i64,
-    coordinator: i32,
+    #[serde(flatten)]
+    listing: TransactionListing,
     /// Start of its latest transaction.
-    started_at: Option<i64>,
+    started: Option<i64>,
     partition_count: Option<usize>,
 }
 
@@ -116,15 +115,19 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         let matching = states.filter(|(_, it)| params.matches(&it.transactional_id));
         let mut all: Vec<_> = matching
             .map(|(coordinator, it)| Transaction {
-                id: it.transactional_id,
-                state: it.transaction_state,
-                producer_id: it.producer_id,
-                coordinator,
-                started_at: None,
+                listing: TransactionListing {
+                    transactional_id: it.transactional_id,
+                    state: it.transaction_state,
+                    producer_id: it.producer_id,
+                    coordinator,
+                },
+                started: None,
                 partition_count: None,
             })
             .collect();
-        all.sort_by(|a, b| (is_open(&b.state), &a.id).cmp(&(is_open(&a.state), &b.id)));
+        all.sort_by(|Transaction { listing: a, .. }, Transaction { listing: b, .. }| {
+            (is_open(&b.state), &a.transactional_id).cmp(&(is_open(&a.state), &b.transactional_id))
+        });
         let total = all.len();
         params.select(all, total)
     });
@@ -136,7 +139,11 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
 async fn describe(session: &Session, transactions: &mut [Transaction]) {
     let mut requests = BTreeMap::<i32, DescribeTransactionsRequest>::new();
     for transaction in &*transactions {
-        requests.entry(transaction.coordinator).or_default().transactional_ids.push(transaction.id.clone());
+        requests
+            .entry(transaction.listing.coordinator)
+            .or_default()
+            .transactional_ids
+            .push(transaction.listing.transactional_id.clone());
     }
     let responses =
         join_all(requests.iter().map(|(node, request)| send(session, BrokerId(*node), request))).await;
@@ -144,9 +151,9 @@ async fn describe(session: &Session, transactions: &mut [Transaction]) {
     let by_id: BTreeMap<_, _> =
         states.filter(|it| it.error_code == 0).map(|it| (&it.transactional_id, it)).collect();
     for transaction in transactions {
-        if let Some(state) = by_id.get(&transaction.id) {
-            transaction.state.clone_from(&state.transaction_state);
-            transaction.started_at = Some(state.transaction_start_time_ms).filter(|at| *at >= 0);
+        if let Some(state) = by_id.get(&transaction.listing.transactional_id) {
+            transaction.listing.state.clone_from(&state.transaction_state);
+            transaction.started = Some(state.transaction_start_time_ms).filter(|at| *at >= 0);
             transaction.partition_count = Some(state.topics.iter().map(|topic| topic.partitions.len()).sum());
         }
     }
@@ -173,16 +180,17 @@ fn rows(transactions: &[Transaction]) -> Markup {
     ];
     let rows = html! {
         @for transaction in transactions {
+            @let id = &transaction.listing.transactional_id;
             tr {
-                td { (link(&format!("/transactions/view?id={}", encode(&transaction.id)), &transaction.id)) }
-                td { (state_badge(&transaction.state)) }
+                td { (link(&format!("/transactions/view?id={}", encode(id)), id)) }
+                td { (state_badge(&transaction.listing.state)) }
                 td {
-                    @if let Some(at) = transaction.started_at { (format::ago(at)) }
+                    @if let Some(at) = transaction.started { (format::ago(at)) }
                     @else { (format::UNKNOWN) }
                 }
                 td.num { (format::optional(transaction.partition_count, format::count)) }
-                td.num { (transaction.producer_id) }
-                td.num { (transaction.coordinator) }
+                td.num { (transaction.listing.producer_id) }
+                td.num { (transaction.listing.coordinator) }
             }
         }
     };

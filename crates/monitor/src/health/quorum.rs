@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_client::{QuorumDescription, QuorumReplica};
 use ottla_protocol::types::BrokerId;
+use serde::Serialize;
 
 use crate::format::{ids, plural};
 use crate::report::{Finding, Severity, Subject};
@@ -45,7 +46,8 @@ pub enum QuorumStatus {
 }
 
 /// The state of a replica of the metadata log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum ReplicaState {
     /// It fetches, and has the whole log, or had it within the fetch timeout.
     Up,

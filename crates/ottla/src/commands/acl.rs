@@ -10,8 +10,9 @@ use anyhow::{anyhow, ensure};
 use comfy_table::Table;
 use ottla_client::{Acl, AclFilter, AclOperation, AclPermission, Admin, Error, PatternType, ResourceType};
 use ottla_metadata::authorizer;
+use ottla_monitor::json;
 use ottla_protocol::error::ErrorCode;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::output::{or_broken_pipe, print, print_json, print_table, table};
 use crate::cli::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
@@ -106,7 +107,7 @@ impl Acls {
 
     fn print(&self, heading: &str, acls: &[Acl]) -> std::io::Result<()> {
         if self.is_json {
-            return print_json(&acls.iter().map(to_json).collect());
+            return print_json(&acls.iter().map(|acl| json!(json::Acl::from(acl))).collect());
         }
         print(&heading)?;
         print_table(&acl_table(acls))
@@ -127,18 +128,6 @@ fn acl_table(acls: &[Acl]) -> Table {
         ]);
     }
     table
-}
-
-fn to_json(acl: &Acl) -> Value {
-    json!({
-        "principal": acl.principal,
-        "host": acl.host,
-        "permission": acl.permission.to_string(),
-        "operation": acl.operation.to_string(),
-        "resource_type": acl.resource_type.to_string(),
-        "pattern_type": acl.pattern_type.to_string(),
-        "resource_name": acl.resource_name,
-    })
 }
 
 /// Restricts `filter` to the ACLs that apply to one resource.

@@ -9,11 +9,6 @@ const ENGINE: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
 );
 
-/// Encodes `bytes` as base64.
-pub fn encode(bytes: &[u8]) -> String {
-    ENGINE.encode(bytes)
-}
-
 /// Decodes `text`, or returns `None` if it is not padded base64.
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     ENGINE.decode(text).ok()
@@ -35,7 +30,7 @@ mod tests {
             ("foobar", "Zm9vYmFy"),
         ];
         for (bytes, text) in vectors {
-            assert_eq!(encode(bytes.as_bytes()), text);
+            assert_eq!(ENGINE.encode(bytes), text);
             assert_eq!(decode(text).as_deref(), Some(bytes.as_bytes()));
         }
     }
@@ -43,7 +38,7 @@ mod tests {
     #[test]
     fn all_bytes_round_trip_and_invalid_text_is_rejected() {
         let bytes: Vec<u8> = (0..=255).collect();
-        assert_eq!(decode(&encode(&bytes)), Some(bytes));
+        assert_eq!(decode(&ENGINE.encode(&bytes)), Some(bytes));
         assert_eq!(decode("Zh==").as_deref(), Some(&b"f"[..]), "unused bits are ignored");
         for text in ["Zg=", "Z===", "Zg==Zg==", "Z!==", "Zg"] {
             assert_eq!(decode(text), None, "{text}");

@@ -14,7 +14,7 @@ use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
 use super::explain::print_error;
-use super::output::{or_broken_pipe, print_json, print_table, table};
+use super::output::{error_json, or_broken_pipe, print_json, print_table, table};
 use super::{listing, lookup};
 use crate::cli::{GroupArgs, GroupCommand, KeyValue, Mode, TopicPartitions};
 
@@ -218,8 +218,4 @@ fn listing_json(group: &GroupListing) -> Value {
         "protocol_type": group.protocol_type,
         "state": group.state,
     })
-}
-
-fn error_json(error: &Error) -> Value {
-    json!({ "code": error.code().map(ErrorCode::name), "message": error.to_string() })
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use ottla_client::{ConsumerRecord, Header, Record, Timestamp};
+use ottla_monitor::json::Bytes;
 use serde_json::{Value, json};
 
 use super::base64;
@@ -31,11 +32,7 @@ pub fn to_json(record: &ConsumerRecord) -> Value {
 }
 
 fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
-    match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
-        None => Value::Null,
-        Some(Ok(text)) => text.into(),
-        Some(Err(bytes)) => json!({ "base64": base64::encode(bytes) }),
-    }
+    json!(bytes.map(Bytes::new))
 }
 
 /// Parses the JSON object in `line` as a record for `topic`.

@@ -4,7 +4,8 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 
 use comfy_table::{CellAlignment, Table, presets};
-use serde_json::Value;
+use ottla_protocol::error::ErrorCode;
+use serde_json::{Value, json};
 
 /// Prints one JSON value: pretty-printed on a terminal, and otherwise on one line.
 pub fn print_json(value: &Value) -> io::Result<()> {
@@ -77,6 +78,11 @@ pub fn bytes(count: u64) -> String {
         value /= 1_000.0;
     }
     format!("{value:.1} TB")
+}
+
+/// Returns the `error` field of an item that has failed.
+pub fn error_json(error: &ottla_client::Error) -> Value {
+    json!({ "code": error.code().map(ErrorCode::name), "message": error.to_string() })
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use ottla_client::{Admin, QuotaEntity};
-use serde_json::{Map, Value, json};
+use ottla_monitor::json;
+use serde_json::{Value, json};
 
 use super::output::{align_right, bytes, or_broken_pipe, print_json, print_table, table};
 use crate::cli::{EntityOptions, Mode, QuotaArgs, QuotaCommand, QuotaKind};
@@ -75,9 +76,8 @@ impl Quotas {
         mode: Mode,
     ) -> std::io::Result<()> {
         if self.is_json {
-            let quotas: Map<_, _> =
-                changes.iter().map(|&(key, value)| (key.to_owned(), json!(value))).collect();
-            return print_json(&json!({ "entity": entity, "quotas": quotas }));
+            let quotas = changes.iter().map(|&(key, value)| (key.to_owned(), value)).collect();
+            return print_json(&json!(json::Quotas { entity: entity.clone(), quotas }));
         }
         let (mut out, entity) = (std::io::stdout(), describe(entity));
         let (set, deleted) = mode.select(("Set", "Deleted"), ("Would set", "Would delete"));
@@ -93,7 +93,7 @@ impl Quotas {
     async fn list(&self) -> anyhow::Result<()> {
         let all = self.admin.describe_client_quotas().await?;
         if self.is_json {
-            let list = all.iter().map(|(entity, quotas)| json!({ "entity": entity, "quotas": quotas }));
+            let list = all.into_iter().map(|(entity, quotas)| json!(json::Quotas::new(entity, quotas)));
             return Ok(print_json(&list.collect::<Value>())?);
         }
         let mut table = table(&["ENTITY", "QUOTA", "VALUE"]);

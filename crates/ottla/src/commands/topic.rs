@@ -16,6 +16,7 @@ use ottla_client::{
 };
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_monitor::format::counted;
+use ottla_monitor::json;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
@@ -23,7 +24,7 @@ use serde_json::{Value, json};
 use super::explain::print_error;
 use super::lookup;
 use super::offsets::OffsetReader;
-use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, error_json, or_broken_pipe, print_json, print_table, table};
 use super::tiering::{self, TieringReader, Tiers};
 use crate::cli::{Mode, PartitionFilter, TopicArgs, TopicCommand};
 
@@ -102,12 +103,7 @@ impl Topics {
                         counted(i32::from(factor), "replica")
                     );
                 }
-                let json = json!({
-                    "topic": name,
-                    "topic_id": created.id.to_string(),
-                    "partitions": created.partitions,
-                    "replication_factor": created.replication_factor,
-                });
+                let json = json!(json::CreatedTopic::new(&name, &created));
                 (text, json)
             },
         )
@@ -270,10 +266,6 @@ async fn offsets(reader: &mut OffsetReader, topic: &Topic) -> Vec<(Option<i64>, 
     keys.map(|key| (earliest.get(&key).map(|it| it.0), latest.get(&key).map(|it| it.0))).collect()
 }
 
-fn error_json(error: &Error) -> Value {
-    json!({ "code": error.code().map(ErrorCode::name), "message": error.to_string() })
-}
-
 fn replication_factor(topic: &Topic) -> usize {
     topic.partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0)
 }
@@ -289,33 +281,22 @@ fn describe_json(
     offsets: &[(Option<i64>, Option<i64>)],
     tiers: Option<&Tiers>,
 ) -> Value {
-    let raw = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
     let partitions: Vec<Value> = topic
         .partitions
         .iter()
         .zip(offsets)
         .filter(|(partition, _)| selected.contains(&partition.index))
         .map(|(partition, (earliest, latest))| {
-            let mut json = json!({
-                "partition": partition.index,
-                "leader": partition.leader.map(|broker| broker.0),
-                "leader_epoch": partition.leader_epoch.0,
-                "replicas": raw(&partition.replicas),
-                "isr": raw(&partition.isr),
-                "offline_replicas": raw(&partition.offline_replicas),
-                "earliest_offset": earliest,
-                "latest_offset": latest,
-            });
+            let mut json = json!(json::Partition::from(partition));
+            json["earliest_offset"] = json!(earliest);
+            json["latest_offset"] = json!(latest);
             if let Some(tiers) = tiers {
                 json["tiering"] = json!(tiers.partitions.get(&partition.index));
             }
             json
         })
         .collect();
-    let configs: Vec<Value> = configs
-        .iter()
-        .map(|config| json!({ "name": config.name, "value": config.value, "source": config.source.name() }))
-        .collect();
+    let configs: Vec<_> = configs.iter().map(json::Config::from).collect();
     let mut json = json!({
         "topic": &*topic.name,
         "topic_id": topic.id.to_string(),

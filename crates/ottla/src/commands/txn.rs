@@ -9,12 +9,12 @@ use ottla_client::{
     Admin, Error, HangingTransaction, TopicPartition, TransactionDescription, TransactionFilter,
 };
 use ottla_monitor::format::counted;
-use ottla_protocol::error::ErrorCode;
+use ottla_monitor::json::{OpenTransaction, Transaction, TransactionListing};
 use ottla_protocol::types::{Offset, ProducerId};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::explain::print_error;
-use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, error_json, or_broken_pipe, print_json, print_table, table};
 use super::time::format_rfc3339;
 use super::{listing, lookup};
 use crate::cli::{Mode, TxnArgs, TxnCommand};
@@ -59,18 +59,7 @@ impl Transactions {
     async fn list(&self, filter: &TransactionFilter) -> anyhow::Result<ExitCode> {
         let (listed, exit) = listing::transactions(self.admin.client(), filter).await?.report();
         if self.is_json {
-            let list: Vec<Value> = listed
-                .iter()
-                .map(|transaction| {
-                    json!({
-                        "transactional_id": transaction.transactional_id,
-                        "state": transaction.state,
-                        "producer_id": transaction.producer_id.0,
-                        "coordinator": transaction.coordinator.0,
-                    })
-                })
-                .collect();
-            print_json(&list.into())?;
+            print_json(&listed.iter().map(|it| json!(TransactionListing::from(it))).collect())?;
             return Ok(exit);
         }
         let mut table = table(&["TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"]);
@@ -92,7 +81,7 @@ impl Transactions {
         let mut exit = ExitCode::SUCCESS;
         for (index, id) in ids.iter().enumerate() {
             match self.admin.describe_transaction(id).await {
-                Ok(described) if self.is_json => list.push(describe_json(&described)),
+                Ok(described) if self.is_json => list.push(json!(Transaction::from(&described))),
                 Ok(described) => {
                     if index > 0 {
                         writeln!(std::io::stdout())?;
@@ -123,7 +112,7 @@ impl Transactions {
         listing::check_transaction_coordinators(self.admin.client()).await?;
         let found = self.admin.find_hanging_transactions(&partitions, older_than).await?;
         if self.is_json {
-            print_json(&found.iter().map(hanging_json).collect::<Vec<_>>().into())?;
+            print_json(&found.iter().map(|it| json!(OpenTransaction::from(it))).collect())?;
             return Ok(exit);
         }
         if found.is_empty() {
@@ -193,13 +182,11 @@ impl Transactions {
             self.admin.abort_transaction(&partition, start_offset).await?
         };
         if self.is_json {
-            print_json(&json!({
-                "topic": &*partition.topic,
-                "partition": partition.partition,
-                "start_offset": start_offset.0,
-                "producer_id": producer.producer_id.0,
-                "producer_epoch": producer.producer_epoch.0,
-            }))?;
+            print_json(&json!(OpenTransaction::from(&HangingTransaction {
+                partition,
+                producer,
+                start_offset
+            })))?;
         } else {
             let (done, producer_id) = (mode.select("aborted", "would abort"), producer.producer_id);
             writeln!(
@@ -210,41 +197,6 @@ impl Transactions {
         mode.finish();
         Ok(ExitCode::SUCCESS)
     }
-}
-
-fn error_json(error: &Error) -> Value {
-    json!({ "code": error.code().map(ErrorCode::name), "message": error.to_string() })
-}
-
-fn hanging_json(transaction: &HangingTransaction) -> Value {
-    let HangingTransaction { partition, producer, start_offset } = transaction;
-    json!({
-        "topic": &*partition.topic,
-        "partition": partition.partition,
-        "start_offset": start_offset.0,
-        "producer_id": producer.producer_id.0,
-        "producer_epoch": producer.producer_epoch.0,
-        "coordinator_epoch": producer.coordinator_epoch,
-        "last_timestamp": producer.last_timestamp.0,
-    })
-}
-
-fn describe_json(transaction: &TransactionDescription) -> Value {
-    let partitions: Vec<Value> = transaction
-        .partitions
-        .iter()
-        .map(|partition| json!({ "topic": &*partition.topic, "partition": partition.partition }))
-        .collect();
-    json!({
-        "transactional_id": transaction.transactional_id,
-        "state": transaction.state,
-        "producer_id": transaction.producer_id.0,
-        "producer_epoch": transaction.producer_epoch.0,
-        "coordinator": transaction.coordinator.0,
-        "timeout_ms": u64::try_from(transaction.timeout.as_millis()).unwrap_or(u64::MAX),
-        "started": transaction.started.map(|at| at.0),
-        "partitions": partitions,
-    })
 }
 
 fn describe_text(transaction: &TransactionDescription) -> std::io::Result<()> {

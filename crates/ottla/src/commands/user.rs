@@ -7,7 +7,8 @@ use anyhow::{bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_client::{AclFilter, Admin, ScramCredential, ScramMechanism};
-use serde_json::{Value, json};
+use ottla_monitor::json::Credential;
+use serde_json::json;
 
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
 use super::{lookup, password};
@@ -136,7 +137,7 @@ impl Users {
 
     fn list(&self, credentials: &[ScramCredential]) -> anyhow::Result<()> {
         if self.is_json {
-            return Ok(print_json(&credentials.iter().map(to_json).collect::<Value>())?);
+            return Ok(print_json(&credentials.iter().map(|it| json!(Credential::from(it))).collect())?);
         }
         let mut table = table(&["USER", "MECHANISM", "ITERATIONS"]);
         for it in credentials {
@@ -145,9 +146,4 @@ impl Users {
         align_right(&mut table, &[2]);
         Ok(print_table(&table)?)
     }
-}
-
-fn to_json(credential: &ScramCredential) -> Value {
-    let ScramCredential { user, mechanism, iterations } = credential;
-    json!({ "user": user, "mechanism": mechanism.name(), "iterations": iterations })
 }

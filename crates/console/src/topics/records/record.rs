@@ -1,7 +1,6 @@
 //! The copy of a record that a scan returns, with its fields truncated.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use ottla_monitor::json::Bytes;
 use ottla_protocol::record::records::RecordHeaders;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -66,7 +65,7 @@ pub(super) struct Record {
 }
 
 /// One header of a record.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(super) struct Header {
     /// The name, with U+FFFD for invalid UTF-8.
     pub name: String,
@@ -126,13 +125,19 @@ impl Field {
 
 impl Serialize for Field {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(3))?;
-        match self.text() {
-            Some(text) => map.serialize_entry("text", text)?,
-            None => map.serialize_entry("base64", &STANDARD.encode(&self.bytes))?,
+        let bytes = self.text().map_or_else(|| Bytes::binary(&self.bytes), Bytes::Text);
+        if !self.is_truncated() {
+            return bytes.serialize(serializer);
         }
+        let mut map = serializer.serialize_map(Some(2))?;
+        map.serialize_entry("prefix", &bytes)?;
         map.serialize_entry("size", &self.size)?;
-        map.serialize_entry("is_truncated", &self.is_truncated())?;
         map.end()
+    }
+}
+
+impl Serialize for Header {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (&self.name, &self.value).serialize(serializer)
     }
 }

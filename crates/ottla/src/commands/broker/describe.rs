@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use ottla_client::{ConfigEntry, ConfigResource, ConfigSource, LogDir};
+use ottla_monitor::json::Config;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 
@@ -52,7 +53,9 @@ impl Brokers {
         let mut configs = self.admin.describe_configs(&ConfigResource::BrokerDefault).await?;
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         if self.is_json {
-            print_json(&json!({ "configs": configs.iter().map(config_json).collect::<Value>() }))?;
+            print_json(
+                &json!({ "configs": configs.iter().map(|it| json!(Config::from(it))).collect::<Value>() }),
+            )?;
         } else {
             print_configs(&configs)?;
         }
@@ -186,7 +189,7 @@ fn add_details(
         json["log_levels"] =
             entries.iter().map(|logger| (logger.name.clone(), json!(logger.value))).collect();
     } else if !options.partitions {
-        json["configs"] = entries.iter().map(config_json).collect();
+        json["configs"] = entries.iter().map(|it| json!(Config::from(it))).collect();
     }
 }
 
@@ -211,14 +214,4 @@ fn dir_json(dir: &LogDir, options: &BrokerDescribeOptions) -> Value {
         json["partitions"] = partitions.collect();
     }
     json
-}
-
-fn config_json(config: &ConfigEntry) -> Value {
-    json!({
-        "name": config.name,
-        "value": config.value.as_ref().filter(|_| !config.is_sensitive),
-        "source": config.source.name(),
-        "is_read_only": config.is_read_only,
-        "is_sensitive": config.is_sensitive,
-    })
 }

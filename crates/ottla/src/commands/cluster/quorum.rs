@@ -1,14 +1,14 @@
 //! `ottla cluster quorum`: the state of the controller quorum, and changes of its voters (KIP-853).
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use ottla_client::{Address, QuorumDescription, QuorumReplica};
+use ottla_client::{Address, QuorumDescription};
 use ottla_monitor::format::ids;
 use ottla_monitor::health::{ReplicaState, VOTER_REMEDY};
+use ottla_monitor::json;
 use ottla_protocol::types::BrokerId;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{ClusterAdmin, voters};
 use crate::cli::{Mode, NodeOptions};
@@ -21,22 +21,13 @@ impl ClusterAdmin {
     pub(super) async fn quorum(&self) -> anyhow::Result<ExitCode> {
         let quorum = self.admin.describe_quorum().await?;
         if self.is_json {
-            let list = |replicas: &[QuorumReplica]| {
-                replicas.iter().map(|it| to_json(&quorum, it)).collect::<Value>()
-            };
-            print_json(&json!({
-                "leader": quorum.leader.map(|leader| leader.0),
-                "epoch": quorum.leader_epoch.0,
-                "high_watermark": quorum.high_watermark.0,
-                "voters": list(&quorum.voters),
-                "observers": list(&quorum.observers),
-            }))?;
+            print_json(&json!(json::Quorum::from(&quorum)))?;
         } else {
             self.print_quorum(&quorum)?;
         }
         let is_healthy = voters::unavailable(&quorum).is_empty() && voters::lagging(&quorum).is_empty();
         if !is_healthy {
-            eprintln!("error: a voter is away or lagging\n  {}", VOTER_REMEDY);
+            eprintln!("error: a voter is away or lagging\n  {VOTER_REMEDY}");
         }
         Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
@@ -48,18 +39,20 @@ impl ClusterAdmin {
             "leader {leader}, epoch {leader_epoch}, high watermark {high_watermark}\n"
         ))?;
         let mut table = table(&["NODE", "ROLE", "STATE", "LOG END", "LAG", "LAST FETCH", "DIRECTORY"]);
-        let roles = [("voter", &quorum.voters), ("observer", &quorum.observers)];
-        for (role, replica) in roles.into_iter().flat_map(|(role, all)| all.iter().map(move |it| (role, it)))
+        let json::Quorum { leader, voters, observers, .. } = quorum.into();
+        let roles = [("voter", voters), ("observer", observers)];
+        for (role, replica) in
+            roles.into_iter().flat_map(|(role, all)| all.into_iter().map(move |it| (role, it)))
         {
-            let is_leader = role == "voter" && quorum.leader == Some(replica.id);
+            let is_leader = role == "voter" && leader == Some(replica.id);
             let row = [
                 Some(replica.id.to_string()),
                 Some(if is_leader { "leader" } else { role }.to_owned()),
-                Some(ReplicaState::of(quorum, replica).name().to_owned()),
+                Some(replica.state.name().to_owned()),
                 replica.log_end_offset.map(|offset| offset.to_string()),
-                lag(quorum, replica).map(|lag| lag.to_string()),
-                replica.since_fetch.map(|since| format!("{:.1} s ago", since.as_secs_f64())),
-                replica.directory_id.map(|id| id.to_string()),
+                replica.lag.map(|lag| lag.to_string()),
+                replica.since_fetch_ms.map(|ms| format!("{:.1} s ago", ms as f64 / 1000.0)),
+                replica.directory_id,
             ];
             table.add_row(row.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
         }
@@ -161,23 +154,4 @@ impl ClusterAdmin {
         mode.finish();
         Ok(ExitCode::SUCCESS)
     }
-}
-
-/// Returns the number of offsets by which `replica` is behind the leader.
-fn lag(quorum: &QuorumDescription, replica: &QuorumReplica) -> Option<i64> {
-    let leader = quorum.voters.iter().find(|voter| Some(voter.id) == quorum.leader)?;
-    Some(leader.log_end_offset?.0.saturating_sub(replica.log_end_offset?.0).max(0))
-}
-
-fn to_json(quorum: &QuorumDescription, replica: &QuorumReplica) -> Value {
-    let millis = |since: Duration| u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
-    json!({
-        "id": replica.id.0,
-        "directory_id": replica.directory_id.map(|id| id.to_string()),
-        "state": ReplicaState::of(quorum, replica).name(),
-        "log_end_offset": replica.log_end_offset.map(|offset| offset.0),
-        "lag": lag(quorum, replica),
-        "since_fetch_ms": replica.since_fetch.map(millis),
-        "since_caught_up_ms": replica.since_caught_up.map(millis),
-    })
 }

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use ottla_client::{ConfigResource, ConfigSource, Error, GroupDescription, GroupMember, TopicPartition};
 use ottla_monitor::format::counted;
+use ottla_monitor::json::Member;
 use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
+use super::Groups;
 use super::lag::{self, Lag};
-use super::{Groups, error_json};
 use crate::commands::explain::print_error;
 use crate::commands::offsets::OffsetReader;
-use crate::commands::output::{align_right, print_json, print_table, table};
+use crate::commands::output::{align_right, error_json, print_json, print_table, table};
 use crate::commands::{listing, lookup};
 
 /// The result of describing one group ID.
@@ -139,24 +140,7 @@ fn describe_json(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
             })
         })
         .collect();
-    let members: Vec<Value> = group
-        .members
-        .iter()
-        .map(|member| {
-            let assignment: Vec<Value> = member
-                .assignment
-                .iter()
-                .map(|partition| json!({ "topic": &*partition.topic, "partition": partition.partition }))
-                .collect();
-            json!({
-                "member_id": member.id,
-                "instance_id": member.instance_id,
-                "client_id": member.client_id,
-                "host": member.host,
-                "assignment": assignment,
-            })
-        })
-        .collect();
+    let members: Vec<_> = group.members.iter().map(Member::from).collect();
     json!({
         "group": group.id,
         "type": group.group_type,

@@ -12,11 +12,11 @@ use ottla_client::{Client, EachResult, GroupReset, PlannedOffset, ResetTo, Times
 use ottla_protocol::types::Offset;
 use serde_json::json;
 
-use super::{Groups, error_json};
+use super::Groups;
 use crate::cli::{ResetOptions, ResetTarget, TopicPartitions};
 use crate::commands::explain::print_error;
 use crate::commands::lookup;
-use crate::commands::output::{align_right, print_json, print_table, table};
+use crate::commands::output::{align_right, error_json, print_json, print_table, table};
 
 impl Groups {
     pub(super) async fn reset(&self, options: &ResetOptions) -> anyhow::Result<ExitCode> {

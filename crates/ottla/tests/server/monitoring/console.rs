@@ -133,8 +133,8 @@ async fn overview_of_any_node_shows_the_whole_cluster() {
     assert!(!page(&http, "/").await.contains("Get started"));
 
     let broker = poll(&http, "/api/v1/brokers/2", |it| it["configs"].is_array()).await;
-    let interval =
-        json!({ "name": "ottla.monitor.interval.ms", "value": "200", "source": "STATIC_BROKER_CONFIG" });
+    let interval = json!({ "name": "ottla.monitor.interval.ms", "value": "200", "source": "STATIC_BROKER_CONFIG",
+        "is_read_only": true, "is_sensitive": false });
     assert!(broker["configs"].as_array().unwrap().contains(&interval), "{broker}");
     assert_eq!(broker["node"]["shard_count"], 2);
 
@@ -168,7 +168,7 @@ async fn groups_of_all_coordinators_are_sorted_filtered_and_paged() {
         ("topic=other", 0, json!([])),
     ] {
         let list = http.json(&format!("/api/v1/groups?{query}")).await;
-        assert_eq!((&list["total"], column(&list["items"], "id")), (&json!(total), ids), "{query}");
+        assert_eq!((&list["total"], column(&list["items"], "group")), (&json!(total), ids), "{query}");
         page(&http, &format!("/groups?{query}")).await;
     }
 }
@@ -188,9 +188,9 @@ async fn group_with_members_is_described_but_neither_reset_nor_deleted() {
     let is_sampled = |it: &Value| it["lag"] == 7 && it["rebalances"]["total"] != 0;
     let group = poll(&http, &format!("/api/v1/groups/view?id={id}"), is_sampled).await;
     let member = &group["members"]["items"][0];
-    assert_eq!((&member["assignment"], &member["lag"]), (&json!({ "orders": [0, 1] }), &json!(7)));
+    assert_eq!((column(&member["assignment"], "partition"), &member["lag"]), (json!([0, 1]), &json!(7)));
     assert_eq!(column(&group["partitions"]["items"], "lag"), json!([6, 1]));
-    assert_eq!(group["partitions"]["items"][1]["member_ids"], json!([member["id"]]));
+    assert_eq!(group["partitions"]["items"][1]["member_ids"], json!([member["member_id"]]));
     for tab in ["partitions", "members", "rebalances"] {
         assert!(page(&http, &format!("/groups/view?id={id}&tab={tab}")).await.contains("&lt;script&gt;"));
     }
@@ -255,7 +255,7 @@ async fn share_group_is_reset_through_its_start_offsets() {
     assert_eq!(http.send("POST", &format!("{reset}&confirm=workers"), preview).await.status, 200);
     let offsets = client.admin().list_share_group_offsets("workers").await.unwrap();
     assert_eq!(offsets.values().map(|offset| offset.start.0).collect::<Vec<_>>(), [3, 3]);
-    poll(&http, "/api/v1/groups/view?id=workers", |it| it["kind"] == "share" && it["lag"] == 14).await;
+    poll(&http, "/api/v1/groups/view?id=workers", |it| it["type"] == "share" && it["lag"] == 14).await;
 }
 
 #[tokio::test]

@@ -77,7 +77,7 @@ async fn group_page_omits_impossible_topics_and_repeated_partitions_of_an_assign
         Some(server.http().json("/api/v1/groups/view?id=g").await).filter(|it| it["partitions"]["total"] == 1)
     })
     .await;
-    assert_eq!(group["members"]["items"][0]["assignment"], json!({ "orders": [0] }));
+    assert_eq!(group["members"]["items"][0]["assignment"], json!([{ "topic": "orders", "partition": 0 }]));
     assert_eq!(group["partitions"]["items"][0]["member_ids"], json!([id]));
 }
 

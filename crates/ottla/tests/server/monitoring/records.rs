@@ -242,13 +242,12 @@ async fn produced_fields_are_distinguished_filtered_and_truncated() {
         record["partition"] = json!(6);
         assert_eq!(http.send("POST", RECORDS, record).await.status, 201);
     }
-    let text = |text: &str| json!({"text": text, "size": text.len(), "is_truncated": false});
-    let binary = |base64, size| json!({"base64": base64, "size": size, "is_truncated": false});
-    let start = json!({"text": format!("x{}", &large[..4_094]), "size": 200_007, "is_truncated": true});
+    let binary = |base64| json!({"base64": base64});
+    let start = json!({"prefix": format!("x{}", &large[..4_094]), "size": 200_007});
     let records = &http.json(&format!("{RECORDS}?from=oldest")).await["records"];
-    assert_eq!(column(records, "key"), json!([text("Alice"), text(""), binary("/w==", 1), null]));
-    assert_eq!(column(records, "value"), json!([text("<script>"), null, binary("AP8=", 2), start]));
-    assert_eq!(column(&records[0]["headers"], "value"), json!([text("AbC"), null, text("")]));
+    assert_eq!(column(records, "key"), json!(["Alice", "", binary("/w=="), null]));
+    assert_eq!(column(records, "value"), json!(["<script>", null, binary("AP8="), start]));
+    assert_eq!(records[0]["headers"], json!([["Trace", "AbC"], ["none", null], ["Trace", ""]]));
 
     for (filter, expected) in [
         ("key=LIC", vec![0]),
@@ -264,7 +263,7 @@ async fn produced_fields_are_distinguished_filtered_and_truncated() {
     }
 
     let whole = format!("x{large}needle");
-    assert_eq!(http.json(&format!("{RECORDS}/6/3")).await["value"], text(&whole));
+    assert_eq!(http.json(&format!("{RECORDS}/6/3")).await["value"], whole);
     let download = http.get(&format!("{RECORDS}/6/3/value")).await;
     assert_eq!(download.header("content-disposition"), Some("attachment; filename=\"t-6-3.value\""));
     assert_eq!((download.header("content-type"), &download.body), (Some("application/octet-stream"), &whole));

@@ -54,7 +54,7 @@ async fn topics_are_listed_with_their_usage_partitions_and_groups() {
         (topic["record_count"] == 4 && topic["groups"] == json!(["ahead", "behind"])).then_some(topic)
     })
     .await;
-    assert_eq!((&orders["partition_count"], &orders["replication_factor"]), (&json!(5), &json!(1)));
+    assert_eq!((&orders["partitions"], &orders["replication_factor"]), (&json!(5), &json!(1)));
     for (query, names, total) in [
         ("", json!(["Orders-eu", "orders", "payments"]), 3),
         ("filter=ORD", json!(["Orders-eu", "orders"]), 2),
@@ -63,7 +63,7 @@ async fn topics_are_listed_with_their_usage_partitions_and_groups() {
         ("page=9", json!([]), 3),
     ] {
         let list = http.json(&format!("/api/v1/topics?{query}")).await;
-        assert_eq!((column(&list["items"], "name"), &list["total"]), (names, &json!(total)), "{query}");
+        assert_eq!((column(&list["items"], "topic"), &list["total"]), (names, &json!(total)), "{query}");
     }
     assert_eq!(column(&http.json("/api/v1/topics").await["items"], "record_count"), json!([0, 4, 0]));
 
@@ -75,7 +75,7 @@ async fn topics_are_listed_with_their_usage_partitions_and_groups() {
     assert_eq!(column(&column(&page["items"], "log"), "high_watermark"), json!([0, 3]));
     eventually("the groups are sorted by their lag", async || {
         let groups = &http.json("/api/v1/topics/orders/groups").await["items"];
-        (column(groups, "id") == json!(["behind", "ahead"]) && column(groups, "lag") == json!([3, 1]))
+        (column(groups, "group") == json!(["behind", "ahead"]) && column(groups, "lag") == json!([3, 1]))
             .then_some(())
     })
     .await;
@@ -102,7 +102,7 @@ async fn topic_is_created_altered_and_deleted() {
 
     check_error(&http, "POST /orders/partitions", json!({"count": 1}), 400, "INVALID_PARTITIONS").await;
     assert_eq!(http.send("POST", "/api/v1/topics/orders/partitions", json!({"count": 4})).await.status, 200);
-    assert_eq!(http.json("/api/v1/topics/orders").await["partition_count"], 4);
+    assert_eq!(http.json("/api/v1/topics/orders").await["partitions"], 4);
 
     let path = "/api/v1/topics/orders/configs";
     assert_eq!(http.send("PUT", &format!("{path}/retention.ms"), json!({"value": "5000"})).await.status, 200);

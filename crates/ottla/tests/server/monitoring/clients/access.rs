@@ -60,7 +60,10 @@ async fn created_user_logs_in_with_its_latest_password_until_it_is_deleted() {
         &http,
         "/api/v1/users?filter=a/b",
         "/items",
-        json!([{ "name": "a/b", "mechanisms": ["SCRAM-SHA-256", "SCRAM-SHA-512"] }]),
+        json!(
+            ["SCRAM-SHA-256", "SCRAM-SHA-512"]
+                .map(|it| json!({ "user": "a/b", "mechanism": it, "iterations": 8192 }))
+        ),
     )
     .await;
     change(&http, "POST", USERS, user("a/b", "other"), 409).await;
@@ -160,17 +163,19 @@ async fn quotas_are_set_listed_and_deleted_and_missing_authorizer_is_explained()
     ] {
         change(&http, "PUT", QUOTAS, quota, status).await;
     }
-    let expected = [
-        "user_and_client_id - <a> - request_percentage",
-        "ip - - 10.0.0.7 connection_creation_rate",
-        "user alice - - producer_byte_rate",
-    ];
     let list = wait_for(&http, QUOTAS, "/total", json!(3)).await;
-    assert_eq!(lines(&list, &["scope", "user", "client_id", "ip", "key"]), expected);
+    let entities = [
+        json!({ "user": null, "client-id": "<a>" }),
+        json!({ "ip": "10.0.0.7" }),
+        json!({ "user": "alice" }),
+    ];
+    assert_eq!([0, 1, 2].map(|index| list["items"][index]["entity"].clone()), entities);
+    assert_eq!(list["items"][2]["quotas"], json!({ "producer_byte_rate": 1024.0 }));
     let page = http.get("/quotas").await.body;
     assert!(page.contains("1 KiB/s") && page.contains("&lt;a&gt;") && !page.contains("<a>"));
 
-    let (quota, path) = (&list["items"][2], "/api/v1/quotas?confirm=producer_byte_rate");
+    let quota = json!({ "scope": "user", "user": "alice", "key": "producer_byte_rate" });
+    let path = "/api/v1/quotas?confirm=producer_byte_rate";
     change(&http, "DELETE", QUOTAS, quota.clone(), 400).await;
     change(&http, "DELETE", path, quota.clone(), 200).await;
     wait_for(&http, "/api/v1/quotas?filter=alice", "/total", json!(0)).await;

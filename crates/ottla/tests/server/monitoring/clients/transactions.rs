@@ -27,16 +27,16 @@ async fn open_transaction_is_listed_first_and_only_hanging_one_can_be_aborted() 
     let list = wait_for(&http, "/api/v1/transactions", "/items/0/state", json!("Ongoing")).await;
     let (first, second) = (&list["items"][0], &list["items"][1]);
     assert_eq!(
-        [&first["id"], &first["partition_count"], &second["id"]],
+        [&first["transactional_id"], &first["partition_count"], &second["transactional_id"]],
         [&json!("writer"), &json!(1), &json!(HOSTILE_ID)]
     );
-    assert!(first["started_at"].is_i64() && second["started_at"].is_null(), "{list}");
+    assert!(first["started"].is_i64() && second["started"].is_null(), "{list}");
     for query in ["open=true", "filter=WRIT"] {
         assert_eq!(http.json(&format!("/api/v1/transactions?{query}")).await["total"], 1, "{query}");
     }
     assert_eq!(
         http.json("/api/v1/transactions/view?id=writer").await["partitions"],
-        json!({ "orders": [0] })
+        json!([{ "topic": "orders", "partition": 0 }])
     );
     assert_eq!(http.get("/api/v1/transactions/view?id=other").await.status, 404);
 
