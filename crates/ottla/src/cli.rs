@@ -47,9 +47,7 @@ pub use self::group::{GroupArgs, GroupCommand, ResetOptions, ResetTarget, TopicP
 pub use self::health::HealthOptions;
 pub use self::log::{DumpOptions, LogArgs, LogCommand};
 pub use self::manual::{CompletionOptions, ManOptions};
-pub use self::perf::{
-    LoadOptions, PerfArgs, PerfCommand, PerfConsumeOptions, PerfGroupsOptions, PerfProduceOptions,
-};
+pub use self::perf::{LoadOptions, PerfArgs, PerfCommand, PerfConsumeOptions, PerfProduceOptions};
 pub use self::produce::{AcksOption, Codec, InputFormat, ProduceOptions};
 pub use self::profile::{ProfileArgs, ProfileCommand, ProfileOptions};
 pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};

@@ -41,15 +41,6 @@ Examples:
   ottla perf consume load
   ottla perf consume load --max-bytes 65536 --connections 4 --json")]
     Consume(PerfConsumeOptions),
-    /// Run many consumer groups and one large group, and measure the impact on other clients.
-    ///
-    /// Creates the topics perf-groups-*. The members heartbeat and commit like consumers, but do not fetch.
-    /// In each phase, the latency of a separate producer and consumer is measured.
-    #[command(after_help = "\
-Examples:
-  ottla perf groups
-  ottla perf groups --members 1000 --groups 0 --duration 20 --pid $(pidof ottla)")]
-    Groups(PerfGroupsOptions),
     /// Send ApiVersions requests, the cheapest possible round trip.
     Ping(PerfPingOptions),
 }
@@ -75,26 +66,6 @@ pub struct LoadOptions {
     /// Warm-up time in seconds, which is excluded from the results
     #[arg(long, default_value = "0", value_name = "SECONDS")]
     pub warmup: Seconds,
-}
-
-/// Options of `ottla perf groups`.
-#[derive(Clone, Debug, Args)]
-pub struct PerfGroupsOptions {
-    /// Number of members in the large group
-    #[arg(long, default_value_t = 5_000, value_name = "N")]
-    pub members: usize,
-    /// Number of partitions of the large group's topic
-    #[arg(long, default_value_t = 1_000, value_name = "N")]
-    pub partitions: i32,
-    /// Number of single-member groups
-    #[arg(long, default_value_t = 10_000, value_name = "N")]
-    pub groups: usize,
-    /// Number of connections, shared by all members
-    #[arg(long, default_value_t = 500, value_name = "N")]
-    pub connections: usize,
-    /// Duration of each steady-state phase, in seconds
-    #[arg(long, default_value = "15", value_name = "SECONDS")]
-    pub duration: Seconds,
 }
 
 /// Options of `ottla perf produce`.

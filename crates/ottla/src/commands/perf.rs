@@ -6,7 +6,6 @@
 
 mod fetch;
 mod frames;
-mod groups;
 mod meter;
 mod pace;
 mod process;
@@ -38,22 +37,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// Runs `ottla perf`.
 pub async fn run(args: PerfArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::CREATION_WAIT).await?;
-    if let PerfCommand::Groups(options) = &args.command {
-        let watchdog =
-            Watchdog::new(&client, Needs { group: Some("perf-groups".to_owned()), ..Needs::default() });
-        let result = tokio::select! {
-            result = groups::run(&client, options, args.pid, args.quiet) => result,
-            error = watchdog.timed_out() => Err(error),
-        };
-        super::close(&client).await;
-        let report = result?;
-        if args.output.json {
-            super::output::print_json(&report.to_json())?;
-        } else {
-            super::output::print(&report)?;
-        }
-        return Ok(if report.errors() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE });
-    }
     let result = measure(&client, &args).await;
     super::close(&client).await;
     let report = result?;
@@ -91,7 +74,6 @@ async fn measure(client: &Client, args: &PerfArgs) -> anyhow::Result<Report> {
         match &args.command {
             PerfCommand::Produce(options) => produce(&bench, options).await,
             PerfCommand::Consume(options) => fetch::run(&bench, options).await,
-            PerfCommand::Groups(_) => bail!("`perf groups` has a separate runner"),
             PerfCommand::Ping(options) => repeat::run(&bench, &options.load, ping(&bench)?).await,
         }
     };
@@ -113,7 +95,6 @@ async fn watch(bench: &Bench<'_>, command: &PerfCommand) -> anyhow::Error {
         PerfCommand::Produce(options) => (Some(&options.topic), options.load.rate),
         PerfCommand::Consume(options) => (Some(&options.topic), None),
         PerfCommand::Ping(options) => (None, options.load.rate),
-        PerfCommand::Groups(_) => (None, None),
     };
     let watchdog = Watchdog::new(
         bench.client,
