@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 use self::connections::Connections;
 pub use self::options::{ClientBuilder, ClientOptions};
 pub(crate) use self::retry::Deadline;
+use crate::BoxFuture;
 use crate::address::Address;
 use crate::admin::Admin;
 use crate::cluster::{Broker, Cluster, Topic};
@@ -95,14 +96,16 @@ impl Client {
     }
 
     /// Creates the client and fetches the broker list once.
-    async fn start(bootstrap: Vec<Address>, options: ClientOptions) -> Result<Self, Error> {
-        let shared =
-            Shared { bootstrap, options, metadata: Mutex::default(), refresh_lock: Semaphore::new(1) };
-        let client = Self { shared: Arc::new(shared), connections: Arc::default() };
-        match client.refresh(&[], AutoCreate::Forbidden).await {
-            Ok(_) => Ok(client),
-            Err(error) => Err(client.detect_missing_login(&error).await.map_or(error, Error::from)),
-        }
+    fn start(bootstrap: Vec<Address>, options: ClientOptions) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(async move {
+            let shared =
+                Shared { bootstrap, options, metadata: Mutex::default(), refresh_lock: Semaphore::new(1) };
+            let client = Self { shared: Arc::new(shared), connections: Arc::default() };
+            match client.refresh(&[], AutoCreate::Forbidden).await {
+                Ok(_) => Ok(client),
+                Err(error) => Err(client.detect_missing_login(&error).await.map_or(error, Error::from)),
+            }
+        })
     }
 
     /// Returns a more precise error if `error` is caused by a listener that requires SASL. Such a listener
@@ -159,18 +162,24 @@ impl Client {
 
     /// Returns the metadata of topic `name`, creating the topic if both `auto_create` and the broker allow
     /// it. Waits up to [`ClientOptions::unknown_topic_wait`] for a newly created topic to appear.
-    pub async fn find_topic(&self, name: &str, auto_create: AutoCreate) -> Result<Arc<Topic>, Error> {
-        if let Some(topic) = self.cluster().topics.get(name) {
-            return Ok(Arc::clone(topic));
-        }
-        self.retry(&format!("find topic `{name}`"), || async {
-            let cluster = self.refresh(&[name], auto_create).await?;
-            if let Some(topic) = cluster.topics.get(name) {
+    pub fn find_topic<'a>(
+        &'a self,
+        name: &'a str,
+        auto_create: AutoCreate,
+    ) -> BoxFuture<'a, Result<Arc<Topic>, Error>> {
+        Box::pin(async move {
+            if let Some(topic) = self.cluster().topics.get(name) {
                 return Ok(Arc::clone(topic));
             }
-            Err(Error::api(format!("topic `{name}`"), self.topic_error(name)))
+            self.retry(&format!("find topic `{name}`"), || async {
+                let cluster = self.refresh(&[name], auto_create).await?;
+                if let Some(topic) = cluster.topics.get(name) {
+                    return Ok(Arc::clone(topic));
+                }
+                Err(Error::api(format!("topic `{name}`"), self.topic_error(name)))
+            })
+            .await
         })
-        .await
     }
 
     fn topic_error(&self, name: &str) -> ApiError {
@@ -180,27 +189,35 @@ impl Client {
 
     /// Fetches metadata for the brokers, for `topics` and for every cached topic. Returns the new snapshot,
     /// which omits topics that do not exist.
-    pub async fn refresh(&self, topics: &[&str], auto_create: AutoCreate) -> Result<Arc<Cluster>, Error> {
-        let seen_generation = self.metadata().generation;
-        let _permit = self.shared.refresh_lock.acquire().await.map_err(|_| Error::Closed)?;
-        {
-            let cache = self.metadata();
-            let is_covered = topics.iter().all(|&topic| cache.cluster.topics.contains_key(topic));
-            if cache.generation != seen_generation && is_covered {
-                return Ok(Arc::clone(&cache.cluster));
+    pub fn refresh<'a>(
+        &'a self,
+        topics: &'a [&'a str],
+        auto_create: AutoCreate,
+    ) -> BoxFuture<'a, Result<Arc<Cluster>, Error>> {
+        Box::pin(async move {
+            let seen_generation = self.metadata().generation;
+            let _permit = self.shared.refresh_lock.acquire().await.map_err(|_| Error::Closed)?;
+            {
+                let cache = self.metadata();
+                let is_covered = topics.iter().all(|&topic| cache.cluster.topics.contains_key(topic));
+                if cache.generation != seen_generation && is_covered {
+                    return Ok(Arc::clone(&cache.cluster));
+                }
             }
-        }
-        let mut names: Vec<String> = self.metadata().cluster.topics.keys().cloned().collect();
-        names.extend(topics.iter().map(|&topic| topic.to_owned()));
-        names.sort();
-        names.dedup();
-        self.fetch_metadata(Some(names), auto_create).await
+            let mut names: Vec<String> = self.metadata().cluster.topics.keys().cloned().collect();
+            names.extend(topics.iter().map(|&topic| topic.to_owned()));
+            names.sort();
+            names.dedup();
+            self.fetch_metadata(Some(names), auto_create).await
+        })
     }
 
     /// Fetches metadata for all topics of the cluster. They stay cached afterwards.
-    pub async fn refresh_all(&self) -> Result<Arc<Cluster>, Error> {
-        let _permit = self.shared.refresh_lock.acquire().await.map_err(|_| Error::Closed)?;
-        self.fetch_metadata(None, AutoCreate::Forbidden).await
+    pub fn refresh_all(&self) -> BoxFuture<'_, Result<Arc<Cluster>, Error>> {
+        Box::pin(async move {
+            let _permit = self.shared.refresh_lock.acquire().await.map_err(|_| Error::Closed)?;
+            self.fetch_metadata(None, AutoCreate::Forbidden).await
+        })
     }
 
     async fn fetch_metadata(
@@ -323,28 +340,37 @@ impl Client {
         self.coordinator(transactional_id, KEY_TYPE_TRANSACTION, "transactional id").await
     }
 
-    async fn coordinator(&self, key: &str, key_type: i8, kind: &str) -> Result<BrokerId, Error> {
-        self.retry(&format!("find the coordinator of {kind} `{key}`"), || async {
-            let request = FindCoordinatorRequest {
-                key: key.to_owned(),
-                key_type,
-                coordinator_keys: vec![key.to_owned()],
-            };
-            let response = self.try_send_to_any(&request).await?.1;
-            // Version 4 and later return a list of coordinators.
-            let (code, message, id) = match response.coordinators.into_iter().next() {
-                Some(coordinator) => (coordinator.error_code, coordinator.error_message, coordinator.node_id),
-                None => (response.error_code, response.error_message, response.node_id),
-            };
-            let what = || format!("find the coordinator of {kind} `{key}`");
-            ApiError::check(code, message).map_err(|error| Error::api(what(), error))?;
-            let id = BrokerId(id);
-            if !self.cluster().brokers.contains_key(&id) {
-                self.refresh(&[], AutoCreate::Forbidden).await?;
-            }
-            Ok(id)
+    fn coordinator<'a>(
+        &'a self,
+        key: &'a str,
+        key_type: i8,
+        kind: &'a str,
+    ) -> BoxFuture<'a, Result<BrokerId, Error>> {
+        Box::pin(async move {
+            self.retry(&format!("find the coordinator of {kind} `{key}`"), || async {
+                let request = FindCoordinatorRequest {
+                    key: key.to_owned(),
+                    key_type,
+                    coordinator_keys: vec![key.to_owned()],
+                };
+                let response = self.try_send_to_any(&request).await?.1;
+                // Version 4 and later return a list of coordinators.
+                let (code, message, id) = match response.coordinators.into_iter().next() {
+                    Some(coordinator) => {
+                        (coordinator.error_code, coordinator.error_message, coordinator.node_id)
+                    }
+                    None => (response.error_code, response.error_message, response.node_id),
+                };
+                let what = || format!("find the coordinator of {kind} `{key}`");
+                ApiError::check(code, message).map_err(|error| Error::api(what(), error))?;
+                let id = BrokerId(id);
+                if !self.cluster().brokers.contains_key(&id) {
+                    self.refresh(&[], AutoCreate::Forbidden).await?;
+                }
+                Ok(id)
+            })
+            .await
         })
-        .await
     }
 
     /// Waits for outstanding responses and closes the connections, which all clones share. A later call

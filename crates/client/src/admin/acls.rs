@@ -8,6 +8,7 @@ use ottla_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAcls
 use ottla_protocol::messages::describe_acls_request::DescribeAclsRequest;
 
 use super::Admin;
+use crate::BoxFuture;
 use crate::error::{ApiError, Error};
 
 /// The code that matches every value of a field in a filter.
@@ -152,83 +153,92 @@ impl Admin {
     /// Returns the ACLs that `filter` selects, sorted.
     ///
     /// Errors: `SECURITY_DISABLED` if the cluster has no authorizer.
-    pub async fn describe_acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, Error> {
-        let filter = filter.to_request();
-        let request = DescribeAclsRequest {
-            resource_type_filter: filter.resource_type_filter,
-            resource_name_filter: filter.resource_name_filter,
-            pattern_type_filter: filter.pattern_type_filter,
-            principal_filter: filter.principal_filter,
-            host_filter: filter.host_filter,
-            operation: filter.operation,
-            permission_type: filter.permission_type,
-        };
-        self.call("describe the ACLs", &request, |response| {
-            ApiError::check(response.error_code, response.error_message)?;
-            let mut acls = Vec::new();
-            for resource in response.resources {
-                acls.extend(resource.acls.into_iter().map(|entry| Acl {
-                    resource_type: ResourceType(resource.resource_type),
-                    resource_name: resource.resource_name.clone(),
-                    pattern_type: PatternType(resource.pattern_type),
-                    principal: entry.principal,
-                    host: entry.host,
-                    operation: AclOperation(entry.operation),
-                    permission: AclPermission(entry.permission_type),
-                }));
-            }
-            acls.sort();
-            Ok(acls)
+    pub fn describe_acls<'a>(&'a self, filter: &'a AclFilter) -> BoxFuture<'a, Result<Vec<Acl>, Error>> {
+        Box::pin(async move {
+            let filter = filter.to_request();
+            let request = DescribeAclsRequest {
+                resource_type_filter: filter.resource_type_filter,
+                resource_name_filter: filter.resource_name_filter,
+                pattern_type_filter: filter.pattern_type_filter,
+                principal_filter: filter.principal_filter,
+                host_filter: filter.host_filter,
+                operation: filter.operation,
+                permission_type: filter.permission_type,
+            };
+            self.call("describe the ACLs", &request, |response| {
+                ApiError::check(response.error_code, response.error_message)?;
+                let mut acls = Vec::new();
+                for resource in response.resources {
+                    acls.extend(resource.acls.into_iter().map(|entry| Acl {
+                        resource_type: ResourceType(resource.resource_type),
+                        resource_name: resource.resource_name.clone(),
+                        pattern_type: PatternType(resource.pattern_type),
+                        principal: entry.principal,
+                        host: entry.host,
+                        operation: AclOperation(entry.operation),
+                        permission: AclPermission(entry.permission_type),
+                    }));
+                }
+                acls.sort();
+                Ok(acls)
+            })
+            .await
         })
-        .await
     }
 
     /// Creates `acls`. One that already exists is not an error.
     ///
     /// Errors: the first error of any ACL. The other ACLs may have been created.
-    pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), Error> {
-        let creation = |acl: &Acl| AclCreation {
-            resource_type: acl.resource_type.0,
-            resource_name: acl.resource_name.clone(),
-            resource_pattern_type: acl.pattern_type.0,
-            principal: acl.principal.clone(),
-            host: acl.host.clone(),
-            operation: acl.operation.0,
-            permission_type: acl.permission.0,
-        };
-        let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
-        self.call("create the ACLs", &request, |response| {
-            response.results.into_iter().try_for_each(|it| ApiError::check(it.error_code, it.error_message))
+    pub fn create_acls<'a>(&'a self, acls: &'a [Acl]) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let creation = |acl: &Acl| AclCreation {
+                resource_type: acl.resource_type.0,
+                resource_name: acl.resource_name.clone(),
+                resource_pattern_type: acl.pattern_type.0,
+                principal: acl.principal.clone(),
+                host: acl.host.clone(),
+                operation: acl.operation.0,
+                permission_type: acl.permission.0,
+            };
+            let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
+            self.call("create the ACLs", &request, |response| {
+                response
+                    .results
+                    .into_iter()
+                    .try_for_each(|it| ApiError::check(it.error_code, it.error_message))
+            })
+            .await
         })
-        .await
     }
 
     /// Deletes the ACLs that any of `filters` selects, and returns them, sorted.
     ///
     /// Errors: the first error of any filter. The ACLs of the other filters may have been deleted.
-    pub async fn delete_acls(&self, filters: &[AclFilter]) -> Result<Vec<Acl>, Error> {
-        let request = DeleteAclsRequest { filters: filters.iter().map(AclFilter::to_request).collect() };
-        self.call("delete the ACLs", &request, |response| {
-            let mut acls = Vec::new();
-            for result in response.filter_results {
-                ApiError::check(result.error_code, result.error_message)?;
-                for deleted in result.matching_acls {
-                    ApiError::check(deleted.error_code, deleted.error_message)?;
-                    acls.push(Acl {
-                        resource_type: ResourceType(deleted.resource_type),
-                        resource_name: deleted.resource_name,
-                        pattern_type: PatternType(deleted.pattern_type),
-                        principal: deleted.principal,
-                        host: deleted.host,
-                        operation: AclOperation(deleted.operation),
-                        permission: AclPermission(deleted.permission_type),
-                    });
+    pub fn delete_acls<'a>(&'a self, filters: &'a [AclFilter]) -> BoxFuture<'a, Result<Vec<Acl>, Error>> {
+        Box::pin(async move {
+            let request = DeleteAclsRequest { filters: filters.iter().map(AclFilter::to_request).collect() };
+            self.call("delete the ACLs", &request, |response| {
+                let mut acls = Vec::new();
+                for result in response.filter_results {
+                    ApiError::check(result.error_code, result.error_message)?;
+                    for deleted in result.matching_acls {
+                        ApiError::check(deleted.error_code, deleted.error_message)?;
+                        acls.push(Acl {
+                            resource_type: ResourceType(deleted.resource_type),
+                            resource_name: deleted.resource_name,
+                            pattern_type: PatternType(deleted.pattern_type),
+                            principal: deleted.principal,
+                            host: deleted.host,
+                            operation: AclOperation(deleted.operation),
+                            permission: AclPermission(deleted.permission_type),
+                        });
+                    }
                 }
-            }
-            acls.sort();
-            acls.dedup();
-            Ok(acls)
+                acls.sort();
+                acls.dedup();
+                Ok(acls)
+            })
+            .await
         })
-        .await
     }
 }

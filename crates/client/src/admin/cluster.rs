@@ -11,6 +11,7 @@ use ottla_protocol::messages::unregister_controller_request::UnregisterControlle
 use ottla_protocol::types::BrokerId;
 
 use super::Admin;
+use crate::BoxFuture;
 use crate::error::{ApiError, Error, RequestError};
 use crate::partition::TopicPartition;
 
@@ -72,32 +73,34 @@ pub struct LogDirReplica {
 
 impl Admin {
     /// Returns the cluster id and the brokers, including fenced ones if the broker supports listing them.
-    pub async fn describe_cluster(&self) -> Result<ClusterDescription, Error> {
-        let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-        let response = match self.client.send_to_any(&request).await {
-            Err(Error::Request(RequestError::UnsupportedVersion { .. })) => {
-                self.describe_cluster_from_metadata().await?
-            }
-            result => result?,
-        };
-        ApiError::check(response.error_code, response.error_message)
-            .map_err(|error| Error::api("describe the cluster", error))?;
-        let mut brokers: Vec<BrokerDescription> = response
-            .brokers
-            .into_iter()
-            .map(|broker| BrokerDescription {
-                id: BrokerId(broker.broker_id),
-                host: broker.host,
-                port: broker.port,
-                rack: broker.rack,
-                is_fenced: broker.is_fenced,
+    pub fn describe_cluster(&self) -> BoxFuture<'_, Result<ClusterDescription, Error>> {
+        Box::pin(async move {
+            let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
+            let response = match self.client.send_to_any(&request).await {
+                Err(Error::Request(RequestError::UnsupportedVersion { .. })) => {
+                    self.describe_cluster_from_metadata().await?
+                }
+                result => result?,
+            };
+            ApiError::check(response.error_code, response.error_message)
+                .map_err(|error| Error::api("describe the cluster", error))?;
+            let mut brokers: Vec<BrokerDescription> = response
+                .brokers
+                .into_iter()
+                .map(|broker| BrokerDescription {
+                    id: BrokerId(broker.broker_id),
+                    host: broker.host,
+                    port: broker.port,
+                    rack: broker.rack,
+                    is_fenced: broker.is_fenced,
+                })
+                .collect();
+            brokers.sort_by_key(|broker| broker.id);
+            Ok(ClusterDescription {
+                cluster_id: response.cluster_id,
+                controller: Some(BrokerId(response.controller_id)).filter(|&id| id != BrokerId::NONE),
+                brokers,
             })
-            .collect();
-        brokers.sort_by_key(|broker| broker.id);
-        Ok(ClusterDescription {
-            cluster_id: response.cluster_id,
-            controller: Some(BrokerId(response.controller_id)).filter(|&id| id != BrokerId::NONE),
-            brokers,
         })
     }
 
@@ -121,19 +124,22 @@ impl Admin {
     }
 
     /// Unregisters a broker. An unknown id is not an error. A running broker registers again.
-    pub async fn unregister_broker(&self, id: BrokerId) -> Result<(), Error> {
-        let what = format!("unregister broker {id}");
-        self.client
-            .retry(&what, || async {
-                let response = self.client.send_to_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
-                match ApiError::check(response.error_code, response.error_message) {
-                    Err(error) if error.code != ErrorCode::BROKER_ID_NOT_REGISTERED => {
-                        Err(Error::api(&what, error))
+    pub fn unregister_broker(&self, id: BrokerId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let what = format!("unregister broker {id}");
+            self.client
+                .retry(&what, || async {
+                    let response =
+                        self.client.send_to_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
+                    match ApiError::check(response.error_code, response.error_message) {
+                        Err(error) if error.code != ErrorCode::BROKER_ID_NOT_REGISTERED => {
+                            Err(Error::api(&what, error))
+                        }
+                        _ => Ok(()),
                     }
-                    _ => Ok(()),
-                }
-            })
-            .await
+                })
+                .await
+        })
     }
 
     /// Unregisters a controller, and returns `true` if it was registered. It does not remove a voter from the
@@ -141,28 +147,33 @@ impl Admin {
     ///
     /// Errors: `UNSUPPORTED_VERSION` before `metadata.version` 4.4-IV2; `INVALID_REQUEST` for the active
     /// controller.
-    pub async fn unregister_controller(&self, id: BrokerId) -> Result<bool, Error> {
-        let (what, request) =
-            (format!("unregister controller {id}"), UnregisterControllerRequest { controller_id: id.0 });
-        self.client
-            .retry(&what, || async {
-                let response = self.client.send_to_any(&request).await?;
-                match ApiError::check(response.error_code, response.error_message) {
-                    Ok(()) => Ok(true),
-                    Err(error) if error.code == ErrorCode::CONTROLLER_ID_NOT_REGISTERED => Ok(false),
-                    Err(error) => Err(Error::api(&what, error)),
-                }
-            })
-            .await
+    pub fn unregister_controller(&self, id: BrokerId) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            let (what, request) =
+                (format!("unregister controller {id}"), UnregisterControllerRequest { controller_id: id.0 });
+            self.client
+                .retry(&what, || async {
+                    let response = self.client.send_to_any(&request).await?;
+                    match ApiError::check(response.error_code, response.error_message) {
+                        Ok(()) => Ok(true),
+                        Err(error) if error.code == ErrorCode::CONTROLLER_ID_NOT_REGISTERED => Ok(false),
+                        Err(error) => Err(Error::api(&what, error)),
+                    }
+                })
+                .await
+        })
     }
 
     /// Returns the log directories of `broker` with all their replicas.
-    pub async fn describe_log_dirs(&self, broker: BrokerId) -> Result<Vec<LogDir>, Error> {
-        let request = DescribeLogDirsRequest { topics: None };
-        let response = self.client.send_to(broker, &request).await?;
-        ApiError::check(response.error_code, None)
-            .map_err(|error| Error::api(format!("describe the log directories of broker {broker}"), error))?;
-        Ok(response.results.into_iter().map(log_dir).collect())
+    pub fn describe_log_dirs(&self, broker: BrokerId) -> BoxFuture<'_, Result<Vec<LogDir>, Error>> {
+        Box::pin(async move {
+            let request = DescribeLogDirsRequest { topics: None };
+            let response = self.client.send_to(broker, &request).await?;
+            ApiError::check(response.error_code, None).map_err(|error| {
+                Error::api(format!("describe the log directories of broker {broker}"), error)
+            })?;
+            Ok(response.results.into_iter().map(log_dir).collect())
+        })
     }
 }
 

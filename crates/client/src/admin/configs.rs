@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use ottla_protocol::messages::Request;
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use ottla_protocol::messages::incremental_alter_configs_request::{
@@ -12,9 +13,9 @@ use ottla_protocol::messages::incremental_alter_configs_response::IncrementalAlt
 use ottla_protocol::types::BrokerId;
 
 use super::Admin;
+use crate::BoxFuture;
 use crate::connection::Connection;
 use crate::error::{ApiError, Error};
-use ottla_protocol::messages::Request;
 
 /// A resource that has configs. Source: Kafka `ConfigResource.Type`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -212,64 +213,77 @@ impl ConfigChange {
 
 impl Admin {
     /// Returns all configs of `resource`, in the broker's order.
-    pub async fn describe_configs(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>, Error> {
-        let request = DescribeConfigsRequest {
-            resources: vec![DescribeConfigsResource {
-                resource_type: resource.wire_type(),
-                resource_name: resource.wire_name(),
-                configuration_keys: None,
-            }],
-            include_documentation: true,
-            ..Default::default()
-        };
-        let what = || format!("describe the configs of {resource}");
-        self.client
-            .retry(&what(), || async {
-                let response = self.send_for(resource, &request).await?;
-                let result = response.results.into_iter().next().ok_or(Error::MissingResult)?;
-                ApiError::check(result.error_code, result.error_message)
-                    .map_err(|error| Error::api(what(), error))?;
-                Ok(result.configs.into_iter().map(entry).collect())
-            })
-            .await
+    pub fn describe_configs<'a>(
+        &'a self,
+        resource: &'a ConfigResource,
+    ) -> BoxFuture<'a, Result<Vec<ConfigEntry>, Error>> {
+        Box::pin(async move {
+            let request = DescribeConfigsRequest {
+                resources: vec![DescribeConfigsResource {
+                    resource_type: resource.wire_type(),
+                    resource_name: resource.wire_name(),
+                    configuration_keys: None,
+                }],
+                include_documentation: true,
+                ..Default::default()
+            };
+            let what = || format!("describe the configs of {resource}");
+            self.client
+                .retry(&what(), || async {
+                    let response = self.send_for(resource, &request).await?;
+                    let result = response.results.into_iter().next().ok_or(Error::MissingResult)?;
+                    ApiError::check(result.error_code, result.error_message)
+                        .map_err(|error| Error::api(what(), error))?;
+                    Ok(result.configs.into_iter().map(entry).collect())
+                })
+                .await
+        })
     }
 
     /// Returns the effective value of `key` for each of `topics`, with one request. Omits the topics that do
     /// not exist, or whose configs the client may not describe.
-    pub async fn describe_topic_config(
-        &self,
-        topics: &[&str],
-        key: &str,
-    ) -> Result<BTreeMap<String, String>, Error> {
-        let resource = |&topic: &&str| DescribeConfigsResource {
-            resource_type: ConfigResource::Topic(String::new()).wire_type(),
-            resource_name: topic.to_owned(),
-            configuration_keys: Some(vec![key.to_owned()]),
-        };
-        let request =
-            DescribeConfigsRequest { resources: topics.iter().map(resource).collect(), ..Default::default() };
-        let results = self.client.send_to_any(&request).await?.results.into_iter();
-        Ok(results.filter_map(|it| Some((it.resource_name, it.configs.into_iter().next()?.value?))).collect())
+    pub fn describe_topic_config<'a>(
+        &'a self,
+        topics: &'a [&'a str],
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, String>, Error>> {
+        Box::pin(async move {
+            let resource = |&topic: &&str| DescribeConfigsResource {
+                resource_type: ConfigResource::Topic(String::new()).wire_type(),
+                resource_name: topic.to_owned(),
+                configuration_keys: Some(vec![key.to_owned()]),
+            };
+            let request = DescribeConfigsRequest {
+                resources: topics.iter().map(resource).collect(),
+                ..Default::default()
+            };
+            let results = self.client.send_to_any(&request).await?.results.into_iter();
+            Ok(results
+                .filter_map(|it| Some((it.resource_name, it.configs.into_iter().next()?.value?)))
+                .collect())
+        })
     }
 
     /// Applies `changes` to `resource` atomically. Other configs keep their values.
-    pub async fn alter_configs(
-        &self,
-        resource: &ConfigResource,
-        changes: &[ConfigChange],
-    ) -> Result<(), Error> {
-        self.send_alter_request(resource, &alter_request(resource, changes)).await
+    pub fn alter_configs<'a>(
+        &'a self,
+        resource: &'a ConfigResource,
+        changes: &'a [ConfigChange],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.send_alter_request(resource, &alter_request(resource, changes)).await })
     }
 
     /// Returns the result that [`Admin::alter_configs`] would return, without changing anything.
-    pub async fn validate_configs(
-        &self,
-        resource: &ConfigResource,
-        changes: &[ConfigChange],
-    ) -> Result<(), Error> {
-        let request =
-            IncrementalAlterConfigsRequest { validate_only: true, ..alter_request(resource, changes) };
-        self.send_alter_request(resource, &request).await
+    pub fn validate_configs<'a>(
+        &'a self,
+        resource: &'a ConfigResource,
+        changes: &'a [ConfigChange],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let request =
+                IncrementalAlterConfigsRequest { validate_only: true, ..alter_request(resource, changes) };
+            self.send_alter_request(resource, &request).await
+        })
     }
 
     async fn send_alter_request(
@@ -285,15 +299,17 @@ impl Admin {
 
     /// Like [`Admin::alter_configs`], but for a broker that is down. Sends the request once, directly to the
     /// active controller's listener (KIP-919).
-    pub async fn alter_configs_at_controller(
-        &self,
-        resource: &ConfigResource,
-        changes: &[ConfigChange],
-    ) -> Result<(), Error> {
-        let address = self.describe_quorum().await?.leader_address.ok_or(Error::MissingResult)?;
-        let connection = Connection::connect(&address, self.client.options().connection.clone()).await?;
-        let response = connection.send(&alter_request(resource, changes)).await?;
-        check_alter_response(&format!("alter the configs of {resource}"), response)
+    pub fn alter_configs_at_controller<'a>(
+        &'a self,
+        resource: &'a ConfigResource,
+        changes: &'a [ConfigChange],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let address = self.describe_quorum().await?.leader_address.ok_or(Error::MissingResult)?;
+            let connection = Connection::connect(&address, self.client.options().connection.clone()).await?;
+            let response = connection.send(&alter_request(resource, changes)).await?;
+            check_alter_response(&format!("alter the configs of {resource}"), response)
+        })
     }
 
     async fn send_for<R: Request>(

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use ottla_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 
 use super::Admin;
+use crate::BoxFuture;
 use crate::error::{ApiError, Error};
 use crate::versions::Negotiation;
 
@@ -30,42 +31,47 @@ pub struct FeatureDescription {
 
 impl Admin {
     /// Returns the features that any one broker reports, sorted by name.
-    pub async fn describe_features(&self) -> Result<Vec<FeatureDescription>, Error> {
-        // The response of a connection's handshake may be out of date.
-        let (request, _) = Negotiation::new().next_request();
-        let response = self.client.send_to_any(&request).await?;
-        ApiError::check(response.error_code, None)
-            .map_err(|error| Error::api("describe the features", error))?;
-        let finalized = response.finalized_features;
-        let features = response.supported_features.into_iter().map(|feature| FeatureDescription {
-            level: finalized.iter().find(|it| it.name == feature.name).map_or(0, |it| it.max_version_level),
-            supported: feature.min_version..=feature.max_version,
-            name: feature.name,
-        });
-        let mut features: Vec<_> = features.collect();
-        features.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(features)
+    pub fn describe_features(&self) -> BoxFuture<'_, Result<Vec<FeatureDescription>, Error>> {
+        Box::pin(async move {
+            // The response of a connection's handshake may be out of date.
+            let (request, _) = Negotiation::new().next_request();
+            let response = self.client.send_to_any(&request).await?;
+            ApiError::check(response.error_code, None)
+                .map_err(|error| Error::api("describe the features", error))?;
+            let finalized = response.finalized_features;
+            let features = response.supported_features.into_iter().map(|feature| FeatureDescription {
+                level: finalized
+                    .iter()
+                    .find(|it| it.name == feature.name)
+                    .map_or(0, |it| it.max_version_level),
+                supported: feature.min_version..=feature.max_version,
+                name: feature.name,
+            });
+            let mut features: Vec<_> = features.collect();
+            features.sort_by(|a, b| a.name.cmp(&b.name));
+            Ok(features)
+        })
     }
 
     /// Changes features to the given levels.
     ///
     /// Errors: `INVALID_UPDATE_VERSION` if a level is in the other direction, a node does not support it, or
     /// a downgrade would lose metadata.
-    pub async fn update_features(
-        &self,
-        levels: &[(&str, i16)],
+    pub fn update_features<'a>(
+        &'a self,
+        levels: &'a [(&'a str, i16)],
         upgrade_type: UpgradeType,
-    ) -> Result<(), Error> {
-        self.send_feature_updates(levels, upgrade_type, false).await
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.send_feature_updates(levels, upgrade_type, false).await })
     }
 
     /// Returns the result that [`Admin::update_features`] would return, without changing anything.
-    pub async fn validate_features(
-        &self,
-        levels: &[(&str, i16)],
+    pub fn validate_features<'a>(
+        &'a self,
+        levels: &'a [(&'a str, i16)],
         upgrade_type: UpgradeType,
-    ) -> Result<(), Error> {
-        self.send_feature_updates(levels, upgrade_type, true).await
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.send_feature_updates(levels, upgrade_type, true).await })
     }
 
     async fn send_feature_updates(

@@ -13,6 +13,7 @@ use ottla_protocol::types::Offset;
 
 use super::by_leader::by_topic;
 use super::{Admin, EachResult};
+use crate::BoxFuture;
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 
@@ -22,94 +23,99 @@ const NO_GENERATION: i32 = -1;
 impl Admin {
     /// Sets the group's committed offsets, creating the group if necessary. The group must be empty;
     /// otherwise the coordinator returns `UNKNOWN_MEMBER_ID`.
-    pub async fn alter_group_offsets(
-        &self,
-        group: &str,
-        offsets: &[(TopicPartition, Offset)],
-    ) -> Result<EachResult<TopicPartition, ()>, Error> {
-        let partition = |(partition_index, offset): (i32, &Offset)| OffsetCommitRequestPartition {
-            partition_index,
-            committed_offset: offset.0,
-            committed_metadata: Some(String::new()),
-            ..Default::default()
-        };
-        let topic = |(name, partitions): (&str, Vec<(i32, &Offset)>)| OffsetCommitRequestTopic {
-            name: name.to_owned(),
-            partitions: partitions.into_iter().map(partition).collect(),
-            ..Default::default()
-        };
-        let request = OffsetCommitRequest {
-            group_id: group.to_owned(),
-            generation_id_or_member_epoch: NO_GENERATION,
-            topics: by_topic(offsets).into_iter().map(topic).collect(),
-            ..Default::default()
-        };
-        let what = || format!("set the offsets of group `{group}`");
-        let response = self
-            .client
-            .retry(&what(), || async {
-                let coordinator = self.client.group_coordinator(group).await?;
-                let connection = self.client.connection(coordinator).await?;
-                // Version 10 identifies topics only by id.
-                let version = connection.versions().pick_within::<OffsetCommitRequest>(2, 9)?;
-                let timeout = connection.options().request_timeout;
-                let response = connection.enqueue(&request, version, timeout).await?.response().await?;
-                // Group-level errors are reported on each partition.
-                let code = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
-                if let Some(code) = code.into_iter().find(|&code| is_coordinator_error(code)) {
-                    ApiError::check(code, None).map_err(|error| Error::api(what(), error))?;
+    pub fn alter_group_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: &'a [(TopicPartition, Offset)],
+    ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
+        Box::pin(async move {
+            let partition = |(partition_index, offset): (i32, &Offset)| OffsetCommitRequestPartition {
+                partition_index,
+                committed_offset: offset.0,
+                committed_metadata: Some(String::new()),
+                ..Default::default()
+            };
+            let topic = |(name, partitions): (&str, Vec<(i32, &Offset)>)| OffsetCommitRequestTopic {
+                name: name.to_owned(),
+                partitions: partitions.into_iter().map(partition).collect(),
+                ..Default::default()
+            };
+            let request = OffsetCommitRequest {
+                group_id: group.to_owned(),
+                generation_id_or_member_epoch: NO_GENERATION,
+                topics: by_topic(offsets).into_iter().map(topic).collect(),
+                ..Default::default()
+            };
+            let what = || format!("set the offsets of group `{group}`");
+            let response = self
+                .client
+                .retry(&what(), || async {
+                    let coordinator = self.client.group_coordinator(group).await?;
+                    let connection = self.client.connection(coordinator).await?;
+                    // Version 10 identifies topics only by id.
+                    let version = connection.versions().pick_within::<OffsetCommitRequest>(2, 9)?;
+                    let timeout = connection.options().request_timeout;
+                    let response = connection.enqueue(&request, version, timeout).await?.response().await?;
+                    // Group-level errors are reported on each partition.
+                    let code =
+                        response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
+                    if let Some(code) = code.into_iter().find(|&code| is_coordinator_error(code)) {
+                        ApiError::check(code, None).map_err(|error| Error::api(what(), error))?;
+                    }
+                    Ok(response)
+                })
+                .await?;
+            let mut codes = BTreeMap::new();
+            for topic in response.topics {
+                for partition in topic.partitions {
+                    let key = TopicPartition::new(topic.name.as_str(), partition.partition_index);
+                    codes.insert(key, partition.error_code);
                 }
-                Ok(response)
-            })
-            .await?;
-        let mut codes = BTreeMap::new();
-        for topic in response.topics {
-            for partition in topic.partitions {
-                let key = TopicPartition::new(topic.name.as_str(), partition.partition_index);
-                codes.insert(key, partition.error_code);
             }
-        }
-        Ok(partition_results(offsets.iter().map(|(partition, _)| partition), &codes, "set the offset of"))
+            Ok(partition_results(offsets.iter().map(|(partition, _)| partition), &codes, "set the offset of"))
+        })
     }
 
     /// Deletes the group's committed offsets for `partitions`. A topic that a member subscribes to fails with
     /// `GROUP_SUBSCRIBED_TO_TOPIC`.
-    pub async fn delete_group_offsets(
-        &self,
-        group: &str,
-        partitions: &[TopicPartition],
-    ) -> Result<EachResult<TopicPartition, ()>, Error> {
-        let items: Vec<(TopicPartition, ())> =
-            partitions.iter().map(|partition| (partition.clone(), ())).collect();
-        let topic = |(name, partitions): (&str, Vec<(i32, &())>)| OffsetDeleteRequestTopic {
-            name: name.to_owned(),
-            partitions: partitions
-                .into_iter()
-                .map(|(partition_index, ())| OffsetDeleteRequestPartition { partition_index })
-                .collect(),
-        };
-        let request = OffsetDeleteRequest {
-            group_id: group.to_owned(),
-            topics: by_topic(&items).into_iter().map(topic).collect(),
-        };
-        let what = || format!("delete offsets of group `{group}`");
-        let response = self
-            .client
-            .retry(&what(), || async {
-                let coordinator = self.client.group_coordinator(group).await?;
-                let response = self.client.send_to(coordinator, &request).await?;
-                ApiError::check(response.error_code, None).map_err(|error| Error::api(what(), error))?;
-                Ok(response)
-            })
-            .await?;
-        let mut codes = BTreeMap::new();
-        for topic in response.topics {
-            for partition in topic.partitions {
-                let key = TopicPartition::new(topic.name.as_str(), partition.partition_index);
-                codes.insert(key, partition.error_code);
+    pub fn delete_group_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        partitions: &'a [TopicPartition],
+    ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
+        Box::pin(async move {
+            let items: Vec<(TopicPartition, ())> =
+                partitions.iter().map(|partition| (partition.clone(), ())).collect();
+            let topic = |(name, partitions): (&str, Vec<(i32, &())>)| OffsetDeleteRequestTopic {
+                name: name.to_owned(),
+                partitions: partitions
+                    .into_iter()
+                    .map(|(partition_index, ())| OffsetDeleteRequestPartition { partition_index })
+                    .collect(),
+            };
+            let request = OffsetDeleteRequest {
+                group_id: group.to_owned(),
+                topics: by_topic(&items).into_iter().map(topic).collect(),
+            };
+            let what = || format!("delete offsets of group `{group}`");
+            let response = self
+                .client
+                .retry(&what(), || async {
+                    let coordinator = self.client.group_coordinator(group).await?;
+                    let response = self.client.send_to(coordinator, &request).await?;
+                    ApiError::check(response.error_code, None).map_err(|error| Error::api(what(), error))?;
+                    Ok(response)
+                })
+                .await?;
+            let mut codes = BTreeMap::new();
+            for topic in response.topics {
+                for partition in topic.partitions {
+                    let key = TopicPartition::new(topic.name.as_str(), partition.partition_index);
+                    codes.insert(key, partition.error_code);
+                }
             }
-        }
-        Ok(partition_results(partitions.iter(), &codes, "delete the offset of"))
+            Ok(partition_results(partitions.iter(), &codes, "delete the offset of"))
+        })
     }
 }
 

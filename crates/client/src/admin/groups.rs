@@ -4,22 +4,21 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::Message;
 use ottla_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
-use ottla_protocol::messages::consumer_group_describe_response;
 use ottla_protocol::messages::consumer_protocol_assignment::ConsumerProtocolAssignment;
 use ottla_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use ottla_protocol::messages::describe_groups_request::DescribeGroupsRequest;
-use ottla_protocol::messages::describe_groups_response;
 use ottla_protocol::messages::list_groups_request::ListGroupsRequest;
 use ottla_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use ottla_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use ottla_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
+use ottla_protocol::messages::{Message, consumer_group_describe_response, describe_groups_response};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::wire::Reader;
 
 use super::assignment::{ASSIGNED_MAX, collect_within, partitions_of};
 use super::{Admin, EachResult};
+use crate::BoxFuture;
 use crate::client::AutoCreate;
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
@@ -92,69 +91,75 @@ enum Stability {
 
 impl Admin {
     /// Lists the groups of all brokers, sorted by id.
-    pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
-        let cluster = self.client.refresh(&[], AutoCreate::Forbidden).await?;
-        let mut groups = Vec::new();
-        for &broker in cluster.brokers.keys() {
-            groups.extend(self.list_groups_of(broker).await?);
-        }
-        groups.sort_by(|a, b| a.id.cmp(&b.id));
-        Ok(groups)
+    pub fn list_groups(&self) -> BoxFuture<'_, Result<Vec<GroupListing>, Error>> {
+        Box::pin(async move {
+            let cluster = self.client.refresh(&[], AutoCreate::Forbidden).await?;
+            let mut groups = Vec::new();
+            for &broker in cluster.brokers.keys() {
+                groups.extend(self.list_groups_of(broker).await?);
+            }
+            groups.sort_by(|a, b| a.id.cmp(&b.id));
+            Ok(groups)
+        })
     }
 
     /// Lists the groups that `broker` coordinates.
-    pub async fn list_groups_of(&self, broker: BrokerId) -> Result<Vec<GroupListing>, Error> {
-        let what = format!("list the groups of broker {broker}");
-        let response = self.client.retry(&what, || async {
-            let response = self.client.send_to(broker, &ListGroupsRequest::default()).await?;
-            ApiError::check(response.error_code, None).map_err(|error| Error::api(&what, error))?;
-            Ok(response)
-        });
-        let groups = response.await?.groups.into_iter().map(|group| GroupListing {
-            id: group.group_id,
-            protocol_type: group.protocol_type,
-            state: group.group_state,
-            group_type: group.group_type,
-        });
-        Ok(groups.collect())
+    pub fn list_groups_of(&self, broker: BrokerId) -> BoxFuture<'_, Result<Vec<GroupListing>, Error>> {
+        Box::pin(async move {
+            let what = format!("list the groups of broker {broker}");
+            let response = self.client.retry(&what, || async {
+                let response = self.client.send_to(broker, &ListGroupsRequest::default()).await?;
+                ApiError::check(response.error_code, None).map_err(|error| Error::api(&what, error))?;
+                Ok(response)
+            });
+            let groups = response.await?.groups.into_iter().map(|group| GroupListing {
+                id: group.group_id,
+                protocol_type: group.protocol_type,
+                state: group.group_state,
+                group_type: group.group_type,
+            });
+            Ok(groups.collect())
+        })
     }
 
     /// Describes a group of any type, with its members.
     ///
     /// Errors: [`Error::Api`] with `GROUP_ID_NOT_FOUND` if the group does not exist.
-    pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, Error> {
-        self.client
-            .retry(&format!("describe group `{group}`"), || async {
-                let coordinator = self.client.group_coordinator(group).await?;
-                let connection = self.client.connection(coordinator).await?;
-                // Each group type has its own describe API, which does not find groups of other types.
-                let versions = connection.versions();
-                let is_other_type = |result: &Result<GroupDescription, Error>| {
-                    let code = result.as_ref().err().and_then(Error::code);
-                    matches!(code, Some(ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::UNSUPPORTED_VERSION))
-                };
-                if versions.pick::<ConsumerGroupDescribeRequest>().is_ok() {
-                    let result = self.describe_consumer_group(group, coordinator).await;
-                    if !is_other_type(&result) {
-                        return result;
+    pub fn describe_group<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<GroupDescription, Error>> {
+        Box::pin(async move {
+            self.client
+                .retry(&format!("describe group `{group}`"), || async {
+                    let coordinator = self.client.group_coordinator(group).await?;
+                    let connection = self.client.connection(coordinator).await?;
+                    // Each group type has its own describe API, which does not find groups of other types.
+                    let versions = connection.versions();
+                    let is_other_type = |result: &Result<GroupDescription, Error>| {
+                        let code = result.as_ref().err().and_then(Error::code);
+                        matches!(code, Some(ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::UNSUPPORTED_VERSION))
+                    };
+                    if versions.pick::<ConsumerGroupDescribeRequest>().is_ok() {
+                        let result = self.describe_consumer_group(group, coordinator).await;
+                        if !is_other_type(&result) {
+                            return result;
+                        }
                     }
-                }
-                let classic = self.describe_classic_group(group, coordinator).await;
-                if is_other_type(&classic) && versions.pick::<ShareGroupDescribeRequest>().is_ok() {
-                    let result = self.describe_share_group(group, coordinator).await;
-                    if !is_other_type(&result) {
-                        return result;
+                    let classic = self.describe_classic_group(group, coordinator).await;
+                    if is_other_type(&classic) && versions.pick::<ShareGroupDescribeRequest>().is_ok() {
+                        let result = self.describe_share_group(group, coordinator).await;
+                        if !is_other_type(&result) {
+                            return result;
+                        }
                     }
-                }
-                if is_other_type(&classic) && versions.pick::<StreamsGroupDescribeRequest>().is_ok() {
-                    let result = self.describe_streams_group(group, coordinator).await;
-                    if !is_other_type(&result) {
-                        return result;
+                    if is_other_type(&classic) && versions.pick::<StreamsGroupDescribeRequest>().is_ok() {
+                        let result = self.describe_streams_group(group, coordinator).await;
+                        if !is_other_type(&result) {
+                            return result;
+                        }
                     }
-                }
-                classic
-            })
-            .await
+                    classic
+                })
+                .await
+        })
     }
 
     async fn describe_consumer_group(
@@ -258,23 +263,28 @@ impl Admin {
     }
 
     /// Deletes groups and their committed offsets. The groups must be empty.
-    pub async fn delete_groups(&self, groups: &[&str]) -> Result<EachResult<String, ()>, Error> {
-        let mut results = Vec::with_capacity(groups.len());
-        for &group in groups {
-            let what = || format!("delete group `{group}`");
-            let result = self
-                .client
-                .retry(&what(), || async {
-                    let coordinator = self.client.group_coordinator(group).await?;
-                    let request = DeleteGroupsRequest { groups_names: vec![group.to_owned()] };
-                    let response = self.client.send_to(coordinator, &request).await?;
-                    let deleted = response.results.into_iter().next().ok_or(Error::MissingResult)?;
-                    ApiError::check(deleted.error_code, None).map_err(|error| Error::api(what(), error))
-                })
-                .await;
-            results.push((group.to_owned(), result));
-        }
-        Ok(results)
+    pub fn delete_groups<'a>(
+        &'a self,
+        groups: &'a [&'a str],
+    ) -> BoxFuture<'a, Result<EachResult<String, ()>, Error>> {
+        Box::pin(async move {
+            let mut results = Vec::with_capacity(groups.len());
+            for &group in groups {
+                let what = || format!("delete group `{group}`");
+                let result = self
+                    .client
+                    .retry(&what(), || async {
+                        let coordinator = self.client.group_coordinator(group).await?;
+                        let request = DeleteGroupsRequest { groups_names: vec![group.to_owned()] };
+                        let response = self.client.send_to(coordinator, &request).await?;
+                        let deleted = response.results.into_iter().next().ok_or(Error::MissingResult)?;
+                        ApiError::check(deleted.error_code, None).map_err(|error| Error::api(what(), error))
+                    })
+                    .await;
+                results.push((group.to_owned(), result));
+            }
+            Ok(results)
+        })
     }
 }
 

@@ -11,6 +11,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
 use super::by_leader::{PartitionResults, by_topic, send_to_leaders};
 use super::{Admin, EachResult};
+use crate::BoxFuture;
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 
@@ -96,15 +97,17 @@ impl Admin {
     }
 
     /// Looks up one offset per partition at the partition leaders.
-    pub async fn list_offsets(
-        &self,
-        partitions: &[(TopicPartition, OffsetSpec)],
+    pub fn list_offsets<'a>(
+        &'a self,
+        partitions: &'a [(TopicPartition, OffsetSpec)],
         isolation_level: IsolationLevel,
-    ) -> EachResult<TopicPartition, ListedOffset> {
-        send_to_leaders(&self.client, "list offsets", partitions, |leader, group| {
-            self.list_offsets_at(leader, group, isolation_level)
+    ) -> BoxFuture<'a, EachResult<TopicPartition, ListedOffset>> {
+        Box::pin(async move {
+            send_to_leaders(&self.client, "list offsets", partitions, |leader, group| {
+                self.list_offsets_at(leader, group, isolation_level)
+            })
+            .await
         })
-        .await
     }
 
     async fn list_offsets_at(
@@ -151,14 +154,16 @@ impl Admin {
 
     /// Deletes the records before the given offset in each partition, or before the high watermark for
     /// `None`. Returns the new log start offsets.
-    pub async fn delete_records(
-        &self,
-        partitions: &[(TopicPartition, Option<Offset>)],
-    ) -> EachResult<TopicPartition, Offset> {
-        send_to_leaders(&self.client, "delete records", partitions, |leader, group| {
-            self.delete_records_at(leader, group)
+    pub fn delete_records<'a>(
+        &'a self,
+        partitions: &'a [(TopicPartition, Option<Offset>)],
+    ) -> BoxFuture<'a, EachResult<TopicPartition, Offset>> {
+        Box::pin(async move {
+            send_to_leaders(&self.client, "delete records", partitions, |leader, group| {
+                self.delete_records_at(leader, group)
+            })
+            .await
         })
-        .await
     }
 
     async fn delete_records_at(

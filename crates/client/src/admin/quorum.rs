@@ -12,6 +12,7 @@ use ottla_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, Offset, Uuid};
 
 use super::Admin;
+use crate::BoxFuture;
 use crate::address::Address;
 use crate::connection::Connection;
 use crate::error::{ApiError, Error};
@@ -54,70 +55,85 @@ impl Admin {
     /// Describes the quorum from its leader's point of view.
     ///
     /// Errors: [`Error::TimedOut`] if the quorum has no leader until the API timeout expires.
-    pub async fn describe_quorum(&self) -> Result<QuorumDescription, Error> {
-        let request = QuorumDescription::request();
-        let attempt = || async { QuorumDescription::from_response(self.client.send_to_any(&request).await?) };
-        self.client.retry("describe the quorum", attempt).await
+    pub fn describe_quorum(&self) -> BoxFuture<'_, Result<QuorumDescription, Error>> {
+        Box::pin(async move {
+            let request = QuorumDescription::request();
+            let attempt =
+                || async { QuorumDescription::from_response(self.client.send_to_any(&request).await?) };
+            self.client.retry("describe the quorum", attempt).await
+        })
     }
 
     /// Returns the address of each registered controller. Sends the request once, directly to the active
     /// controller's listener (KIP-919).
-    pub async fn describe_controllers(&self) -> Result<BTreeMap<BrokerId, Address>, Error> {
-        const CONTROLLER_ENDPOINTS: i8 = 2;
-        let address = self.describe_quorum().await?.leader_address.ok_or(Error::MissingResult)?;
-        let connection = Connection::connect(&address, self.client.options().connection.clone()).await?;
-        let request = DescribeClusterRequest { endpoint_type: CONTROLLER_ENDPOINTS, ..Default::default() };
-        let response = connection.send(&request).await?;
-        ApiError::check(response.error_code, response.error_message)
-            .map_err(|error| Error::api("describe the controllers", error))?;
-        let controllers = response.brokers.into_iter().filter_map(|node| {
-            Some((BrokerId(node.broker_id), Address::new(node.host, u16::try_from(node.port).ok()?)))
-        });
-        Ok(controllers.collect())
+    pub fn describe_controllers(&self) -> BoxFuture<'_, Result<BTreeMap<BrokerId, Address>, Error>> {
+        Box::pin(async move {
+            const CONTROLLER_ENDPOINTS: i8 = 2;
+            let address = self.describe_quorum().await?.leader_address.ok_or(Error::MissingResult)?;
+            let connection = Connection::connect(&address, self.client.options().connection.clone()).await?;
+            let request =
+                DescribeClusterRequest { endpoint_type: CONTROLLER_ENDPOINTS, ..Default::default() };
+            let response = connection.send(&request).await?;
+            ApiError::check(response.error_code, response.error_message)
+                .map_err(|error| Error::api("describe the controllers", error))?;
+            let controllers = response.brokers.into_iter().filter_map(|node| {
+                Some((BrokerId(node.broker_id), Address::new(node.host, u16::try_from(node.port).ok()?)))
+            });
+            Ok(controllers.collect())
+        })
     }
 
     /// Makes a controller that observes the quorum a voter (KIP-853). `address` is that of its listener
     /// `listener_name`. It is not an error if the node is already a voter.
-    pub async fn add_voter(
-        &self,
+    pub fn add_voter<'a>(
+        &'a self,
         id: BrokerId,
         directory_id: DirectoryId,
-        listener_name: &str,
-        address: &Address,
-    ) -> Result<(), Error> {
-        let listener =
-            Listener { name: listener_name.to_owned(), host: address.host.clone(), port: address.port };
-        let request = AddRaftVoterRequest {
-            cluster_id: None,
-            timeout_ms: self.timeout_ms(),
-            voter_id: id.0,
-            voter_directory_id: directory_id.0,
-            listeners: vec![listener],
-            ack_when_committed: true,
-        };
-        self.call(&format!("add voter {id}"), &request, |response| {
-            match ApiError::check(response.error_code, response.error_message) {
-                Err(error) if error.code != ErrorCode::DUPLICATE_VOTER => Err(error),
-                _ => Ok(()),
-            }
-        })
-        .await
-    }
-
-    /// Removes a voter from the quorum (KIP-853). It is not an error if the node is not a voter.
-    pub async fn remove_voter(&self, id: BrokerId, directory_id: DirectoryId) -> Result<(), Error> {
-        let request =
-            RemoveRaftVoterRequest { cluster_id: None, voter_id: id.0, voter_directory_id: directory_id.0 };
-        let what = format!("remove voter {id}");
-        self.client
-            .retry(&what, || async {
-                let response = self.client.send_to_any(&request).await?;
+        listener_name: &'a str,
+        address: &'a Address,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let listener =
+                Listener { name: listener_name.to_owned(), host: address.host.clone(), port: address.port };
+            let request = AddRaftVoterRequest {
+                cluster_id: None,
+                timeout_ms: self.timeout_ms(),
+                voter_id: id.0,
+                voter_directory_id: directory_id.0,
+                listeners: vec![listener],
+                ack_when_committed: true,
+            };
+            self.call(&format!("add voter {id}"), &request, |response| {
                 match ApiError::check(response.error_code, response.error_message) {
-                    Err(error) if error.code != ErrorCode::VOTER_NOT_FOUND => Err(Error::api(&what, error)),
+                    Err(error) if error.code != ErrorCode::DUPLICATE_VOTER => Err(error),
                     _ => Ok(()),
                 }
             })
             .await
+        })
+    }
+
+    /// Removes a voter from the quorum (KIP-853). It is not an error if the node is not a voter.
+    pub fn remove_voter(&self, id: BrokerId, directory_id: DirectoryId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let request = RemoveRaftVoterRequest {
+                cluster_id: None,
+                voter_id: id.0,
+                voter_directory_id: directory_id.0,
+            };
+            let what = format!("remove voter {id}");
+            self.client
+                .retry(&what, || async {
+                    let response = self.client.send_to_any(&request).await?;
+                    match ApiError::check(response.error_code, response.error_message) {
+                        Err(error) if error.code != ErrorCode::VOTER_NOT_FOUND => {
+                            Err(Error::api(&what, error))
+                        }
+                        _ => Ok(()),
+                    }
+                })
+                .await
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use ottla_protocol::messages::alter_client_quotas_request::{
 use ottla_protocol::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
 
 use super::Admin;
+use crate::BoxFuture;
 use crate::error::{ApiError, Error};
 
 /// The clients to which quotas apply: a name for each entity type, which is `user`, `client-id` or `ip`.
@@ -16,39 +17,41 @@ pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
 impl Admin {
     /// Returns the quotas of every entity that has any, by key, such as `producer_byte_rate`.
-    pub async fn describe_client_quotas(
+    pub fn describe_client_quotas(
         &self,
-    ) -> Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, Error> {
-        let request = DescribeClientQuotasRequest { components: Vec::new(), strict: false };
-        self.call("describe the quotas", &request, |response| {
-            ApiError::check(response.error_code, response.error_message)?;
-            let entries = response.entries.into_iter().flatten().map(|entry| {
-                let entity = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name));
-                (entity.collect(), entry.values.into_iter().map(|it| (it.key, it.value)).collect())
-            });
-            Ok(entries.collect())
+    ) -> BoxFuture<'_, Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, Error>> {
+        Box::pin(async move {
+            let request = DescribeClientQuotasRequest { components: Vec::new(), strict: false };
+            self.call("describe the quotas", &request, |response| {
+                ApiError::check(response.error_code, response.error_message)?;
+                let entries = response.entries.into_iter().flatten().map(|entry| {
+                    let entity = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name));
+                    (entity.collect(), entry.values.into_iter().map(|it| (it.key, it.value)).collect())
+                });
+                Ok(entries.collect())
+            })
+            .await
         })
-        .await
     }
 
     /// Sets quotas of `entity`, and removes those whose value is `None`. Its other quotas are kept.
     ///
     /// Errors: `INVALID_REQUEST` if a key does not apply to the entity, or a value is out of range.
-    pub async fn alter_client_quotas(
-        &self,
-        entity: &QuotaEntity,
-        changes: &[(&str, Option<f64>)],
-    ) -> Result<(), Error> {
-        self.send_quota_changes(entity, changes, false).await
+    pub fn alter_client_quotas<'a>(
+        &'a self,
+        entity: &'a QuotaEntity,
+        changes: &'a [(&'a str, Option<f64>)],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.send_quota_changes(entity, changes, false).await })
     }
 
     /// Returns the result that [`Admin::alter_client_quotas`] would return, without changing anything.
-    pub async fn validate_client_quotas(
-        &self,
-        entity: &QuotaEntity,
-        changes: &[(&str, Option<f64>)],
-    ) -> Result<(), Error> {
-        self.send_quota_changes(entity, changes, true).await
+    pub fn validate_client_quotas<'a>(
+        &'a self,
+        entity: &'a QuotaEntity,
+        changes: &'a [(&'a str, Option<f64>)],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.send_quota_changes(entity, changes, true).await })
     }
 
     async fn send_quota_changes(

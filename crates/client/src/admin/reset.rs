@@ -10,6 +10,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
 use super::{Admin, EachResult, IsolationLevel, OffsetSpec};
+use crate::BoxFuture;
 use crate::error::Error;
 use crate::partition::TopicPartition;
 
@@ -88,23 +89,25 @@ impl Admin {
     /// creates it.
     ///
     /// Errors: [`ResetError::HasMembers`].
-    pub async fn begin_reset(&self, group: &str) -> Result<GroupReset, ResetError> {
-        let is_share_group = match self.describe_group(group).await {
-            Ok(described) if described.members.is_empty() => described.group_type == "share",
-            Ok(described) => {
-                return Err(ResetError::HasMembers { group: group.into(), state: described.state });
-            }
-            Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => false,
-            Err(error) => return Err(error.into()),
-        };
-        let committed = if is_share_group {
-            let offsets = self.list_share_group_offsets(group).await?;
-            offsets.into_iter().map(|(partition, offset)| (partition, offset.start)).collect()
-        } else {
-            let offsets = self.list_group_offsets(group).await?;
-            offsets.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect()
-        };
-        Ok(GroupReset { admin: self.clone(), group: group.into(), is_share_group, committed })
+    pub fn begin_reset<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<GroupReset, ResetError>> {
+        Box::pin(async move {
+            let is_share_group = match self.describe_group(group).await {
+                Ok(described) if described.members.is_empty() => described.group_type == "share",
+                Ok(described) => {
+                    return Err(ResetError::HasMembers { group: group.into(), state: described.state });
+                }
+                Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => false,
+                Err(error) => return Err(error.into()),
+            };
+            let committed = if is_share_group {
+                let offsets = self.list_share_group_offsets(group).await?;
+                offsets.into_iter().map(|(partition, offset)| (partition, offset.start)).collect()
+            } else {
+                let offsets = self.list_group_offsets(group).await?;
+                offsets.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect()
+            };
+            Ok(GroupReset { admin: self.clone(), group: group.into(), is_share_group, committed })
+        })
     }
 }
 
@@ -118,65 +121,71 @@ impl GroupReset {
     /// Returns the partitions of a topic with these indexes, or all of them if `indexes` is empty.
     ///
     /// Errors: [`ResetError::UnknownPartition`].
-    pub async fn partitions_of(
-        &self,
-        topic: &str,
-        indexes: &[i32],
-    ) -> Result<Vec<TopicPartition>, ResetError> {
-        let topic = self.admin.describe_topics(&[topic]).await?;
-        let topic = super::topics::only(topic)?;
-        let named = |index| TopicPartition::new(Arc::clone(&topic.name), index);
-        if let Some(&missing) = indexes.iter().find(|&&index| topic.partition(index).is_none()) {
-            let last = topic.partition_count() - 1;
-            return Err(ResetError::UnknownPartition { partition: named(missing), last });
-        }
-        let all = topic.partitions.iter().map(|partition| partition.index);
-        Ok(all.filter(|index| indexes.is_empty() || indexes.contains(index)).map(named).collect())
+    pub fn partitions_of<'a>(
+        &'a self,
+        topic: &'a str,
+        indexes: &'a [i32],
+    ) -> BoxFuture<'a, Result<Vec<TopicPartition>, ResetError>> {
+        Box::pin(async move {
+            let topic = self.admin.describe_topics(&[topic]).await?;
+            let topic = super::topics::only(topic)?;
+            let named = |index| TopicPartition::new(Arc::clone(&topic.name), index);
+            if let Some(&missing) = indexes.iter().find(|&&index| topic.partition(index).is_none()) {
+                let last = topic.partition_count() - 1;
+                return Err(ResetError::UnknownPartition { partition: named(missing), last });
+            }
+            let all = topic.partitions.iter().map(|partition| partition.index);
+            Ok(all.filter(|index| indexes.is_empty() || indexes.contains(index)).map(named).collect())
+        })
     }
 
     /// Computes the new offsets, and changes nothing.
     ///
     /// Errors: [`ResetError::NothingToShift`].
-    pub async fn plan(
-        &self,
-        targets: &BTreeMap<TopicPartition, ResetTo>,
-    ) -> Result<Vec<PlannedOffset>, ResetError> {
-        let earliest = self.look_up(targets, |_| Some(OffsetSpec::Earliest)).await?;
-        let latest = self.look_up(targets, |_| Some(OffsetSpec::Latest)).await?;
-        let by_time =
-            |to| if let ResetTo::Time(time) = to { Some(OffsetSpec::AtTimestamp(time)) } else { None };
-        let at_time = self.look_up(targets, by_time).await?;
-        let plan = |(partition, to): (&TopicPartition, &ResetTo)| {
-            let start = earliest.get(partition).copied().unwrap_or(Offset::ZERO);
-            let end = latest.get(partition).copied().unwrap_or(Offset::ZERO);
-            let old = self.committed.get(partition).copied();
-            let requested = match *to {
-                ResetTo::Earliest => start,
-                ResetTo::Latest => end,
-                ResetTo::Current => old.unwrap_or(end),
-                ResetTo::Offset(offset) => offset,
-                ResetTo::Shift(count) => {
-                    let old = old.ok_or_else(|| ResetError::NothingToShift(partition.clone()))?;
-                    Offset(old.0.saturating_add(count))
-                }
-                ResetTo::Time(_) => at_time.get(partition).copied().unwrap_or(end),
+    pub fn plan<'a>(
+        &'a self,
+        targets: &'a BTreeMap<TopicPartition, ResetTo>,
+    ) -> BoxFuture<'a, Result<Vec<PlannedOffset>, ResetError>> {
+        Box::pin(async move {
+            let earliest = self.look_up(targets, |_| Some(OffsetSpec::Earliest)).await?;
+            let latest = self.look_up(targets, |_| Some(OffsetSpec::Latest)).await?;
+            let by_time =
+                |to| if let ResetTo::Time(time) = to { Some(OffsetSpec::AtTimestamp(time)) } else { None };
+            let at_time = self.look_up(targets, by_time).await?;
+            let plan = |(partition, to): (&TopicPartition, &ResetTo)| {
+                let start = earliest.get(partition).copied().unwrap_or(Offset::ZERO);
+                let end = latest.get(partition).copied().unwrap_or(Offset::ZERO);
+                let old = self.committed.get(partition).copied();
+                let requested = match *to {
+                    ResetTo::Earliest => start,
+                    ResetTo::Latest => end,
+                    ResetTo::Current => old.unwrap_or(end),
+                    ResetTo::Offset(offset) => offset,
+                    ResetTo::Shift(count) => {
+                        let old = old.ok_or_else(|| ResetError::NothingToShift(partition.clone()))?;
+                        Offset(old.0.saturating_add(count))
+                    }
+                    ResetTo::Time(_) => at_time.get(partition).copied().unwrap_or(end),
+                };
+                let new = requested.max(start).min(end);
+                Ok(PlannedOffset { partition: partition.clone(), old, requested, new, end })
             };
-            let new = requested.max(start).min(end);
-            Ok(PlannedOffset { partition: partition.clone(), old, requested, new, end })
-        };
-        targets.iter().map(plan).collect()
+            targets.iter().map(plan).collect()
+        })
     }
 
     /// Commits `offsets`, or sets them as the start offsets of a share group.
-    pub async fn commit(
-        &self,
-        offsets: &[(TopicPartition, Offset)],
-    ) -> Result<EachResult<TopicPartition, ()>, ResetError> {
-        if self.is_share_group {
-            Ok(self.admin.alter_share_group_offsets(&self.group, offsets).await?)
-        } else {
-            Ok(self.admin.alter_group_offsets(&self.group, offsets).await?)
-        }
+    pub fn commit<'a>(
+        &'a self,
+        offsets: &'a [(TopicPartition, Offset)],
+    ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, ResetError>> {
+        Box::pin(async move {
+            if self.is_share_group {
+                Ok(self.admin.alter_share_group_offsets(&self.group, offsets).await?)
+            } else {
+                Ok(self.admin.alter_group_offsets(&self.group, offsets).await?)
+            }
+        })
     }
 
     /// Lists the offsets of the partitions for whose target `spec` returns a lookup.

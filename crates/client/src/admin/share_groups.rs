@@ -17,6 +17,7 @@ use super::by_leader::by_topic;
 use super::group_offsets::partition_results;
 use super::groups::{GroupDescription, GroupMember};
 use super::{Admin, EachResult};
+use crate::BoxFuture;
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 
@@ -52,72 +53,77 @@ impl Admin {
     }
 
     /// Returns the share group's progress in each partition that has a start offset.
-    pub async fn list_share_group_offsets(
-        &self,
-        group: &str,
-    ) -> Result<BTreeMap<TopicPartition, ShareGroupOffset>, Error> {
-        let request_group =
-            DescribeShareGroupOffsetsRequestGroup { group_id: group.to_owned(), topics: None };
-        let request = DescribeShareGroupOffsetsRequest { groups: vec![request_group] };
-        let what = || format!("list the offsets of group `{group}`");
-        self.client
-            .retry(&what(), || async {
-                let coordinator = self.client.group_coordinator(group).await?;
-                let response = self.client.send_to(coordinator, &request).await?;
-                let described = response.groups.into_iter().next().ok_or(Error::MissingResult)?;
-                ApiError::check(described.error_code, described.error_message)
-                    .map_err(|error| Error::api(what(), error))?;
-                let mut offsets = BTreeMap::new();
-                for topic in described.topics {
-                    let valid = topic.partitions.into_iter().filter(|it| it.error_code == 0);
-                    for partition in valid.filter(|partition| partition.start_offset >= 0) {
-                        let key = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
-                        let lag = Some(partition.lag).filter(|lag| *lag >= 0);
-                        let start = Offset(partition.start_offset);
-                        offsets.insert(key, ShareGroupOffset { start, lag });
+    pub fn list_share_group_offsets<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, ShareGroupOffset>, Error>> {
+        Box::pin(async move {
+            let request_group =
+                DescribeShareGroupOffsetsRequestGroup { group_id: group.to_owned(), topics: None };
+            let request = DescribeShareGroupOffsetsRequest { groups: vec![request_group] };
+            let what = || format!("list the offsets of group `{group}`");
+            self.client
+                .retry(&what(), || async {
+                    let coordinator = self.client.group_coordinator(group).await?;
+                    let response = self.client.send_to(coordinator, &request).await?;
+                    let described = response.groups.into_iter().next().ok_or(Error::MissingResult)?;
+                    ApiError::check(described.error_code, described.error_message)
+                        .map_err(|error| Error::api(what(), error))?;
+                    let mut offsets = BTreeMap::new();
+                    for topic in described.topics {
+                        let valid = topic.partitions.into_iter().filter(|it| it.error_code == 0);
+                        for partition in valid.filter(|partition| partition.start_offset >= 0) {
+                            let key =
+                                TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
+                            let lag = Some(partition.lag).filter(|lag| *lag >= 0);
+                            let start = Offset(partition.start_offset);
+                            offsets.insert(key, ShareGroupOffset { start, lag });
+                        }
                     }
-                }
-                Ok(offsets)
-            })
-            .await
+                    Ok(offsets)
+                })
+                .await
+        })
     }
 
     /// Sets the share group's start offsets. The group must be empty; otherwise the coordinator returns
     /// `NON_EMPTY_GROUP`.
-    pub async fn alter_share_group_offsets(
-        &self,
-        group: &str,
-        offsets: &[(TopicPartition, Offset)],
-    ) -> Result<EachResult<TopicPartition, ()>, Error> {
-        let partition = |(partition_index, offset): (i32, &Offset)| AlterShareGroupOffsetsRequestPartition {
-            partition_index,
-            start_offset: offset.0,
-        };
-        let topic = |(name, partitions): (&str, Vec<(i32, &Offset)>)| AlterShareGroupOffsetsRequestTopic {
-            topic_name: name.to_owned(),
-            partitions: partitions.into_iter().map(partition).collect(),
-        };
-        let topics = by_topic(offsets).into_iter().map(topic).collect();
-        let request = AlterShareGroupOffsetsRequest { group_id: group.to_owned(), topics };
-        let what = || format!("set the offsets of group `{group}`");
-        let response = self
-            .client
-            .retry(&what(), || async {
-                let coordinator = self.client.group_coordinator(group).await?;
-                let response = self.client.send_to(coordinator, &request).await?;
-                ApiError::check(response.error_code, response.error_message.clone())
-                    .map_err(|error| Error::api(what(), error))?;
-                Ok(response)
-            })
-            .await?;
-        let mut codes = BTreeMap::new();
-        for topic in response.responses {
-            for partition in topic.partitions {
-                let key = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
-                codes.insert(key, partition.error_code);
+    pub fn alter_share_group_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: &'a [(TopicPartition, Offset)],
+    ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
+        Box::pin(async move {
+            let partition = |(partition_index, offset): (i32, &Offset)| {
+                AlterShareGroupOffsetsRequestPartition { partition_index, start_offset: offset.0 }
+            };
+            let topic =
+                |(name, partitions): (&str, Vec<(i32, &Offset)>)| AlterShareGroupOffsetsRequestTopic {
+                    topic_name: name.to_owned(),
+                    partitions: partitions.into_iter().map(partition).collect(),
+                };
+            let topics = by_topic(offsets).into_iter().map(topic).collect();
+            let request = AlterShareGroupOffsetsRequest { group_id: group.to_owned(), topics };
+            let what = || format!("set the offsets of group `{group}`");
+            let response = self
+                .client
+                .retry(&what(), || async {
+                    let coordinator = self.client.group_coordinator(group).await?;
+                    let response = self.client.send_to(coordinator, &request).await?;
+                    ApiError::check(response.error_code, response.error_message.clone())
+                        .map_err(|error| Error::api(what(), error))?;
+                    Ok(response)
+                })
+                .await?;
+            let mut codes = BTreeMap::new();
+            for topic in response.responses {
+                for partition in topic.partitions {
+                    let key = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
+                    codes.insert(key, partition.error_code);
+                }
             }
-        }
-        Ok(partition_results(offsets.iter().map(|(partition, _)| partition), &codes, "set the offset of"))
+            Ok(partition_results(offsets.iter().map(|(partition, _)| partition), &codes, "set the offset of"))
+        })
     }
 }
 

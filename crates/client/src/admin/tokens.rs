@@ -16,6 +16,7 @@ use ottla_protocol::scram::ScramMechanism;
 use ottla_protocol::time::Timestamp;
 
 use super::Admin;
+use crate::BoxFuture;
 use crate::error::{ApiError, Error};
 use crate::sasl::Sasl;
 
@@ -72,77 +73,91 @@ impl Admin {
     ///
     /// Errors: `DELEGATION_TOKEN_AUTH_DISABLED` if the brokers have no `delegation.token.secret.key`;
     /// `DELEGATION_TOKEN_REQUEST_NOT_ALLOWED` if the caller is anonymous or has logged in with a token.
-    pub async fn create_delegation_token(&self, new: &NewDelegationToken) -> Result<DelegationToken, Error> {
-        let renewer =
-            |name: &String| CreatableRenewers { principal_type: USER.into(), principal_name: name.clone() };
-        let request = CreateDelegationTokenRequest {
-            owner_principal_type: new.owner.as_ref().map(|_| USER.to_owned()),
-            owner_principal_name: new.owner.clone(),
-            renewers: new.renewers.iter().map(renewer).collect(),
-            max_lifetime_ms: period_ms(new.lifetime_max),
-        };
-        self.call("create a delegation token", &request, |response| {
-            ApiError::check(response.error_code, None)?;
-            Ok(DelegationToken {
-                id: response.token_id,
-                hmac: response.hmac,
-                owner: response.principal_name,
-                renewers: new.renewers.clone(),
-                expires_at: Timestamp(response.expiry_timestamp_ms),
-                renewable_until: Timestamp(response.max_timestamp_ms),
+    pub fn create_delegation_token<'a>(
+        &'a self,
+        new: &'a NewDelegationToken,
+    ) -> BoxFuture<'a, Result<DelegationToken, Error>> {
+        Box::pin(async move {
+            let renewer = |name: &String| CreatableRenewers {
+                principal_type: USER.into(),
+                principal_name: name.clone(),
+            };
+            let request = CreateDelegationTokenRequest {
+                owner_principal_type: new.owner.as_ref().map(|_| USER.to_owned()),
+                owner_principal_name: new.owner.clone(),
+                renewers: new.renewers.iter().map(renewer).collect(),
+                max_lifetime_ms: period_ms(new.lifetime_max),
+            };
+            self.call("create a delegation token", &request, |response| {
+                ApiError::check(response.error_code, None)?;
+                Ok(DelegationToken {
+                    id: response.token_id,
+                    hmac: response.hmac,
+                    owner: response.principal_name,
+                    renewers: new.renewers.clone(),
+                    expires_at: Timestamp(response.expiry_timestamp_ms),
+                    renewable_until: Timestamp(response.max_timestamp_ms),
+                })
             })
+            .await
         })
-        .await
     }
 
     /// Returns the delegation tokens that the caller may see.
-    pub async fn describe_delegation_tokens(&self) -> Result<Vec<DelegationToken>, Error> {
-        self.call(
-            "describe the delegation tokens",
-            &DescribeDelegationTokenRequest { owners: None },
-            |response| {
-                ApiError::check(response.error_code, None)?;
-                let tokens = response.tokens.into_iter().map(|token| DelegationToken {
-                    id: token.token_id,
-                    hmac: token.hmac,
-                    owner: token.principal_name,
-                    renewers: token.renewers.into_iter().map(|renewer| renewer.principal_name).collect(),
-                    expires_at: Timestamp(token.expiry_timestamp),
-                    renewable_until: Timestamp(token.max_timestamp),
-                });
-                Ok(tokens.collect())
-            },
-        )
-        .await
+    pub fn describe_delegation_tokens(&self) -> BoxFuture<'_, Result<Vec<DelegationToken>, Error>> {
+        Box::pin(async move {
+            self.call(
+                "describe the delegation tokens",
+                &DescribeDelegationTokenRequest { owners: None },
+                |response| {
+                    ApiError::check(response.error_code, None)?;
+                    let tokens = response.tokens.into_iter().map(|token| DelegationToken {
+                        id: token.token_id,
+                        hmac: token.hmac,
+                        owner: token.principal_name,
+                        renewers: token.renewers.into_iter().map(|renewer| renewer.principal_name).collect(),
+                        expires_at: Timestamp(token.expiry_timestamp),
+                        renewable_until: Timestamp(token.max_timestamp),
+                    });
+                    Ok(tokens.collect())
+                },
+            )
+            .await
+        })
     }
 
     /// Extends the token with this `hmac` to `period` from now (`None`: `delegation.token.expiry.time.ms`),
     /// and returns its new expiry time.
-    pub async fn renew_delegation_token(
-        &self,
-        hmac: &Bytes,
+    pub fn renew_delegation_token<'a>(
+        &'a self,
+        hmac: &'a Bytes,
         period: Option<Duration>,
-    ) -> Result<Timestamp, Error> {
-        let request = RenewDelegationTokenRequest { hmac: hmac.clone(), renew_period_ms: period_ms(period) };
-        self.call("renew the delegation token", &request, |response| {
-            ApiError::check(response.error_code, None).map(|()| Timestamp(response.expiry_timestamp_ms))
+    ) -> BoxFuture<'a, Result<Timestamp, Error>> {
+        Box::pin(async move {
+            let request =
+                RenewDelegationTokenRequest { hmac: hmac.clone(), renew_period_ms: period_ms(period) };
+            self.call("renew the delegation token", &request, |response| {
+                ApiError::check(response.error_code, None).map(|()| Timestamp(response.expiry_timestamp_ms))
+            })
+            .await
         })
-        .await
     }
 
     /// Makes the token with this `hmac` expire after `period` (`None`: deletes it now), and returns its new
     /// expiry time.
-    pub async fn expire_delegation_token(
-        &self,
-        hmac: &Bytes,
+    pub fn expire_delegation_token<'a>(
+        &'a self,
+        hmac: &'a Bytes,
         period: Option<Duration>,
-    ) -> Result<Timestamp, Error> {
-        let request =
-            ExpireDelegationTokenRequest { hmac: hmac.clone(), expiry_time_period_ms: period_ms(period) };
-        self.call("expire the delegation token", &request, |response| {
-            ApiError::check(response.error_code, None).map(|()| Timestamp(response.expiry_timestamp_ms))
+    ) -> BoxFuture<'a, Result<Timestamp, Error>> {
+        Box::pin(async move {
+            let request =
+                ExpireDelegationTokenRequest { hmac: hmac.clone(), expiry_time_period_ms: period_ms(period) };
+            self.call("expire the delegation token", &request, |response| {
+                ApiError::check(response.error_code, None).map(|()| Timestamp(response.expiry_timestamp_ms))
+            })
+            .await
         })
-        .await
     }
 }
 

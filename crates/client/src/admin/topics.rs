@@ -12,6 +12,7 @@ use ottla_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTo
 use ottla_protocol::types::{BrokerId, TopicId};
 
 use super::{Admin, EachResult};
+use crate::BoxFuture;
 use crate::client::AutoCreate;
 use crate::cluster::Topic;
 use crate::error::{ApiError, Error};
@@ -144,13 +145,18 @@ impl Admin {
     }
 
     /// Returns freshly fetched metadata for the named topics.
-    pub async fn describe_topics(&self, names: &[&str]) -> Result<EachResult<String, Arc<Topic>>, Error> {
-        let mut described = Vec::with_capacity(names.len());
-        self.client.refresh(names, AutoCreate::Forbidden).await?;
-        for &name in names {
-            described.push((name.to_owned(), self.client.topic(name).await));
-        }
-        Ok(described)
+    pub fn describe_topics<'a>(
+        &'a self,
+        names: &'a [&'a str],
+    ) -> BoxFuture<'a, Result<EachResult<String, Arc<Topic>>, Error>> {
+        Box::pin(async move {
+            let mut described = Vec::with_capacity(names.len());
+            self.client.refresh(names, AutoCreate::Forbidden).await?;
+            for &name in names {
+                described.push((name.to_owned(), self.client.topic(name).await));
+            }
+            Ok(described)
+        })
     }
 
     /// Increases the partition count of `topic` to `total`. Keys may map to different partitions afterwards.
@@ -182,27 +188,32 @@ impl Admin {
     }
 
     /// Deletes topics with all their records.
-    pub async fn delete_topics(&self, names: &[&str]) -> Result<EachResult<String, ()>, Error> {
-        let state = |&name: &&str| DeleteTopicState { name: Some(name.to_owned()), ..Default::default() };
-        let request = DeleteTopicsRequest {
-            // Version 6 reads `topics`, and older versions read `topic_names`.
-            topics: names.iter().map(state).collect(),
-            topic_names: names.iter().map(|&name| name.to_owned()).collect(),
-            timeout_ms: self.timeout_ms(),
-        };
-        self.client
-            .retry("delete topics", || async {
-                let response = self.client.send_to_any(&request).await?;
-                let results = response.responses.into_iter().map(|result| {
-                    let name = result.name.unwrap_or_default();
-                    let what = format!("delete topic `{name}`");
-                    let outcome = ApiError::check(result.error_code, result.error_message)
-                        .map_err(|error| Error::api(what, error));
-                    (name, outcome)
-                });
-                fail_if_all_retriable(results.collect())
-            })
-            .await
+    pub fn delete_topics<'a>(
+        &'a self,
+        names: &'a [&'a str],
+    ) -> BoxFuture<'a, Result<EachResult<String, ()>, Error>> {
+        Box::pin(async move {
+            let state = |&name: &&str| DeleteTopicState { name: Some(name.to_owned()), ..Default::default() };
+            let request = DeleteTopicsRequest {
+                // Version 6 reads `topics`, and older versions read `topic_names`.
+                topics: names.iter().map(state).collect(),
+                topic_names: names.iter().map(|&name| name.to_owned()).collect(),
+                timeout_ms: self.timeout_ms(),
+            };
+            self.client
+                .retry("delete topics", || async {
+                    let response = self.client.send_to_any(&request).await?;
+                    let results = response.responses.into_iter().map(|result| {
+                        let name = result.name.unwrap_or_default();
+                        let what = format!("delete topic `{name}`");
+                        let outcome = ApiError::check(result.error_code, result.error_message)
+                            .map_err(|error| Error::api(what, error));
+                        (name, outcome)
+                    });
+                    fail_if_all_retriable(results.collect())
+                })
+                .await
+        })
     }
 }
 

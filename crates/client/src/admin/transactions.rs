@@ -15,6 +15,7 @@ use ottla_protocol::types::{BrokerId, Offset, ProducerEpoch, ProducerId};
 
 use super::by_leader::{PartitionResults, by_topic, send_to_leaders};
 use super::{Admin, EachResult};
+use crate::BoxFuture;
 use crate::client::AutoCreate;
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
@@ -96,95 +97,103 @@ pub struct HangingTransaction {
 
 impl Admin {
     /// Lists the matching transactional ids of all brokers, sorted by id.
-    pub async fn list_transactions(
-        &self,
-        filter: &TransactionFilter,
-    ) -> Result<Vec<TransactionListing>, Error> {
-        let cluster = self.client.refresh(&[], AutoCreate::Forbidden).await?;
-        let mut listed = Vec::new();
-        for &broker in cluster.brokers.keys() {
-            listed.extend(self.list_transactions_of(broker, filter).await?);
-        }
-        listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
-        Ok(listed)
+    pub fn list_transactions<'a>(
+        &'a self,
+        filter: &'a TransactionFilter,
+    ) -> BoxFuture<'a, Result<Vec<TransactionListing>, Error>> {
+        Box::pin(async move {
+            let cluster = self.client.refresh(&[], AutoCreate::Forbidden).await?;
+            let mut listed = Vec::new();
+            for &broker in cluster.brokers.keys() {
+                listed.extend(self.list_transactions_of(broker, filter).await?);
+            }
+            listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+            Ok(listed)
+        })
     }
 
     /// Lists the matching transactional ids that `broker` coordinates.
-    pub async fn list_transactions_of(
-        &self,
+    pub fn list_transactions_of<'a>(
+        &'a self,
         broker: BrokerId,
-        filter: &TransactionFilter,
-    ) -> Result<Vec<TransactionListing>, Error> {
-        let request = ListTransactionsRequest {
-            state_filters: filter.states.clone(),
-            producer_id_filters: filter.producer_ids.iter().map(|id| id.0).collect(),
-            duration_filter: filter.longer_than.map_or(-1, |age| millis(age).0),
-            transactional_id_pattern: filter.pattern.clone(),
-        };
-        // Older versions would silently drop the filter.
-        let min = if filter.pattern.is_some() { 2 } else { i16::from(filter.longer_than.is_some()) };
-        let what = format!("list the transactions of broker {broker}");
-        let response = self.client.retry(&what, || async {
-            let connection = self.client.connection(broker).await?;
-            let version = connection.versions().pick_within::<ListTransactionsRequest>(min, i16::MAX)?;
-            let timeout = connection.options().request_timeout;
-            let response = connection.enqueue(&request, version, timeout).await?.response().await?;
-            ApiError::check(response.error_code, None).map_err(|error| Error::api(&what, error))?;
-            Ok(response)
-        });
-        let listed = response.await?.transaction_states.into_iter().map(|state| TransactionListing {
-            transactional_id: state.transactional_id,
-            coordinator: broker,
-            producer_id: ProducerId(state.producer_id),
-            state: state.transaction_state,
-        });
-        Ok(listed.collect())
+        filter: &'a TransactionFilter,
+    ) -> BoxFuture<'a, Result<Vec<TransactionListing>, Error>> {
+        Box::pin(async move {
+            let request = ListTransactionsRequest {
+                state_filters: filter.states.clone(),
+                producer_id_filters: filter.producer_ids.iter().map(|id| id.0).collect(),
+                duration_filter: filter.longer_than.map_or(-1, |age| millis(age).0),
+                transactional_id_pattern: filter.pattern.clone(),
+            };
+            // Older versions would silently drop the filter.
+            let min = if filter.pattern.is_some() { 2 } else { i16::from(filter.longer_than.is_some()) };
+            let what = format!("list the transactions of broker {broker}");
+            let response = self.client.retry(&what, || async {
+                let connection = self.client.connection(broker).await?;
+                let version = connection.versions().pick_within::<ListTransactionsRequest>(min, i16::MAX)?;
+                let timeout = connection.options().request_timeout;
+                let response = connection.enqueue(&request, version, timeout).await?.response().await?;
+                ApiError::check(response.error_code, None).map_err(|error| Error::api(&what, error))?;
+                Ok(response)
+            });
+            let listed = response.await?.transaction_states.into_iter().map(|state| TransactionListing {
+                transactional_id: state.transactional_id,
+                coordinator: broker,
+                producer_id: ProducerId(state.producer_id),
+                state: state.transaction_state,
+            });
+            Ok(listed.collect())
+        })
     }
 
     /// Describes a transactional id and its last transaction.
     ///
     /// Errors: [`Error::Api`] with `TRANSACTIONAL_ID_NOT_FOUND` if the id is unknown.
-    pub async fn describe_transaction(
-        &self,
-        transactional_id: &str,
-    ) -> Result<TransactionDescription, Error> {
-        let what = || format!("describe transactional id `{transactional_id}`");
-        let retried = what();
-        let described = self.client.retry(&retried, || async {
-            let coordinator = self.client.transaction_coordinator(transactional_id).await?;
-            let request =
-                DescribeTransactionsRequest { transactional_ids: vec![transactional_id.to_owned()] };
-            let response = self.client.send_to(coordinator, &request).await?;
-            let state = response.transaction_states.into_iter().next().ok_or(Error::MissingResult)?;
-            ApiError::check(state.error_code, None).map_err(|error| Error::api(what(), error))?;
-            Ok((coordinator, state))
-        });
-        let (coordinator, state) = described.await?;
-        let partitions = state.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|&index| TopicPartition::new(topic.topic.as_str(), index))
-        });
-        Ok(TransactionDescription {
-            partitions: partitions.collect(),
-            coordinator,
-            producer_id: ProducerId(state.producer_id),
-            producer_epoch: ProducerEpoch(state.producer_epoch),
-            timeout: Duration::from_millis(u64::try_from(state.transaction_timeout_ms).unwrap_or(0)),
-            started: Some(Timestamp(state.transaction_start_time_ms)).filter(|at| *at >= Timestamp(0)),
-            state: state.transaction_state,
-            transactional_id: state.transactional_id,
+    pub fn describe_transaction<'a>(
+        &'a self,
+        transactional_id: &'a str,
+    ) -> BoxFuture<'a, Result<TransactionDescription, Error>> {
+        Box::pin(async move {
+            let what = || format!("describe transactional id `{transactional_id}`");
+            let retried = what();
+            let described = self.client.retry(&retried, || async {
+                let coordinator = self.client.transaction_coordinator(transactional_id).await?;
+                let request =
+                    DescribeTransactionsRequest { transactional_ids: vec![transactional_id.to_owned()] };
+                let response = self.client.send_to(coordinator, &request).await?;
+                let state = response.transaction_states.into_iter().next().ok_or(Error::MissingResult)?;
+                ApiError::check(state.error_code, None).map_err(|error| Error::api(what(), error))?;
+                Ok((coordinator, state))
+            });
+            let (coordinator, state) = described.await?;
+            let partitions = state.topics.iter().flat_map(|topic| {
+                topic.partitions.iter().map(|&index| TopicPartition::new(topic.topic.as_str(), index))
+            });
+            Ok(TransactionDescription {
+                partitions: partitions.collect(),
+                coordinator,
+                producer_id: ProducerId(state.producer_id),
+                producer_epoch: ProducerEpoch(state.producer_epoch),
+                timeout: Duration::from_millis(u64::try_from(state.transaction_timeout_ms).unwrap_or(0)),
+                started: Some(Timestamp(state.transaction_start_time_ms)).filter(|at| *at >= Timestamp(0)),
+                state: state.transaction_state,
+                transactional_id: state.transactional_id,
+            })
         })
     }
 
     /// Returns the producer states of each partition.
-    pub async fn describe_producers(
-        &self,
-        partitions: &[TopicPartition],
-    ) -> EachResult<TopicPartition, Vec<ProducerState>> {
-        let items: Vec<_> = partitions.iter().map(|partition| (partition.clone(), ())).collect();
-        send_to_leaders(&self.client, "describe the producers", &items, |leader, items| async move {
-            self.describe_producers_at(leader, &items).await
+    pub fn describe_producers<'a>(
+        &'a self,
+        partitions: &'a [TopicPartition],
+    ) -> BoxFuture<'a, EachResult<TopicPartition, Vec<ProducerState>>> {
+        Box::pin(async move {
+            let items: Vec<_> = partitions.iter().map(|partition| (partition.clone(), ())).collect();
+            send_to_leaders(&self.client, "describe the producers", &items, |leader, items| async move {
+                self.describe_producers_at(leader, &items).await
+            })
+            .await
         })
-        .await
     }
 
     async fn describe_producers_at(
@@ -223,32 +232,38 @@ impl Admin {
     /// transaction may be reported as hanging.
     ///
     /// Errors: a request to a broker failed.
-    pub async fn find_hanging_transactions(
-        &self,
-        partitions: &[TopicPartition],
+    pub fn find_hanging_transactions<'a>(
+        &'a self,
+        partitions: &'a [TopicPartition],
         older_than: Duration,
-    ) -> Result<Vec<HangingTransaction>, Error> {
-        let now = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
-        let limit = Timestamp(now.0.saturating_sub(millis(older_than).0));
-        let mut open = Vec::new();
-        for (partition, producers) in self.describe_producers(partitions).await {
-            for producer in producers? {
-                if let Some(start_offset) = producer.transaction_start
-                    && producer.last_timestamp <= limit
-                {
-                    open.push(HangingTransaction { partition: partition.clone(), producer, start_offset });
+    ) -> BoxFuture<'a, Result<Vec<HangingTransaction>, Error>> {
+        Box::pin(async move {
+            let now = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+            let limit = Timestamp(now.0.saturating_sub(millis(older_than).0));
+            let mut open = Vec::new();
+            for (partition, producers) in self.describe_producers(partitions).await {
+                for producer in producers? {
+                    if let Some(start_offset) = producer.transaction_start
+                        && producer.last_timestamp <= limit
+                    {
+                        open.push(HangingTransaction {
+                            partition: partition.clone(),
+                            producer,
+                            start_offset,
+                        });
+                    }
                 }
             }
-        }
-        if open.is_empty() {
-            return Ok(open);
-        }
-        let known = self.known_partitions(&open).await?;
-        open.retain(|transaction| {
-            let partitions = known.get(&transaction.producer.producer_id);
-            !partitions.is_some_and(|partitions| partitions.contains(&transaction.partition))
-        });
-        Ok(open)
+            if open.is_empty() {
+                return Ok(open);
+            }
+            let known = self.known_partitions(&open).await?;
+            open.retain(|transaction| {
+                let partitions = known.get(&transaction.producer.producer_id);
+                !partitions.is_some_and(|partitions| partitions.contains(&transaction.partition))
+            });
+            Ok(open)
+        })
     }
 
     /// Returns, by producer id, the partitions of the transactions that the coordinators know.
@@ -277,18 +292,20 @@ impl Admin {
     /// Returns the producer of the open transaction that starts at `start_offset` in `partition`.
     ///
     /// Errors: [`Error::Api`] with `INVALID_TXN_STATE` if no open transaction starts at that offset.
-    pub async fn find_open_transaction(
-        &self,
-        partition: &TopicPartition,
+    pub fn find_open_transaction<'a>(
+        &'a self,
+        partition: &'a TopicPartition,
         start_offset: Offset,
-    ) -> Result<ProducerState, Error> {
-        let mut described = self.describe_producers(std::slice::from_ref(partition)).await;
-        let (_, producers) = described.pop().ok_or(Error::MissingResult)?;
-        let producer = producers?.into_iter().find(|it| it.transaction_start == Some(start_offset));
-        producer.ok_or_else(|| {
-            let what = format!("find the transaction on {partition} since offset {start_offset}");
-            let message = Some("no open transaction starts at this offset".to_owned());
-            Error::api(what, ApiError { code: ErrorCode::INVALID_TXN_STATE, message })
+    ) -> BoxFuture<'a, Result<ProducerState, Error>> {
+        Box::pin(async move {
+            let mut described = self.describe_producers(std::slice::from_ref(partition)).await;
+            let (_, producers) = described.pop().ok_or(Error::MissingResult)?;
+            let producer = producers?.into_iter().find(|it| it.transaction_start == Some(start_offset));
+            producer.ok_or_else(|| {
+                let what = format!("find the transaction on {partition} since offset {start_offset}");
+                let message = Some("no open transaction starts at this offset".to_owned());
+                Error::api(what, ApiError { code: ErrorCode::INVALID_TXN_STATE, message })
+            })
         })
     }
 
@@ -296,38 +313,40 @@ impl Admin {
     /// only to this partition, even if the transaction spans others.
     ///
     /// Errors: those of [`Admin::find_open_transaction`].
-    pub async fn abort_transaction(
-        &self,
-        partition: &TopicPartition,
+    pub fn abort_transaction<'a>(
+        &'a self,
+        partition: &'a TopicPartition,
         start_offset: Offset,
-    ) -> Result<ProducerState, Error> {
-        let producer = self.find_open_transaction(partition, start_offset).await?;
-        let marker = WritableTxnMarker {
-            producer_id: producer.producer_id.0,
-            producer_epoch: producer.producer_epoch.0,
-            transaction_result: false,
-            topics: vec![WritableTxnMarkerTopic {
-                name: partition.topic.to_string(),
-                partition_indexes: vec![partition.partition],
-            }],
-            coordinator_epoch: producer.coordinator_epoch.unwrap_or(0),
-            transaction_version: 0,
-        };
-        let request = WriteTxnMarkersRequest { markers: vec![marker] };
-        let items = [(partition.clone(), ())];
-        let aborted = send_to_leaders(&self.client, "abort a transaction", &items, |leader, items| {
-            let request = &request;
-            async move {
-                let response = self.client.send_to(leader, request).await?;
-                let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
-                let mut partitions = topics.flat_map(|topic| topic.partitions);
-                let result = partitions.next().ok_or(Error::MissingResult)?;
-                let checked = ApiError::check(result.error_code, None);
-                Ok(items.into_iter().map(|(partition, ())| (partition, checked.clone())).collect())
-            }
-        });
-        aborted.await.pop().ok_or(Error::MissingResult)?.1?;
-        Ok(producer)
+    ) -> BoxFuture<'a, Result<ProducerState, Error>> {
+        Box::pin(async move {
+            let producer = self.find_open_transaction(partition, start_offset).await?;
+            let marker = WritableTxnMarker {
+                producer_id: producer.producer_id.0,
+                producer_epoch: producer.producer_epoch.0,
+                transaction_result: false,
+                topics: vec![WritableTxnMarkerTopic {
+                    name: partition.topic.to_string(),
+                    partition_indexes: vec![partition.partition],
+                }],
+                coordinator_epoch: producer.coordinator_epoch.unwrap_or(0),
+                transaction_version: 0,
+            };
+            let request = WriteTxnMarkersRequest { markers: vec![marker] };
+            let items = [(partition.clone(), ())];
+            let aborted = send_to_leaders(&self.client, "abort a transaction", &items, |leader, items| {
+                let request = &request;
+                async move {
+                    let response = self.client.send_to(leader, request).await?;
+                    let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
+                    let mut partitions = topics.flat_map(|topic| topic.partitions);
+                    let result = partitions.next().ok_or(Error::MissingResult)?;
+                    let checked = ApiError::check(result.error_code, None);
+                    Ok(items.into_iter().map(|(partition, ())| (partition, checked.clone())).collect())
+                }
+            });
+            aborted.await.pop().ok_or(Error::MissingResult)?.1?;
+            Ok(producer)
+        })
     }
 }
 

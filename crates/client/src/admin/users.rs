@@ -7,6 +7,7 @@ use ottla_protocol::messages::describe_user_scram_credentials_request::DescribeU
 use ottla_protocol::scram::ScramMechanism;
 
 use super::Admin;
+use crate::BoxFuture;
 use crate::error::{ApiError, Error};
 
 /// The public part of one SCRAM credential.
@@ -22,52 +23,58 @@ pub struct ScramCredential {
 
 impl Admin {
     /// Returns the SCRAM credentials of all users, sorted.
-    pub async fn describe_scram_credentials(&self) -> Result<Vec<ScramCredential>, Error> {
-        let request = DescribeUserScramCredentialsRequest { users: None };
-        self.call("describe the users", &request, |response| {
-            ApiError::check(response.error_code, response.error_message)?;
-            let mut credentials = Vec::new();
-            for result in response.results {
-                ApiError::check(result.error_code, result.error_message)?;
-                credentials.extend(result.credential_infos.iter().filter_map(|info| {
-                    let known = [ScramMechanism::Sha256, ScramMechanism::Sha512];
-                    let mechanism = known.into_iter().find(|it| it.wire_id() == info.mechanism)?;
-                    let iterations = info.iterations.unsigned_abs();
-                    Some(ScramCredential { user: result.user.clone(), mechanism, iterations })
-                }));
-            }
-            credentials.sort();
-            Ok(credentials)
+    pub fn describe_scram_credentials(&self) -> BoxFuture<'_, Result<Vec<ScramCredential>, Error>> {
+        Box::pin(async move {
+            let request = DescribeUserScramCredentialsRequest { users: None };
+            self.call("describe the users", &request, |response| {
+                ApiError::check(response.error_code, response.error_message)?;
+                let mut credentials = Vec::new();
+                for result in response.results {
+                    ApiError::check(result.error_code, result.error_message)?;
+                    credentials.extend(result.credential_infos.iter().filter_map(|info| {
+                        let known = [ScramMechanism::Sha256, ScramMechanism::Sha512];
+                        let mechanism = known.into_iter().find(|it| it.wire_id() == info.mechanism)?;
+                        let iterations = info.iterations.unsigned_abs();
+                        Some(ScramCredential { user: result.user.clone(), mechanism, iterations })
+                    }));
+                }
+                credentials.sort();
+                Ok(credentials)
+            })
+            .await
         })
-        .await
     }
 
     /// Creates or replaces a credential. The password is salted and hashed before it is sent.
     ///
     /// Errors: `UNACCEPTABLE_CREDENTIAL` if the name is empty, or the iterations are out of range.
-    pub async fn set_scram_credential(
-        &self,
-        credential: &ScramCredential,
-        password: &str,
-    ) -> Result<(), Error> {
-        let &ScramCredential { ref user, mechanism, iterations } = credential;
-        let mut salt = vec![0; 32];
-        getrandom::fill(&mut salt).expect("the operating system provides random numbers");
-        // The broker rejects a count above the maximum, so the work for it is skipped.
-        let (password, count) = (password.to_owned(), iterations.min(ScramMechanism::ITERATIONS_MAX));
-        // Hashing takes milliseconds, which would delay the other tasks of this thread.
-        let hashing =
-            tokio::task::spawn_blocking(move || (mechanism.salted_password(&password, &salt, count), salt));
-        let (salted, salt) = hashing.await.map_err(|_| Error::Closed)?;
-        let upsertion = ScramCredentialUpsertion {
-            name: user.clone(),
-            mechanism: mechanism.wire_id(),
-            iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
-            salt: salt.into(),
-            salted_password: salted.into(),
-        };
-        let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], deletions: Vec::new() };
-        self.alter_scram_credentials(&format!("set the password of user `{user}`"), &request).await
+    pub fn set_scram_credential<'a>(
+        &'a self,
+        credential: &'a ScramCredential,
+        password: &'a str,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let &ScramCredential { ref user, mechanism, iterations } = credential;
+            let mut salt = vec![0; 32];
+            getrandom::fill(&mut salt).expect("the operating system provides random numbers");
+            // The broker rejects a count above the maximum, so the work for it is skipped.
+            let (password, count) = (password.to_owned(), iterations.min(ScramMechanism::ITERATIONS_MAX));
+            // Hashing takes milliseconds, which would delay the other tasks of this thread.
+            let hashing = tokio::task::spawn_blocking(move || {
+                (mechanism.salted_password(&password, &salt, count), salt)
+            });
+            let (salted, salt) = hashing.await.map_err(|_| Error::Closed)?;
+            let upsertion = ScramCredentialUpsertion {
+                name: user.clone(),
+                mechanism: mechanism.wire_id(),
+                iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
+                salt: salt.into(),
+                salted_password: salted.into(),
+            };
+            let request =
+                AlterUserScramCredentialsRequest { upsertions: vec![upsertion], deletions: Vec::new() };
+            self.alter_scram_credentials(&format!("set the password of user `{user}`"), &request).await
+        })
     }
 
     /// Deletes a credential. The user's open connections stay authenticated.

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::OnceCell;
 
+use crate::BoxFuture;
 use crate::address::Address;
 use crate::connection::{Connection, ConnectionOptions};
 use crate::error::ConnectError;
@@ -27,24 +28,26 @@ impl Default for Connections {
 
 impl Connections {
     /// Returns the open connection to `address`, connecting if necessary.
-    pub(super) async fn get(
-        &self,
-        address: &Address,
-        options: &ConnectionOptions,
-    ) -> Result<Arc<Connection>, ConnectError> {
-        loop {
-            let slot = Arc::clone(self.slots().entry(address.clone()).or_default());
-            let open = || async { Connection::connect(address, options.clone()).await.map(Arc::new) };
-            let connection = slot.get_or_try_init(open).await?;
-            if !connection.is_closed() {
-                return Ok(Arc::clone(connection));
+    pub(super) fn get<'a>(
+        &'a self,
+        address: &'a Address,
+        options: &'a ConnectionOptions,
+    ) -> BoxFuture<'a, Result<Arc<Connection>, ConnectError>> {
+        Box::pin(async move {
+            loop {
+                let slot = Arc::clone(self.slots().entry(address.clone()).or_default());
+                let open = || async { Connection::connect(address, options.clone()).await.map(Arc::new) };
+                let connection = slot.get_or_try_init(open).await?;
+                if !connection.is_closed() {
+                    return Ok(Arc::clone(connection));
+                }
+                let mut slots = self.slots();
+                // Remove the closed connection, unless another caller has already replaced it.
+                if slots.get(address).is_some_and(|current| Arc::ptr_eq(current, &slot)) {
+                    slots.remove(address);
+                }
             }
-            let mut slots = self.slots();
-            // Remove the closed connection, unless another caller has already replaced it.
-            if slots.get(address).is_some_and(|current| Arc::ptr_eq(current, &slot)) {
-                slots.remove(address);
-            }
-        }
+        })
     }
 
     /// Shuffles `addresses` to balance clients over brokers, then moves those with an open connection to the
@@ -63,13 +66,15 @@ impl Connections {
         addresses.sort_by_key(|address| !is_open(address));
     }
 
-    pub(super) async fn close(&self) {
-        let slots = std::mem::take(&mut *self.slots());
-        for slot in slots.into_values() {
-            if let Some(connection) = slot.get() {
-                connection.close().await;
+    pub(super) fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let slots = std::mem::take(&mut *self.slots());
+            for slot in slots.into_values() {
+                if let Some(connection) = slot.get() {
+                    connection.close().await;
+                }
             }
-        }
+        })
     }
 
     fn slots(&self) -> MutexGuard<'_, BTreeMap<Address, Slot>> {

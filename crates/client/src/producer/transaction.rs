@@ -30,6 +30,7 @@ use super::batch::ProducerIdentity;
 use super::delivery::{Delivery, ProduceError};
 use super::options::ProducerOptions;
 use super::{Acks, Producer};
+use crate::BoxFuture;
 use crate::client::{AutoCreate, Client};
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
@@ -190,18 +191,20 @@ impl TransactionalProducer {
     /// first.
     ///
     /// Errors: the producer is fenced, or the coordinator cannot be reached.
-    pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
-        if self.is_open {
-            self.abort().await?;
-        }
-        if self.identity.is_none() {
-            self.init(None).await?;
-        }
-        let is_version_2 = self.supports_version_2.load(Ordering::Relaxed);
-        self.state().is_version_2.store(is_version_2, Ordering::Relaxed);
-        *self.state().failure() = None;
-        (self.is_open, self.needs_end_txn) = (true, false);
-        Ok(Transaction { producer: self, added: BTreeSet::new(), sticky_partitions: BTreeMap::new() })
+    pub fn begin(&mut self) -> BoxFuture<'_, Result<Transaction<'_>, TransactionError>> {
+        Box::pin(async move {
+            if self.is_open {
+                self.abort().await?;
+            }
+            if self.identity.is_none() {
+                self.init(None).await?;
+            }
+            let is_version_2 = self.supports_version_2.load(Ordering::Relaxed);
+            self.state().is_version_2.store(is_version_2, Ordering::Relaxed);
+            *self.state().failure() = None;
+            (self.is_open, self.needs_end_txn) = (true, false);
+            Ok(Transaction { producer: self, added: BTreeSet::new(), sticky_partitions: BTreeMap::new() })
+        })
     }
 
     /// Stops the sender task. The coordinator aborts an open transaction when it times out.
@@ -367,14 +370,16 @@ impl Transaction<'_> {
     /// Sends a record as part of the transaction, like [`Producer::send`].
     ///
     /// Errors: as for [`Producer::send`]. The transaction can then only be aborted, and a commit aborts it.
-    pub async fn send(&mut self, record: Record) -> Result<Delivery, ProduceError> {
-        let record = match self.producer.state().is_version_2() {
-            true => record,
-            false => self.add(record).await.inspect_err(|error| self.producer.state().fail(error))?,
-        };
-        self.producer.needs_end_txn = true;
-        let sent = self.producer.producer.send(record).await;
-        sent.inspect_err(|error| self.producer.state().fail(error))
+    pub fn send<'a>(&'a mut self, record: Record) -> BoxFuture<'a, Result<Delivery, ProduceError>> {
+        Box::pin(async move {
+            let record = match self.producer.state().is_version_2() {
+                true => record,
+                false => self.add(record).await.inspect_err(|error| self.producer.state().fail(error))?,
+            };
+            self.producer.needs_end_txn = true;
+            let sent = self.producer.producer.send(record).await;
+            sent.inspect_err(|error| self.producer.state().fail(error))
+        })
     }
 
     /// Chooses the record's partition and adds it to the transaction.
@@ -436,46 +441,48 @@ impl Transaction<'_> {
     ///
     /// Errors: the member is no longer in the group, or a coordinator cannot be reached. The transaction
     /// should be aborted then.
-    pub async fn send_offsets(
-        &mut self,
-        group: &GroupMetadata,
-        offsets: &BTreeMap<TopicPartition, Offset>,
-    ) -> Result<(), TransactionError> {
-        if offsets.is_empty() {
-            return Ok(());
-        }
-        let is_version_2 = self.producer.state().is_version_2();
-        let identity = self.producer.identity();
-        let transactional_id = self.producer.transactional_id();
-        if !is_version_2 {
-            let request = AddOffsetsToTxnRequest {
-                transactional_id: transactional_id.clone(),
+    pub fn send_offsets<'a>(
+        &'a mut self,
+        group: &'a GroupMetadata,
+        offsets: &'a BTreeMap<TopicPartition, Offset>,
+    ) -> BoxFuture<'a, Result<(), TransactionError>> {
+        Box::pin(async move {
+            if offsets.is_empty() {
+                return Ok(());
+            }
+            let is_version_2 = self.producer.state().is_version_2();
+            let identity = self.producer.identity();
+            let transactional_id = self.producer.transactional_id();
+            if !is_version_2 {
+                let request = AddOffsetsToTxnRequest {
+                    transactional_id: transactional_id.clone(),
+                    producer_id: identity.id.0,
+                    producer_epoch: identity.epoch.0,
+                    group_id: group.group_id.clone(),
+                };
+                let what = "add offsets to the transaction of";
+                self.producer
+                    .send_to_coordinator(what, &request, (0, i16::MAX), |response| response.error_code)
+                    .await?;
+            }
+            self.producer.needs_end_txn = true;
+            let request = TxnOffsetCommitRequest {
+                transactional_id,
+                group_id: group.group_id.clone(),
                 producer_id: identity.id.0,
                 producer_epoch: identity.epoch.0,
-                group_id: group.group_id.clone(),
+                generation_id_or_member_epoch: group.generation_id,
+                member_id: group.member_id.clone(),
+                group_instance_id: group.instance_id.clone(),
+                topics: topics(offsets),
             };
-            let what = "add offsets to the transaction of";
-            self.producer
-                .send_to_coordinator(what, &request, (0, i16::MAX), |response| response.error_code)
-                .await?;
-        }
-        self.producer.needs_end_txn = true;
-        let request = TxnOffsetCommitRequest {
-            transactional_id,
-            group_id: group.group_id.clone(),
-            producer_id: identity.id.0,
-            producer_epoch: identity.epoch.0,
-            generation_id_or_member_epoch: group.generation_id,
-            member_id: group.member_id.clone(),
-            group_instance_id: group.instance_id.clone(),
-            topics: topics(offsets),
-        };
-        let versions = match is_version_2 {
-            true => (OTHERS_BEFORE_2 + 1, TXN_OFFSET_COMMIT_MAX),
-            // Versions before 3 have no member id and generation.
-            false => (if group.generation_id >= 0 { 3 } else { 0 }, OTHERS_BEFORE_2),
-        };
-        self.commit_offsets(&request, versions).await
+            let versions = match is_version_2 {
+                true => (OTHERS_BEFORE_2 + 1, TXN_OFFSET_COMMIT_MAX),
+                // Versions before 3 have no member id and generation.
+                false => (if group.generation_id >= 0 { 3 } else { 0 }, OTHERS_BEFORE_2),
+            };
+            self.commit_offsets(&request, versions).await
+        })
     }
 
     async fn commit_offsets(
