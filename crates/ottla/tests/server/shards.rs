@@ -3,8 +3,10 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use ottla_client::{Connection, NewTopic};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
+use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use ottla_protocol::record::{BatchBuilder, BatchOptions};
 use ottla_protocol::time::Timestamp;
@@ -170,4 +172,38 @@ async fn too_low_descriptor_limit_fails_startup() {
     server.spawn();
     assert!(!server.wait_for_exit().await.success());
     assert!(server.output().contains("ulimit -n"));
+}
+
+/// A shard reads its sockets before its inbox, where the new image waits.
+#[tokio::test]
+async fn every_shard_knows_a_topic_once_its_creation_is_acknowledged() {
+    let mut server = Server::new(4).set("auto.create.topics.enable", "false");
+    server.start().await;
+    let admin = server.client().await.admin();
+    let mut connections = Vec::new();
+    for _ in 0..8 {
+        connections.push(server.connection().await);
+    }
+    let request = |names: Vec<String>| {
+        let topics =
+            names.into_iter().map(|name| MetadataRequestTopic { name: Some(name), ..Default::default() });
+        MetadataRequest { topics: Some(topics.collect()), ..Default::default() }
+    };
+    // These requests keep the shards busy while the image arrives.
+    let slow = request((0..300).map(|index| format!("other-{index}")).collect());
+    for index in 0..30 {
+        let name = format!("topic-{index}");
+        let mut queued = Vec::new();
+        for connection in &connections[4..] {
+            for _ in 0..4 {
+                queued.push(connection.enqueue(&slow, 12, TIMEOUT).await.unwrap());
+            }
+        }
+        admin.create_topic(&NewTopic::new(&name).partitions(1)).await.unwrap();
+        let lookup = request(vec![name]);
+        for response in join_all(connections[..4].iter().map(|it| it.send(&lookup))).await {
+            assert_eq!(response.unwrap().topics[0].error_code, 0, "topic {index}");
+        }
+        join_all(queued.into_iter().map(|it| it.response())).await;
+    }
 }

@@ -1,6 +1,7 @@
 //! The control-plane thread: feeds inputs to the [`Node`] and performs its effects.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 
 use ottla_broker::config::source::ConfigResolver;
@@ -65,6 +66,8 @@ pub(crate) struct NodeSetup {
     pub to_peers: UnboundedSender<PeerRequest>,
     /// The latest published image, for the monitor.
     pub images: watch::Sender<Arc<MetadataImage>>,
+    /// Number of images that have been sent to all shards.
+    pub image_count: Arc<AtomicU64>,
     pub control_plane: watch::Sender<ControlPlane>,
     pub liveness: Arc<Liveness>,
 }
@@ -82,6 +85,7 @@ pub(crate) fn run(setup: NodeSetup) {
         events: setup.events,
         to_peers: setup.to_peers,
         images: setup.images,
+        image_count: setup.image_count,
         control_plane: setup.control_plane,
         clock: setup.clock,
         pools: setup.pools,
@@ -127,6 +131,7 @@ struct NodeHost {
     events: UnboundedSender<NodeEvent>,
     to_peers: UnboundedSender<PeerRequest>,
     images: watch::Sender<Arc<MetadataImage>>,
+    image_count: Arc<AtomicU64>,
     control_plane: watch::Sender<ControlPlane>,
     clock: Clock,
     pools: Arc<JobPools>,
@@ -192,6 +197,7 @@ impl NodeHost {
                     let (image, changes) = (Arc::clone(&image), Arc::clone(&changes));
                     self.send_to_shard(shard, ShardInput::Publish { image, changes });
                 }
+                self.image_count.fetch_add(1, Ordering::Release);
             }
             NodeEffect::StartShards(start) => {
                 self.has_started = true;

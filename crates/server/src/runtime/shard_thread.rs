@@ -7,6 +7,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ottla_broker::node::NodeInput;
@@ -94,6 +96,8 @@ pub(crate) struct HostSetup {
     pub pools: Arc<JobPools>,
     pub progress: Progress,
     pub inbox: mpsc::UnboundedReceiver<ShardMessage>,
+    /// Number of images that the control plane has sent to the inboxes of all shards.
+    pub image_count: Arc<AtomicU64>,
     /// All shards of the broker, by id.
     pub to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     pub to_node: std::sync::mpsc::Sender<NodeInput>,
@@ -130,6 +134,10 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         pools: setup.pools,
         to_synced,
         synced: RefCell::new(synced),
+        inbox: RefCell::new(setup.inbox),
+        postponed: RefCell::default(),
+        image_count: setup.image_count,
+        seen_image_count: Cell::new(0),
         clock: setup.clock,
         security: setup.security,
         limits: setup.limits,
@@ -150,7 +158,6 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         is_round_open: Cell::new(false),
         stopped: Cell::new(false),
     });
-    let mut inbox = setup.inbox;
     let mut messages = Vec::new();
     let mut connections = Connections::default();
     let mut periodic_tasks = JoinSet::new();
@@ -163,7 +170,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
             timer.as_mut().reset(deadline);
         }
         tokio::select! {
-            count = inbox.recv_many(&mut messages, MESSAGE_BATCH_MAX) => match count {
+            count = poll_fn(|cx| host.poll_inbox(cx, &mut messages)) => match count {
                 0 => return,
                 _ => host.handle_messages(&mut messages, &mut connections),
             },
@@ -190,8 +197,10 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
     let finished = async {
         while !connections.tasks.is_empty() {
             tokio::select! {
-                Some(message) = inbox.recv() => if let ShardMessage::Input(input) = message {
-                    host.handle(input);
+                1.. = poll_fn(|cx| host.poll_inbox(cx, &mut messages)) => for message in messages.drain(..) {
+                    if let ShardMessage::Input(input) = message {
+                        host.handle(input);
+                    }
                 },
                 _ = connections.tasks.join_next() => {}
             }
@@ -296,6 +305,12 @@ struct ShardHost {
     /// disk would be idle meanwhile.
     to_synced: mpsc::UnboundedSender<JobDone>,
     synced: RefCell<mpsc::UnboundedReceiver<JobDone>>,
+    inbox: RefCell<mpsc::UnboundedReceiver<ShardMessage>>,
+    /// Messages that [`Self::apply_published_images`] has taken from the inbox, but that are not inputs.
+    postponed: RefCell<Vec<ShardMessage>>,
+    image_count: Arc<AtomicU64>,
+    /// The value of `image_count` before the latest request.
+    seen_image_count: Cell<u64>,
     clock: Clock,
     security: Arc<NodeSecurity>,
     limits: Limits,
@@ -311,7 +326,8 @@ struct ShardHost {
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_node: std::sync::mpsc::Sender<NodeInput>,
     to_monitor: QuerySender,
-    /// Notified when `armed` moves to an earlier time, and when the shard has stopped.
+    /// Notified when `armed` moves to an earlier time, when a message is postponed, and when the shard has
+    /// stopped.
     timer: Notify,
     /// The deadline that the thread's timer waits for.
     armed: Cell<Monotonic>,
@@ -377,6 +393,7 @@ impl ConnectionHost for ShardHost {
         sink: &mut ResponseSink,
     ) -> Dispatch {
         self.is_round_open.set(true);
+        self.apply_published_images();
         let now = self.clock.now();
         let elapsed = || self.monotonic() - now.mono;
         let dispatch = self.shard.borrow_mut().request_timed(connection, request, frame, sink, now, elapsed);
@@ -404,6 +421,35 @@ impl ShardHost {
     fn handle(&self, input: ShardInput) {
         self.handle_in_round(input);
         self.run_effects();
+    }
+
+    /// Handles the inputs in the inbox now if a new image is among them. Another shard may already have told the
+    /// client about that change, so its request must not overtake the image. The caller ends the round.
+    fn apply_published_images(&self) {
+        let count = self.image_count.load(Ordering::Acquire);
+        if self.seen_image_count.replace(count) == count {
+            return;
+        }
+        let mut inbox = self.inbox.borrow_mut();
+        for _ in 0..inbox.len() {
+            match inbox.try_recv() {
+                Ok(ShardMessage::Input(input)) => self.handle_in_round(input),
+                Ok(message) => {
+                    self.postponed.borrow_mut().push(message);
+                    self.timer.notify_one();
+                }
+                Err(_) => break,
+            }
+        }
+    }
+
+    /// Moves the next messages to `messages`. Returns their number, or 0 if the inbox is closed.
+    fn poll_inbox(&self, cx: &mut Context<'_>, messages: &mut Vec<ShardMessage>) -> Poll<usize> {
+        messages.append(&mut self.postponed.borrow_mut());
+        if !messages.is_empty() {
+            return Poll::Ready(messages.len());
+        }
+        self.inbox.borrow_mut().poll_recv_many(cx, messages, MESSAGE_BATCH_MAX)
     }
 
     /// Passes an input to the shard. The caller ends the round.

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::thread;
 use std::time::Duration;
 
@@ -68,6 +68,7 @@ pub(crate) struct Threads {
     /// The inboxes of the data shards that have not started yet, indexed by shard id.
     unstarted: Vec<mpsc::UnboundedReceiver<ShardMessage>>,
     shard_count: u16,
+    image_count: Arc<AtomicU64>,
     identity: Identity,
     disk: Arc<dyn Disk>,
     static_config: Arc<StaticConfig>,
@@ -158,6 +159,7 @@ impl Threads {
         })?;
         let node = node_thread::NodeSetup {
             images,
+            image_count: Arc::default(),
             control_plane,
             liveness: Arc::clone(&liveness),
             node: booted.node,
@@ -192,6 +194,7 @@ impl Threads {
             stop_monitor,
             running: vec![monitor_thread],
             unstarted,
+            image_count: Arc::clone(&node.image_count),
             shard_count,
             identity: Identity {
                 cluster_id: booted.cluster_id,
@@ -279,6 +282,7 @@ impl Threads {
             pools: Arc::clone(&self.pools),
             progress: self.watchdog.watch(self.to_shards[usize::from(id)].clone()),
             inbox,
+            image_count: Arc::clone(&self.image_count),
             to_shards: self.to_shards.clone(),
             to_node: self.to_node.clone(),
             to_monitor: self.to_monitor.clone(),
