@@ -4,6 +4,7 @@
 //! and with the feature `testkit`. Its functions panic instead of returning errors.
 
 mod broker;
+mod cluster;
 pub mod metadata;
 pub mod node;
 pub mod requests;
@@ -13,6 +14,7 @@ pub mod wire;
 use std::time::Duration;
 
 pub use broker::{BrokerHost, Options, Outcome};
+pub use cluster::{Cluster, Ticket};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 
 /// The default start time of a simulated clock.

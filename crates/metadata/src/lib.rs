@@ -14,4 +14,6 @@ pub mod image;
 pub mod record;
 pub mod restore;
 pub mod snapshot;
+#[cfg(feature = "testkit")]
+pub mod testkit;
 pub mod topic_name;

@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn reference_page_is_up_to_date() {
-        let page = include_str!("../../../../../docs/reference/metrics.md");
+        let page = include_str!("../../../../docs/reference/metrics.md");
         assert!(page == metrics_reference(), "docs/reference/metrics.md is stale: run `cargo xtask docs`");
     }
 

@@ -1,10 +1,14 @@
 //! Tests of the plug-in's configs, from their keys to the store's client.
 
-use ottla_config::remote_storage::plugin::{CLASS, CLASS_KEY};
+use ottla_config::remote_storage::plugin::CLASS_KEY;
 use ottla_config::{Configuration, Environment, Options};
 
 use super::*;
 
+const CLASS: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
+const BACKEND: &str = "storage.backend.class";
+const BACKEND_PACKAGE: &str = "io.aiven.kafka.tieredstorage.storage.";
+const URL_KEY: &str = "ottla.remote.storage.url";
 const S3: &str =
     "storage.backend.class=io.aiven.kafka.tieredstorage.storage.s3.S3Storage storage.s3.bucket.name=b";
 const GCS: &str =

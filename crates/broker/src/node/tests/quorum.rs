@@ -5,9 +5,8 @@ mod voters;
 
 use std::collections::BTreeMap;
 
-use ottla_metadata::features::{KRAFT_VERSION, supported_features};
-use ottla_protocol::api::{ApiKey, Listener as Served};
-use ottla_protocol::messages::api_versions_response::{ApiVersionsResponse, SupportedFeatureKey};
+use ottla_metadata::features::KRAFT_VERSION;
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::envelope_request::EnvelopeRequest;
@@ -18,41 +17,10 @@ use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 
 use super::*;
-use crate::message::{NodeMessage, NodeResponse};
-use crate::peer::{PeerChannel, PeerError, PeerRequest, PeerResponse, PeerResponseBody};
+use crate::message::NodeMessage;
+use crate::peer::PeerChannel;
+use crate::testkit::Cluster;
 use crate::testkit::node::{CLUSTER_ID, NodeHost};
-use crate::testkit::wire::{self, PeerCall};
-
-/// Network latency of one message.
-const HOP: Duration = Duration::from_micros(200);
-/// Duration of one disk job.
-const DISK: Duration = Duration::from_millis(1);
-/// Timeout of `run_until`.
-const TIMEOUT: Duration = Duration::from_secs(40);
-
-enum Event {
-    Input(i32, NodeInput),
-    Request(i32, i32, PeerRequest),
-}
-
-/// The simulated cluster. `nodes` contains only the running nodes.
-struct Cluster {
-    setup: fn(i32) -> NodeSetup,
-    now: Now,
-    disks: BTreeMap<i32, SimulatedDisk>,
-    nodes: BTreeMap<i32, NodeHost>,
-    /// Scheduled events, ordered by time.
-    events: BTreeMap<(Monotonic, u64), Event>,
-    next: u64,
-    /// In-flight requests between nodes by sequence number, each with its sender and receiver.
-    in_flight: BTreeMap<u64, (i32, i32, PeerCall)>,
-    responses: BTreeMap<u64, Option<Vec<u8>>>,
-    /// Time that a node needs to open its logs.
-    log_open_time: Duration,
-    /// A node that is down without closing its connections: requests to it time out.
-    unresponsive: Option<i32>,
-}
-
 const STATIC_VOTERS: &str = "controller.quorum.voters=1@localhost:2001,2@localhost:2002,3@localhost:2003\n";
 
 fn combined(id: i32) -> NodeSetup {
@@ -64,186 +32,11 @@ fn node_setup(id: i32, roles: &str, quorum: &str) -> NodeSetup {
     testkit::node::setup(id, roles, [1000 + port, 2000 + port], &format!("log.dirs=/a\n{quorum}"))
 }
 
+fn start(ids: &[i32], setup: fn(i32) -> NodeSetup) -> Cluster {
+    Cluster::of_nodes(ids, setup, start_time())
+}
+
 impl Cluster {
-    fn start(ids: &[i32], setup: fn(i32) -> NodeSetup) -> Self {
-        let mut cluster = Self {
-            setup,
-            now: start_time(),
-            disks: ids.iter().map(|id| (*id, SimulatedDisk::new(*id as u64))).collect(),
-            nodes: BTreeMap::new(),
-            events: BTreeMap::new(),
-            next: 0,
-            in_flight: BTreeMap::new(),
-            responses: BTreeMap::new(),
-            log_open_time: HOP,
-            unresponsive: None,
-        };
-        for id in ids {
-            cluster.boot(*id);
-        }
-        cluster
-    }
-
-    fn boot(&mut self, id: i32) {
-        let setup = (self.setup)(id);
-        let seed = self.next + id as u64;
-        let host = NodeHost::boot(&self.disks[&id], &setup, self.now, seed).unwrap();
-        if !host.booted.is_cluster_mode {
-            // In single-node mode the shards open their logs at once.
-            self.at(
-                self.log_open_time,
-                Event::Input(id, NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) })),
-            );
-        }
-        self.nodes.insert(id, host);
-        self.drain(id);
-    }
-
-    /// Kills the node's process. With `crash_mode` the machine also loses power.
-    fn kill(&mut self, id: i32, crash_mode: Option<CrashMode>) {
-        self.nodes.remove(&id).expect("the node is running");
-        self.events.retain(|_, event| !matches!(event, Event::Input(to, _) if *to == id));
-        if let Some(crash_mode) = crash_mode {
-            self.disks[&id].crash(crash_mode);
-        }
-        // The senders of its pending requests see their connections close.
-        for (sequence, (from, to, call)) in self.in_flight.clone() {
-            if to == id {
-                self.in_flight.remove(&sequence);
-                self.reply(from, call.complete(Err(PeerError::Disconnected)));
-            }
-        }
-    }
-
-    fn reply(&mut self, to: i32, response: PeerResponse) {
-        self.at(HOP, Event::Input(to, NodeInput::PeerResponse(response)));
-    }
-
-    fn at(&mut self, delay: Duration, event: Event) {
-        self.next += 1;
-        self.events.insert((self.now.mono + delay, self.next), event);
-    }
-
-    fn handle(&mut self, id: i32, input: NodeInput) {
-        if let Some(host) = self.nodes.get_mut(&id) {
-            host.now = self.now;
-            host.handle(input);
-            self.drain(id);
-        }
-    }
-
-    fn drain(&mut self, id: i32) {
-        let host = self.nodes.get_mut(&id).unwrap();
-        host.poll();
-        let (jobs, effects) = (std::mem::take(&mut host.jobs), std::mem::take(&mut host.effects));
-        for job in jobs {
-            self.at(DISK, Event::Input(id, NodeInput::JobDone(job.run())));
-        }
-        for effect in effects {
-            match effect {
-                NodeEffect::SendToPeer(request) => {
-                    let to = i32::from(request.to.port % 1000);
-                    self.at(HOP, Event::Request(id, to, request));
-                }
-                NodeEffect::Respond(response) => {
-                    assert_eq!(response.shard, ShardId(0), "the node has one shard");
-                    self.on_response(response);
-                }
-                NodeEffect::StartShards(_) => {
-                    self.at(
-                        self.log_open_time,
-                        Event::Input(id, NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) })),
-                    );
-                }
-                NodeEffect::Ready => {
-                    let own = self.nodes[&id].node.image().cluster.broker(BrokerId(id));
-                    assert!(
-                        own.is_none_or(|broker| !broker.fenced),
-                        "node {id} is ready while its image shows it fenced"
-                    );
-                }
-                NodeEffect::Fatal(failure) => panic!("node {id} at {:?}: {failure}", self.now.mono),
-                _ => {}
-            }
-        }
-    }
-
-    fn on_response(&mut self, response: NodeResponse) {
-        let sequence = response.request.sequence;
-        match self.in_flight.remove(&sequence) {
-            Some((from, _, call)) => {
-                self.reply(from, call.complete(response.frame.as_deref().ok_or(PeerError::Disconnected)))
-            }
-            None => _ = self.responses.insert(sequence, response.frame),
-        }
-    }
-
-    fn deliver(&mut self, from: i32, to: i32, request: &PeerRequest) {
-        if self.unresponsive == Some(to) {
-            let response = PeerResponse::to(request, Err(PeerError::TimedOut));
-            return self.at(request.timeout, Event::Input(from, NodeInput::PeerResponse(response)));
-        }
-        let (call, body) = PeerCall::new(request);
-        let PeerCall { api_key, version, .. } = call;
-        if api_key == ApiKey::ApiVersions && self.nodes.contains_key(&to) {
-            // In a real node the shards serve ApiVersions.
-            let range = supported_features()[KRAFT_VERSION];
-            let (name, min_version, max_version) = (KRAFT_VERSION.to_string(), range.min, range.max);
-            let supported_features = vec![SupportedFeatureKey { name, min_version, max_version }];
-            let body =
-                ApiVersionsResponse { supported_features, ..Default::default() }.to_vec(version).into();
-            let response = PeerResponse::to(request, Ok(PeerResponseBody { api_key, version, body }));
-            return self.reply(from, response);
-        }
-        if !self.nodes.contains_key(&to) {
-            return self.reply(from, call.complete(Err(PeerError::Refused)));
-        }
-        if !crate::request::route::is_served_by_node(api_key, Served::Controller) {
-            return self.reply(from, call.complete(Err(PeerError::UnsupportedVersion)));
-        }
-        let id = self.request_id();
-        self.in_flight.insert(id.sequence, (from, to, call));
-        self.handle(to, node_request(id, (api_key, version), "CONTROLLER", body.into()));
-    }
-
-    fn request_id(&mut self) -> RequestId {
-        self.next += 1;
-        RequestId { connection: ConnectionId(9), sequence: self.next }
-    }
-
-    /// Runs until `done` returns `true`, and returns the elapsed time. Panics after [`TIMEOUT`].
-    fn run_until(&mut self, condition: &str, done: impl Fn(&Self) -> bool) -> Duration {
-        let start = self.now.mono;
-        while !done(self) {
-            let ticks = self.nodes.iter().map(|(id, running)| (running.node.poll_deadline(), *id)).min();
-            let event = self.events.first_key_value().map(|((at, _), _)| *at);
-            let (tick_at, id) = ticks.expect("a node is running");
-            let at = tick_at.min(event.unwrap_or(Monotonic::NEVER)).max(self.now.mono);
-            assert!(at.since(start) < TIMEOUT, "timed out waiting until {condition}: {}", self.describe());
-            self.now = testkit::advanced(start_time(), at.since(start_time().mono));
-            if event.is_some_and(|event| event <= tick_at) {
-                match self.events.pop_first().unwrap().1 {
-                    Event::Input(id, input) => self.handle(id, input),
-                    Event::Request(from, to, request) => self.deliver(from, to, &request),
-                }
-            } else {
-                self.handle(id, NodeInput::Tick);
-            }
-        }
-        self.now.mono.since(start)
-    }
-
-    fn describe(&self) -> String {
-        let describe = |(id, running): (&i32, &NodeHost)| {
-            let quorum = running.node.control.as_ref().map(|control| {
-                let quorum = control.metadata_log.quorum();
-                (quorum.role(), quorum.epoch(), quorum.high_watermark(), quorum.log().end_offset())
-            });
-            format!("\n{id}: {:?} ready {} {quorum:?}", running.node.phase, running.is_ready)
-        };
-        self.nodes.iter().map(describe).collect()
-    }
-
     fn leader(&self) -> Option<i32> {
         let is_active =
             |running: &NodeHost| running.node.control.as_ref().is_some_and(QuorumController::is_active);
@@ -257,26 +50,6 @@ impl Cluster {
             let unfenced = running.node.image().cluster.unfenced_brokers().map(|broker| broker.id);
             running.is_ready && unfenced.collect::<Vec<_>>() == ids
         })
-    }
-
-    /// Sends a client request to one node and returns the response.
-    fn call<R: Request>(&mut self, through: i32, request: &R, version: i16) -> R::Response {
-        self.call_by(through, "PLAINTEXT", request, version)
-    }
-
-    fn call_by<R: Request>(
-        &mut self,
-        through: i32,
-        listener: &str,
-        request: &R,
-        version: i16,
-    ) -> R::Response {
-        let id = self.request_id();
-        let body = Bytes::from(request.to_vec(version));
-        self.handle(through, node_request(id, (R::API_KEY, version), listener, body));
-        self.run_until("the response arrives", |cluster| cluster.responses.contains_key(&id.sequence));
-        let frame = self.responses.remove(&id.sequence).unwrap().expect("the connection stays open");
-        wire::decode::<R>(&frame, version)
     }
 
     fn create_topic(&mut self, through: i32, name: &str) {
@@ -301,7 +74,7 @@ fn disk_full() -> Fault {
 }
 
 fn three_node_cluster() -> Cluster {
-    let mut cluster = Cluster::start(&[1, 2, 3], combined);
+    let mut cluster = start(&[1, 2, 3], combined);
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     cluster
 }
@@ -329,7 +102,7 @@ fn inactive_controller_responds_with_not_controller() {
 
 #[test]
 fn forwarded_request_times_out_without_active_controller() {
-    let mut cluster = Cluster::start(&[1, 2], |id| {
+    let mut cluster = start(&[1, 2], |id| {
         let roles = if id == 1 { "controller" } else { "broker" };
         node_setup(id, roles, "controller.quorum.voters=1@localhost:2001\n")
     });
@@ -342,7 +115,7 @@ fn forwarded_request_times_out_without_active_controller() {
 #[test]
 fn unregistered_controller_registers_again_only_while_it_runs() {
     let mut cluster =
-        Cluster::start(&[1, 2, 3], |id| NodeSetup { release_version: "4.4".parse().ok(), ..combined(id) });
+        start(&[1, 2, 3], |id| NodeSetup { release_version: "4.4".parse().ok(), ..combined(id) });
     let have_controllers = |cluster: &Cluster, count| {
         cluster.nodes.values().all(|running| running.node.image().cluster.controllers.len() == count)
     };
@@ -365,7 +138,7 @@ fn unregistered_controller_registers_again_only_while_it_runs() {
 /// Source: Kafka `KafkaRaftServer.startup`, which starts the controller first.
 #[test]
 fn only_controller_serves_other_brokers_while_opening_its_logs() {
-    let mut cluster = Cluster::start(&[1, 2], |id| {
+    let mut cluster = start(&[1, 2], |id| {
         let roles = if id == 1 { "broker,controller" } else { "broker" };
         node_setup(id, roles, "controller.quorum.voters=1@localhost:2001\n")
     });
@@ -385,7 +158,7 @@ fn only_controller_serves_other_brokers_while_opening_its_logs() {
 
 #[test]
 fn cordoned_directory_stays_cordoned_after_restart() {
-    let mut cluster = Cluster::start(&[1, 2, 3], |id| {
+    let mut cluster = start(&[1, 2, 3], |id| {
         let cordoned = if id == 1 { "cordoned.log.dirs=*\n" } else { "" };
         node_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{cordoned}"))
     });
@@ -433,7 +206,7 @@ fn unresponsive_active_controller_is_fenced_within_its_session() {
     let mut cluster = three_node_cluster();
     let unresponsive = cluster.leader().unwrap();
     cluster.nodes.remove(&unresponsive);
-    cluster.unresponsive = Some(unresponsive);
+    cluster.pause(unresponsive);
     let took = cluster.run_until("it is fenced", Cluster::is_every_broker_unfenced);
     // The upper bound leaves time for the fencing record to commit.
     assert!((8000..9050).contains(&took.as_millis()), "{took:?}");
@@ -443,14 +216,14 @@ fn unresponsive_active_controller_is_fenced_within_its_session() {
 /// waited for the unresponsive controller.
 #[test]
 fn unresponsive_active_controller_does_not_expire_other_sessions() {
-    let mut cluster = Cluster::start(&[1, 2, 3], |id| {
+    let mut cluster = start(&[1, 2, 3], |id| {
         let periods = "broker.session.timeout.ms=2000\nbroker.heartbeat.interval.ms=500\n";
         node_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{periods}"))
     });
     cluster.run_until("all serve", |cluster| cluster.nodes.values().all(|running| running.is_ready));
     let unresponsive = cluster.leader().unwrap();
     cluster.nodes.remove(&unresponsive);
-    cluster.unresponsive = Some(unresponsive);
+    cluster.pause(unresponsive);
     let end = cluster.now.mono + Duration::from_secs(10);
     cluster.run_until("time passes", |cluster| {
         for (id, running) in &cluster.nodes {
@@ -536,9 +309,7 @@ fn controller_failover_is_hidden_from_clients() {
         let control = node.control.as_mut().unwrap();
         control.metadata_log.discard_pending(now);
         cluster.handle(leader, NodeInput::Tick);
-        cluster.run_until("the response arrives", |cluster| cluster.responses.contains_key(&id.sequence));
-        let frame = cluster.responses.remove(&id.sequence).unwrap().expect("the connection stays open");
-        let response = wire::decode::<CreateTopicsRequest>(&frame, 7);
+        let response = cluster.wait_for_response::<CreateTopicsRequest>(through, id, 7);
         let code = ErrorCode(response.topics[0].error_code);
         assert!(matches!(code, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS), "{code}");
     }
@@ -667,7 +438,7 @@ fn stopping_active_controller_decides_nothing_after_resigning() {
 
 #[test]
 fn broker_without_controlled_shutdown_stops_its_shards_at_once() {
-    let mut cluster = Cluster::start(&[1, 2, 3], |id| {
+    let mut cluster = start(&[1, 2, 3], |id| {
         let enable = format!("controlled.shutdown.enable={}\n", id == 1);
         node_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{enable}"))
     });
@@ -680,7 +451,7 @@ fn broker_without_controlled_shutdown_stops_its_shards_at_once() {
 
 #[test]
 fn requests_to_controllers_use_configured_timeouts() {
-    let mut cluster = Cluster::start(&[1, 2], |id| {
+    let mut cluster = start(&[1, 2], |id| {
         let keys = "controller.quorum.voters=1@localhost:2001\ncontroller.socket.timeout.ms=1234\n\
                     controller.quorum.request.timeout.ms=2345\n";
         node_setup(id, if id == 1 { "controller" } else { "broker" }, keys)
@@ -690,10 +461,8 @@ fn requests_to_controllers_use_configured_timeouts() {
     cluster.handle(2, node_request(id, (ApiKey::CreateTopics, 7), "PLAINTEXT", body.into()));
     let timeouts = std::cell::RefCell::new(BTreeMap::new());
     cluster.run_until("each channel is used", |cluster| {
-        for event in cluster.events.values() {
-            if let Event::Request(2, _, request) = event {
-                timeouts.borrow_mut().insert(request.channel, request.timeout.as_millis());
-            }
+        for request in cluster.requests_from(2) {
+            timeouts.borrow_mut().insert(request.channel, request.timeout.as_millis());
         }
         timeouts.borrow().len() == 3
     });

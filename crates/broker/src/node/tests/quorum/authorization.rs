@@ -9,7 +9,7 @@ use crate::security::Principal;
 
 fn secured_cluster() -> Cluster {
     let setup = |id| node_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{AUTHORIZER}"));
-    let mut cluster = Cluster::start(&[1, 2, 3], setup);
+    let mut cluster = start(&[1, 2, 3], setup);
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     cluster
 }
@@ -23,10 +23,10 @@ impl Cluster {
         body: &R,
     ) -> R::Response {
         let request = NodeRequest { request: self.request_id(), ..request_of(principal, listener, body) };
-        let (sequence, version) = (request.request.sequence, request.context.api_version);
+        let id = request.request;
+        let version = request.context.api_version;
         self.handle(to, NodeInput::FromShard(NodeMessage::Request(request)));
-        self.run_until("the response arrives", |cluster| cluster.responses.contains_key(&sequence));
-        wire::decode::<R>(&self.responses.remove(&sequence).unwrap().unwrap(), version)
+        self.wait_for_response::<R>(to, id, version)
     }
 }
 

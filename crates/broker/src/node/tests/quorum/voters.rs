@@ -6,6 +6,7 @@ use ottla_protocol::messages::update_features_request::{FeatureUpdateKey, Update
 
 use super::*;
 use crate::node::format::{FormatOptions, InitialQuorum, format};
+use crate::peer::{PeerError, PeerResponse};
 
 const UPGRADE: i8 = 1;
 
@@ -71,11 +72,6 @@ impl Cluster {
         })
     }
 
-    fn advance(&mut self, time: Duration) {
-        let later = self.now.mono + time;
-        self.run_until("time passes", |cluster| cluster.now.mono >= later);
-    }
-
     fn key(&self, id: i32) -> ottla_replication::quorum::ReplicaKey {
         self.nodes[&id].node.control.as_ref().unwrap().metadata_log.quorum().local().key
     }
@@ -83,7 +79,7 @@ impl Cluster {
 
 #[test]
 fn brokers_survive_failover_of_separate_controllers() {
-    let mut cluster = Cluster::start(&[1, 2, 3, 4, 5, 6], separate_roles);
+    let mut cluster = start(&[1, 2, 3, 4, 5, 6], separate_roles);
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     cluster.create_topic(5, "a");
     let killed = cluster.leader().unwrap();
@@ -96,7 +92,7 @@ fn brokers_survive_failover_of_separate_controllers() {
 /// A request that changes nothing still waits for all earlier records: here, the first record of the epoch.
 #[test]
 fn new_active_controller_responds_to_request_without_records() {
-    let mut cluster = Cluster::start(&[1, 2, 3, 4, 5, 6], separate_roles);
+    let mut cluster = start(&[1, 2, 3, 4, 5, 6], separate_roles);
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     cluster.create_topic(5, "a");
     cluster.kill(cluster.leader().unwrap(), None);
@@ -124,8 +120,7 @@ fn removed_first_controller_finds_new_leader() {
 
 #[test]
 fn removed_and_unregistered_voter_does_not_block_feature_updates() {
-    let mut cluster =
-        Cluster::start(&[1], |id| NodeSetup { release_version: "4.4".parse().ok(), ..joining(id) });
+    let mut cluster = start(&[1], |id| NodeSetup { release_version: "4.4".parse().ok(), ..joining(id) });
     cluster.run_until("the first leads", |cluster| cluster.leader() == Some(1));
     cluster.join(2);
     cluster.run_until("two vote", |cluster| cluster.has_voters(&[1, 2]));
@@ -156,7 +151,7 @@ fn removed_and_unregistered_voter_does_not_block_feature_updates() {
 
 /// Adds two voters and removes the first one.
 fn grow_and_shrink(setup: fn(i32) -> NodeSetup) -> Cluster {
-    let mut cluster = Cluster::start(&[1], setup);
+    let mut cluster = start(&[1], setup);
     cluster.run_until("the first leads", |cluster| cluster.leader() == Some(1));
     cluster.join(2);
     cluster.run_until("two vote", |cluster| cluster.has_voters(&[1, 2]));
@@ -183,7 +178,7 @@ fn grow_and_shrink(setup: fn(i32) -> NodeSetup) -> Cluster {
 /// Otherwise a directory failure could not be reported until the broker restarts.
 #[test]
 fn brokers_register_directories_after_metadata_version_upgrade() {
-    let mut cluster = Cluster::start(&[], combined);
+    let mut cluster = start(&[], combined);
     for id in 1..=3 {
         let disk = SimulatedDisk::new(id as u64);
         let version = ottla_metadata::features::MetadataVersion::IBP_3_6_IV1;
@@ -252,7 +247,7 @@ fn static_quorum_becomes_dynamic_after_kraft_version_upgrade() {
 
 #[test]
 fn broker_stops_soon_after_controllers_have_stopped() {
-    let mut cluster = Cluster::start(&[1, 2, 3, 4, 5], separate_roles);
+    let mut cluster = start(&[1, 2, 3, 4, 5], separate_roles);
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     for id in 1..=3 {
         cluster.kill(id, None);
@@ -293,7 +288,7 @@ fn unregistered_broker_fails_after_registration_timeout() {
 #[test]
 fn broker_with_full_metadata_disk_waits_without_spinning() {
     for after in 0..15 {
-        let mut cluster = Cluster::start(&[1, 2, 3, 4], separate_roles);
+        let mut cluster = start(&[1, 2, 3, 4], separate_roles);
         cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
         cluster.disks[&4].inject(Fault { after, ..disk_full() });
         for round in 0..5 {
@@ -320,7 +315,7 @@ fn broker_with_full_metadata_disk_waits_without_spinning() {
 
 #[test]
 fn stalled_broker_is_fenced_until_it_recovers() {
-    let mut cluster = Cluster::start(&[1, 2, 3, 4], separate_roles);
+    let mut cluster = start(&[1, 2, 3, 4], separate_roles);
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     cluster.handle(4, NodeInput::Stalled { is_stalled: true });
     cluster.run_until("it is fenced", |cluster| {
@@ -332,7 +327,7 @@ fn stalled_broker_is_fenced_until_it_recovers() {
 
 #[test]
 fn broker_shuts_down_if_no_controller_acknowledges_failed_directory() {
-    let mut cluster = Cluster::start(&[1, 2, 3, 4], |id| match id {
+    let mut cluster = start(&[1, 2, 3, 4], |id| match id {
         4 => node_setup(
             id,
             "broker",

@@ -1,0 +1,15 @@
+//! Tests of the controller and of the image, through the public interface.
+
+mod acls;
+mod brokers;
+mod configs;
+mod features;
+mod images;
+mod kafka_decisions;
+mod kafka_files;
+mod partitions;
+mod periodic_tasks;
+mod remote_log_metadata;
+mod restore;
+mod scram;
+mod topics;
