@@ -6,7 +6,8 @@ use ottla_protocol::types::Offset;
 
 /// What a log line reports. Attach it as `event = LogEvent::NodeStatus.as_field()`.
 ///
-/// It implements `Error` because that is the only kind of `tracing` field whose type a subscriber can recover.
+/// It implements `Error` because that is the only kind of `tracing` field whose type a subscriber can
+/// recover.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogEvent {
     /// A read has found corrupt records in a local log.

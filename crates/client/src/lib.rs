@@ -108,6 +108,6 @@ pub use share_consumer::{
 pub use transport::{BoxReader, BoxWriter, OpenFuture, Transport};
 pub use versions::ApiVersions;
 
-/// The future of a call. The body of an `async fn` is compiled again in every crate that awaits it, and a boxed
-/// future only here, which saves megabytes of code for one allocation per call.
+/// The future of a call. The body of an `async fn` is compiled again in every crate that awaits it, and a
+/// boxed future only here, which saves megabytes of code for one allocation per call.
 pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -1,7 +1,7 @@
 //! The JSON shapes that `--json` and the console's API share (docs/decisions/0054).
 //!
-//! Either may add fields with `#[serde(flatten)]`. The monitor's own reports are in [`crate::report`], and use
-//! the same names. Times are Unix milliseconds.
+//! Either may add fields with `#[serde(flatten)]`. The monitor's own reports are in [`crate::report`], and
+//! use the same names. Times are Unix milliseconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

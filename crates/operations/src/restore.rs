@@ -64,7 +64,8 @@ impl<'a> Restore<'a> {
         Ok(Self { runtime, storage, target, missing: BTreeSet::new() })
     }
 
-    /// Checks that the cluster accepts `plan`, and adapts the plan's topics to it. The cluster is not changed.
+    /// Checks that the cluster accepts `plan`, and adapts the plan's topics to it. The cluster is not
+    /// changed.
     ///
     /// Errors: the cluster rejects a part of the plan, or does not show within `timeout` that it uses the
     /// store.

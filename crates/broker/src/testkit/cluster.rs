@@ -8,8 +8,8 @@
 //! | [`Cluster::of_nodes`] | none | real, with a quorum | elections and registration |
 //! | [`Cluster::single_node`] | real | real | requests that pass through both |
 //!
-//! A listener's port modulo 1,000 is the id of its machine. Unlike the simulator, the cluster injects no fault
-//! by itself.
+//! A listener's port modulo 1,000 is the id of its machine. Unlike the simulator, the cluster injects no
+//! fault by itself.
 
 mod brokers;
 mod nodes;
@@ -141,7 +141,8 @@ impl Cluster {
         }
     }
 
-    /// Kills a machine's process, which keeps all written data. With `crash_mode` the machine also loses power.
+    /// Kills a machine's process, which keeps all written data. With `crash_mode` the machine also loses
+    /// power.
     pub fn kill(&mut self, id: i32, crash_mode: Option<CrashMode>) {
         match self.brokers.get_mut(&id) {
             Some(broker) => broker.kill(),
@@ -314,7 +315,8 @@ impl Cluster {
         self.schedule(self.latency, Event::Response(to, response));
     }
 
-    /// Passes a response of the machine `id` to the machine that has sent the request, or keeps it for a client.
+    /// Passes a response of the machine `id` to the machine that has sent the request, or keeps it for a
+    /// client.
     fn on_response(&mut self, id: i32, request: RequestId, frame: Option<Vec<u8>>) {
         match self.in_flight.remove(&(id, request)) {
             Some((to, call)) => {

@@ -140,7 +140,8 @@ impl<C: Coordinator> Host<C> {
         self.log.iter().flat_map(|(_, contents)| records_of(contents))
     }
 
-    /// Advances the clock to the next deadline and fires the timer, or advances it to `end_ms` and returns `false`.
+    /// Advances the clock to the next deadline and fires the timer, or advances it to `end_ms` and returns
+    /// `false`.
     pub fn advance_toward(&mut self, end_ms: i64) -> bool {
         let deadline_ms =
             i64::try_from(self.coordinator.deadline().0.div_ceil(1_000_000)).unwrap_or(i64::MAX);

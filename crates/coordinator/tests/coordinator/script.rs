@@ -7,8 +7,8 @@ use ottla_protocol::error::ErrorCode;
 
 use crate::host::{Coordinator, Host, LogMode};
 
-/// Passes each command of the scenario to `run`, compares all output with the expected output, and returns the
-/// transcript.
+/// Passes each command of the scenario to `run`, compares all output with the expected output, and returns
+/// the transcript.
 #[track_caller]
 pub fn compare(scenario: &str, mut run: impl FnMut(&str) -> Vec<String>) -> String {
     let mut transcript = String::new();

@@ -5,7 +5,8 @@
 //! `GroupConfig`, `ClientMetricsConfigs`, `DynamicBrokerConfig`).
 //!
 //! A key that has a field is declared with it, in `broker.rs` or `topic.rs`, using the names that this module
-//! exports. This file has the other keys. `xtask/src/configs.rs` parses it, so each row must stay on one line.
+//! exports. This file has the other keys. `xtask/src/configs.rs` parses it, so each row must stay on one
+//! line.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,5 @@
-//! The rules for topics that do not exist yet, and that the brokers' configs would create badly or not at all.
+//! The rules for topics that do not exist yet, and that the brokers' configs would create badly or not at
+//! all.
 
 use super::{Broker, MIN_ISR, Snapshot};
 use crate::format::plural;

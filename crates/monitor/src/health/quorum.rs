@@ -147,7 +147,8 @@ impl Quorum {
     }
 }
 
-/// Finds a quorum without a leader. The metadata then no longer changes, so no other rule can detect a failure.
+/// Finds a quorum without a leader. The metadata then no longer changes, so no other rule can detect a
+/// failure.
 pub(super) fn no_controller(quorum: &Quorum) -> Option<Finding> {
     let QuorumStatus::NoLeader(reason) = &quorum.status else { return None };
     let mut evidence = vec![format!("Cause: {reason}.")];

@@ -1,4 +1,5 @@
-//! The rules for partitions that cannot survive one failure. That may be intended, except in an internal topic.
+//! The rules for partitions that cannot survive one failure. That may be intended, except in an internal
+//! topic.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The findings about partitions: those of the health rules, and the rules for uploads and transactions, which
-//! need this node's samples. Each returns a bounded number of findings.
+//! The findings about partitions: those of the health rules, and the rules for uploads and transactions,
+//! which need this node's samples. Each returns a bounded number of findings.
 
 mod tiering;
 mod transactions;

@@ -423,8 +423,8 @@ impl ShardHost {
         self.run_effects();
     }
 
-    /// Handles the inputs in the inbox now if a new image is among them. Another shard may already have told the
-    /// client about that change, so its request must not overtake the image. The caller ends the round.
+    /// Handles the inputs in the inbox now if a new image is among them. Another shard may already have told
+    /// the client about that change, so its request must not overtake the image. The caller ends the round.
     fn apply_published_images(&self) {
         let count = self.image_count.load(Ordering::Acquire);
         if self.seen_image_count.replace(count) == count {

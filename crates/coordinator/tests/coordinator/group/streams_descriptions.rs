@@ -44,7 +44,8 @@ impl Fixture {
         Self { host, config, memory, topics }
     }
 
-    /// Returns a coordinator that stores descriptions, with the member `a`, from which one has been requested.
+    /// Returns a coordinator that stores descriptions, with the member `a`, from which one has been
+    /// requested.
     fn with_member() -> Self {
         let mut host = Self::new(true);
         assert!(host.is_requested("a"));

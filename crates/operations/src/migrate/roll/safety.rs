@@ -1,7 +1,7 @@
 //! The conditions that a roll waits for, and the signs of trouble that end it. Pure functions.
 //!
-//! A node is stopped only if the rule of `ottla health --safe-to-stop` allows it, and if all other replicas are
-//! in sync, which also waits for reassignments.
+//! A node is stopped only if the rule of `ottla health --safe-to-stop` allows it, and if all other replicas
+//! are in sync, which also waits for reassignments.
 
 use std::collections::BTreeSet;
 
