@@ -9,10 +9,10 @@ ARG BASE_IMAGE=docker.io/library/debian:bookworm-slim
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --locked --release --package ottla
+RUN cargo build --locked --profile dist --package ottla
 
 FROM scratch AS binary
-COPY --from=build /source/target/release/ottla /ottla
+COPY --from=build /source/target/dist/ottla /ottla
 
 FROM ${BASE_IMAGE}
 COPY deploy/docker /usr/local/lib/ottla

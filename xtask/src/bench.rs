@@ -166,10 +166,7 @@ impl<'a> Bench<'a> {
     fn new(options: &'a Options) -> anyhow::Result<Self> {
         let ottla = match env::var_os("OTTLA_BIN") {
             Some(path) => fs::canonicalize(path).context("cannot find $OTTLA_BIN")?,
-            None => {
-                crate::optimized::build_release()?;
-                crate::optimized::target_dir().join("release/ottla")
-            }
+            None => crate::optimized::build_broker("dist")?,
         };
         let dir = crate::root().join(format!("bench/.cache/data-{}", options.port));
         if dir.exists() {

@@ -74,7 +74,7 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "helm",
         15,
-        "the Helm chart on a real Kubernetes control plane (needs root)",
+        "the Helm chart renders and passes its lint",
         &["pytest compat/ottla_compat/helm -m compat"],
     ),
     Suite::new("share", 15, "share groups", &["pytest compat/ottla_compat/share -m compat"]),
@@ -106,13 +106,13 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "console",
         15,
-        "the web console in headless Chromium",
+        "every page of the web console in headless Chromium",
         &["pytest compat/ottla_compat/console -m compat"],
     ),
     Suite::new(
         "image",
         15,
-        "the container image and the Compose files (needs root)",
+        "the container image serves a client (needs root)",
         &["pytest compat/ottla_compat/image -m compat"],
     ),
     Suite::new("oracle", 15, "the codec against Kafka's message classes", &["cargo xtask oracle"]),
@@ -125,7 +125,7 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "guide",
         15,
-        "the commands of the README and the cluster guide (needs root)",
+        "the commands of the README and of the guide to queues",
         &["pytest compat/ottla_compat/guide -m compat"],
     ),
     Suite::new(
@@ -167,7 +167,7 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "packaging",
         10,
-        "shell completions, man pages, dependency licenses, the systemd unit",
+        "the licenses of the dependencies",
         &["pytest compat/ottla_compat/packaging -m compat"],
     ),
     Suite::new(

@@ -68,10 +68,7 @@ pub struct Options {
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let binary = match &options.binary {
         Some(path) => path::absolute(path).context("invalid --binary")?,
-        None => {
-            optimized::build_release()?;
-            optimized::target_dir().join("release/ottla")
-        }
+        None => optimized::build_broker("dist")?,
     };
     let version = output_of(Command::new(&binary).arg("--version"))?;
     let version = version.trim().strip_prefix("ottla ").context("the binary is not Ottla")?;

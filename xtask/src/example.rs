@@ -192,8 +192,7 @@ fn broker_binary(binary: Option<&Path>) -> anyhow::Result<PathBuf> {
         return path::absolute(path).context("invalid --binary");
     }
     println!("Building the broker; the first build takes some minutes");
-    optimized::build_release()?;
-    Ok(optimized::target_dir().join("release/ottla"))
+    optimized::build_broker("release")
 }
 
 /// Returns the `java` program of the JDK that Maven uses. Errors: there is none, or it is too old.

@@ -17,8 +17,8 @@ pub const SUITES: &[Suite] = &[
         "sim",
         "simulator: 500 seeds of one node and 3,000 of three",
         &[
-            "cargo xtask sim --seeds 0..500",
-            "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 3000000..3003000",
+            "cargo xtask sim --seeds 0..500 --regressions",
+            "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 3000000..3003000 --regressions",
         ],
     ),
     long(
@@ -132,7 +132,7 @@ pub const SUITES: &[Suite] = &[
     ),
     long(
         "helm",
-        "the Helm chart, also with lost volumes, scaling, a cold start and load balancers (needs root)",
+        "the Helm chart on a real Kubernetes control plane, with lost volumes, scaling, a cold start and load balancers (needs root)",
         &["pytest compat/ottla_compat/helm -m full"],
     ),
     long(
@@ -152,7 +152,7 @@ pub const SUITES: &[Suite] = &[
     ),
     long(
         "dist",
-        "the release archive, `cargo install`, and the service under a real systemd (needs root)",
+        "completions, man pages, the release archive, `cargo install`, and the service under a real systemd (needs root)",
         &["pytest compat/ottla_compat/packaging -m full"],
     ),
     long(
@@ -162,12 +162,12 @@ pub const SUITES: &[Suite] = &[
     ),
     long(
         "console",
-        "the console's lists with 10,000 groups and 50,000 partitions",
+        "the console in headless Chromium, also with 10,000 groups and 50,000 partitions",
         &["pytest compat/ottla_compat/console -m full"],
     ),
     long(
         "guide",
-        "the guide's procedures for operations and recovery, under load (needs root)",
+        "the guide's procedures for setup, operations and recovery, under load (needs root)",
         &["pytest compat/ottla_compat/guide -m full"],
     ),
     long(

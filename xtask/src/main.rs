@@ -2,6 +2,7 @@
 
 mod bench;
 mod chart;
+mod check;
 mod codegen;
 mod compat;
 mod configs;
@@ -41,6 +42,8 @@ struct Arguments {
 enum Task {
     /// Measure Ottla and Apache Kafka side by side.
     Bench(bench::Options),
+    /// Clippy, the optimized simulator, and the Rust tests that need an S3 server.
+    Check(suite::Selection),
     /// Generate the Rust code of every message from the schema files.
     Codegen(codegen::Options),
     /// Test tier 2: real clients, Kafka's tools and Apache Kafka itself against Ottla.
@@ -63,7 +66,7 @@ enum Task {
     Oracle(oracle::Options),
     /// Run seeds of the simulated cluster.
     Sim(sim::Options),
-    /// Test tier 1: format, lints, all Rust tests, fixed simulator seeds.
+    /// Test tier 1: format, tidy, and the Rust tests. It needs only Rust and a C compiler.
     Test(suite::Selection),
     /// Check crate dependencies, the config table, the module rules, comments and vocabulary.
     Tidy,
@@ -82,6 +85,7 @@ fn main() -> ExitCode {
 fn run(task: &Task) -> anyhow::Result<()> {
     match task {
         Task::Bench(options) => bench::run(options),
+        Task::Check(selection) => check::run(selection),
         Task::Codegen(options) => codegen::run(options),
         Task::Compat(options) => compat::run(options),
         Task::Crashes(options) => crashes::run(options),

@@ -2,7 +2,7 @@
 
 use std::env;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use anyhow::ensure;
 
@@ -17,7 +17,7 @@ pub struct Build {
 }
 
 impl Build {
-    /// The broker and the simulator of the first two test tiers. They share most of their dependencies.
+    /// The broker and the simulator of `check` and `compat`. They share most of their dependencies.
     pub const BROKERS: Self =
         Self { profile: "checked-core", packages: &["ottla", "ottla-sim"], features: "" };
     /// The simulator with the planted bugs.
@@ -33,14 +33,6 @@ impl Build {
         let status = cargo().args(self.arguments()).status()?;
         ensure!(status.success(), "failed to build {}", self.packages.join(" and "));
         Ok(target_dir().join(self.profile))
-    }
-
-    /// Starts the build at the lowest priority, on the CPU time that other work leaves unused. A later
-    /// [`Self::build`] waits for it, and reports its errors. Returns `None` if `nice` is missing.
-    pub fn start_in_background(self) -> Option<Child> {
-        let mut command = Command::new("nice");
-        command.args(["-n", "19"]).arg(cargo().get_program()).args(self.arguments());
-        command.current_dir(crate::root()).stderr(Stdio::null()).spawn().ok()
     }
 
     /// Builds the packages and runs the binary of the last one. Errors: the build or the program failed.
@@ -80,9 +72,9 @@ pub fn target_dir() -> PathBuf {
     env::var_os("CARGO_TARGET_DIR").map_or_else(|| crate::root().join("target"), PathBuf::from)
 }
 
-/// Builds the broker as users run it, into `target/release`. Errors: the build failed.
-pub fn build_release() -> anyhow::Result<()> {
-    let status = cargo().args(["build", "--release", "--locked", "--package", "ottla"]).status()?;
-    ensure!(status.success(), "the release build failed");
-    Ok(())
+/// Builds the broker with the profile `release` or `dist`, and returns its path. Errors: the build failed.
+pub fn build_broker(profile: &str) -> anyhow::Result<PathBuf> {
+    let status = cargo().args(["build", "--profile", profile, "--locked", "--package", "ottla"]).status()?;
+    ensure!(status.success(), "the {profile} build failed");
+    Ok(target_dir().join(profile).join("ottla"))
 }

@@ -1,4 +1,4 @@
-//! Runner of the test tiers (`test`, `compat` and `full`).
+//! Runner of the test tiers (`test`, `check`, `compat` and `full`).
 //!
 //! A tier is a fixed table of suites. Every selected suite runs, however slow the machine is. A suite that
 //! exceeds its timeout, or lacks a program that it needs, fails: nothing is skipped.

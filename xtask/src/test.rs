@@ -1,6 +1,6 @@
-//! `cargo xtask test`: the first test tier. It needs Rust, a C compiler and curl.
+//! `cargo xtask test`: the first test tier. It needs only Rust and a C compiler, downloads only crates, and
+//! compiles the workspace once.
 
-use crate::optimized::Build;
 use crate::suite::{self, Selection, Suite};
 
 /// Ordered so that the cheapest checks fail first. The timeouts include building from a clean checkout on two
@@ -14,42 +14,15 @@ const SUITES: &[Suite] = &[
         &["cargo xtask tidy"],
     ),
     Suite::new(
-        "lints",
-        20,
-        "clippy",
-        // Every feature but `gssapi`, which needs Kerberos headers. The other packages enable the test
-        // features.
-        &[
-            "cargo clippy --workspace --all-targets --features ottla-replication/planted-bugs,ottla-sim/planted-bugs -- -D warnings",
-        ],
-    ),
-    Suite::new(
         "tests",
         40,
-        "all Rust tests",
-        &["cargo test --workspace --no-fail-fast --features ottla-replication/planted-bugs"],
-    ),
-    Suite::new(
-        "sim",
-        30,
-        "fixed seeds of the simulator, and every seed that once failed",
-        &[
-            "cargo xtask sim --seeds 0..40 --determinism-check-every 20",
-            "cargo xtask sim --nodes 3 --seeds 0..60 --determinism-check-every 20",
-            "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1400 --determinism-check-every 50",
-        ],
+        "the Rust tests, with a few seeds of the simulator, but without those that need an S3 server",
+        &["cargo test --workspace --no-fail-fast --features ottla-replication/planted-bugs -- --skip ::s3_"],
     ),
 ];
 
 /// Runs the selected suites. Errors: one of them failed.
 pub fn run(selection: &Selection) -> anyhow::Result<()> {
     let Some(suites) = selection.of(SUITES)? else { return Ok(()) };
-    // The earlier suites often leave a CPU idle, and the simulator's build takes minutes.
-    let has_late_build = suites.iter().skip(1).any(|suite| suite.name == "sim");
-    let build = has_late_build.then(|| Build::BROKERS.start_in_background()).flatten();
-    let result = suite::run(&suites, 1, &|_, _| {});
-    if let Some(mut build) = build {
-        build.wait()?;
-    }
-    result
+    suite::run(&suites, 1, &|_, command| _ = command.env("OTTLA_NO_DOWNLOADS", "1"))
 }

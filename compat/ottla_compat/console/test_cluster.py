@@ -6,7 +6,7 @@ from playwright.sync_api import expect
 from ottla_compat.console.node import CONFIGS, Node, now_ms, until
 from ottla_compat.lib import cluster
 
-pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 # The field's name and value form valid JSON, which a form can send without a preflight request.
 FORM = """<form method="post" enctype="text/plain" action="{url}/api/v1/topics/t/records">

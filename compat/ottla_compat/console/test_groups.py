@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 from ottla_compat.console.browser import HOSTILE
 from ottla_compat.console.node import until
 
-pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 
 def committed_offset(node, group):

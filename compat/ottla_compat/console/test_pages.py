@@ -7,7 +7,7 @@ from playwright.sync_api import expect
 
 from ottla_compat.console.node import now_ms, until
 
-pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 LONG_NAME = "warehouse.inventory." + "x" * 200
 DETAIL_PAGES = {
@@ -71,6 +71,7 @@ def test_pages_of_an_empty_node(tab, node):
     tab.check_layout("not-found")
 
 
+@pytest.mark.compat
 def test_pages_of_a_busy_node(tab, node):
     fill(node)
     check_sections(tab, node, "")

@@ -5,7 +5,7 @@ from playwright.sync_api import expect
 
 from ottla_compat.console.node import SecureNode
 
-pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 
 @pytest.fixture

@@ -29,7 +29,7 @@ def deploy(checks, release, kind=Deployment):
             raise
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_cluster_guide(checks, release):
     with deploy(checks, release) as deployment:
         deployment.run(CLUSTER_PAGE)

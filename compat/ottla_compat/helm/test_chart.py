@@ -10,7 +10,7 @@ from ottla_compat.helm import programs
 from ottla_compat.helm.value_sets import VALUE_SETS
 from ottla_compat.lib import paths
 
-pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 EXTERNAL = "auth.enabled=true,external.enabled=true"
 BALANCERS = f"{EXTERNAL},external.type=LoadBalancer"
@@ -46,6 +46,7 @@ def template(*options, values=None):
 
 
 @pytest.mark.parametrize("name", VALUE_SETS)
+@pytest.mark.compat
 def test_lint_passes(name):
     programs.output(programs.helm("lint", "--strict", values=VALUE_SETS[name]))
 

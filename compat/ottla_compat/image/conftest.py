@@ -8,17 +8,13 @@ from ottla_compat.image import build, containers
 from ottla_compat.lib import paths
 
 
-@pytest.fixture(
-    scope="session",
-    params=[pytest.param("binary", marks=pytest.mark.compat), pytest.param("source", marks=pytest.mark.full)],
-)
+@pytest.fixture(scope="session")
 def image(request):
     """The image. CI builds it around the binary under test, and the `full` tier from the source."""
     with tempfile.TemporaryDirectory(prefix="ottla-image-") as directory:
         buildah = build.Buildah(directory)
-        yield (
-            buildah.from_source() if request.param == "source" else buildah.from_binary(paths.ottla_binary())
-        )
+        is_full = request.config.getoption("markexpr") == "full"
+        yield buildah.from_source() if is_full else buildah.from_binary(paths.ottla_binary())
 
 
 @pytest.fixture

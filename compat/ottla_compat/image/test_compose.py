@@ -11,7 +11,7 @@ from ottla_compat.image import client
 from ottla_compat.image.containers import wait
 from ottla_compat.lib import conda, paths
 
-pytestmark = pytest.mark.ottla_only
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 # The keys of a service that `up` implements, or that do not affect a running container.
 KNOWN_KEYS = {

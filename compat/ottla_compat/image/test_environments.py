@@ -6,7 +6,7 @@ import pytest
 
 from ottla_compat.lib import environments
 
-pytestmark = pytest.mark.ottla_only
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 
 class Launcher:

@@ -9,7 +9,7 @@ from ottla_compat.image import client
 from ottla_compat.image.containers import wait
 from ottla_compat.lib import broker, netns
 
-pytestmark = pytest.mark.ottla_only
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 PORTS = {9092: 9092}
 BOOTSTRAP = "localhost:9092"
@@ -33,6 +33,7 @@ def cluster_id(container):
 
 
 @pytest.mark.parametrize("user", [None, "1001", "1000690000:0"])
+@pytest.mark.compat
 def test_image_without_options_serves_the_host_and_stops_cleanly(host, user):
     container = host.create("ottla", PORTS, user=user).start().wait_until_healthy()
     client.assert_serves(BOOTSTRAP)

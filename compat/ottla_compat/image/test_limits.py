@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-pytestmark = pytest.mark.ottla_only
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 MIB = 1 << 20
 IS_V2 = os.path.exists("/sys/fs/cgroup/cgroup.controllers")

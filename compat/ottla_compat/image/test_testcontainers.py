@@ -9,7 +9,7 @@ import pytest
 from ottla_compat.image import client
 from ottla_compat.lib import broker
 
-pytestmark = pytest.mark.ottla_only
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 PUBLISHED = 32768
 RUNNING = "Transitioning from RECOVERY to RUNNING"

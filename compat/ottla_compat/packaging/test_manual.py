@@ -10,7 +10,7 @@ import pytest
 
 from ottla_compat.lib import paths
 
-pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 # Keystrokes, and the arguments to which the shell must complete them.
 COMPLETIONS = {

@@ -7,7 +7,7 @@ import pytest
 
 from ottla_compat.lib import conda, paths
 
-pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 
 def check_licenses(directory):
@@ -19,6 +19,7 @@ def check_licenses(directory):
     return subprocess.run(command, cwd=paths.ROOT, capture_output=True, text=True)
 
 
+@pytest.mark.compat
 def test_all_dependencies_have_permitted_licenses():
     done = check_licenses(paths.ROOT)
     assert done.returncode == 0, done.stderr

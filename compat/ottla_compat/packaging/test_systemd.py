@@ -18,7 +18,7 @@ UNIT = os.path.join(paths.ROOT, "deploy", "systemd", "ottla.service")
 EXPOSURE_MAX = 20
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_unit_is_valid_and_hardened(tmp_path):
     unit = tmp_path / "ottla.service"
     with open(UNIT) as file:

@@ -231,7 +231,6 @@ def test_cluster_is_rolled_to_ottla_and_back_without_loss(setup, first_step, opt
 
 
 @pytest.mark.ottla_only
-@pytest.mark.compat
 @pytest.mark.full
 def test_unreachable_controller_is_followed_through_the_quorum(options, checks, work_dir):
     roles = [("ottla", "controller")] * 3 + [("ottla", "broker")]

@@ -73,7 +73,7 @@ def create_topic(address, name, **options):
     wire.wait_for_leaders(address, name, 60)
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_stopped_cluster_is_safe_until_it_is_taken_over(sample_cluster):
     kafka = sample_cluster()
     pathlib.Path(kafka.node.data, ".lock").unlink(missing_ok=True)
@@ -91,7 +91,7 @@ def test_stopped_cluster_is_safe_until_it_is_taken_over(sample_cluster):
     assert (report["import"], commands(report)) == (None, ["status", "rollback", "finalize"])
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_every_refusal_of_serve_is_a_blocker(sample_cluster):
     kafka = sample_cluster()
     node, znodes = kafka.node, kafka.chroot.dump()

@@ -65,7 +65,7 @@ def check_sample_is_served(target):
     assert sample.read_values(target.node.address, 0) == sample.VALUES
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_protected_znodes_need_the_login_of_the_brokers(secure_server, sample_cluster, work_dir):
     chroot = secure_server.chroot()
     target = sample_cluster(configs=plaintext_configs(chroot), chroot=chroot)

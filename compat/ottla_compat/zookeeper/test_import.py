@@ -9,7 +9,7 @@ from ottla_compat.lib import cluster, wire
 from ottla_compat.zookeeper import sample
 from ottla_compat.zookeeper.client import TIMEOUT_S, Client
 
-pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 TOPIC = f"/brokers/topics/{sample.TOPIC}"
 # The sample's broker, and one that never starts.

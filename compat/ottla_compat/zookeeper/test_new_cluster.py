@@ -68,7 +68,7 @@ def describe_cluster(address):
         return connection.request("DescribeCluster", 0)
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_simultaneous_nodes_without_a_file_form_one_cluster_with_three_voters(new_cluster):
     target = new_cluster(node_ids=())
     nodes = [add_flag_node(target, key) for key in range(4)]
@@ -107,7 +107,7 @@ def test_cluster_from_kafka_files_survives_the_loss_of_zookeeper(new_cluster, wo
         assert select.select([listener], [], [], 0)[0] == [], "a node has connected to ZooKeeper"
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_new_node_of_a_taken_over_cluster_keeps_kafka_defaults_and_takes_no_imported_id(sample_cluster):
     target = replicated.replicate(sample_cluster(), isr=[1])
     new = add_flag_node(target, "new").launch_as("ottla")
@@ -121,7 +121,7 @@ def test_new_node_of_a_taken_over_cluster_keeps_kafka_defaults_and_takes_no_impo
     assert sample.read_values(target.node.address, 0) == sample.VALUES
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_node_with_a_seed_does_not_take_the_id_of_an_absent_in_sync_broker(sample_cluster):
     target = replicated.replicate(sample_cluster(), isr=[2, 3]).start_as("ottla", [1])
     new = add_flag_node(target, "new")

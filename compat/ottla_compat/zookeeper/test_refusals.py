@@ -80,7 +80,7 @@ def wipe(node):
     shutil.rmtree(node.data)
 
 
-@pytest.mark.compat
+@pytest.mark.full
 @pytest.mark.parametrize("name", REFUSALS)
 def test_refusal_changes_nothing(name, sample_cluster):
     target, (change, message) = sample_cluster(), REFUSALS[name]
@@ -88,7 +88,7 @@ def test_refusal_changes_nothing(name, sample_cluster):
     check_refusal(target, target.node, message)
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_refusal_of_a_used_controller_port_names_its_flag(sample_cluster):
     target = sample_cluster()
     with socket.create_server(("127.0.0.1", int(target.node.controller_address.split(":")[1]))):
@@ -112,7 +112,7 @@ def test_own_running_kafka_is_refused_after_a_minute_and_awaited_if_it_stops(sam
     assert sample.read_values(target.node.address, 0) == sample.VALUES
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_node_reports_its_wait_for_kafka_and_stops_on_sigterm(sample_cluster):
     http = f"127.0.0.1:{broker.free_port()}"
     target = sample_cluster(configs={"ottla.http.listener": http})
@@ -137,7 +137,7 @@ def test_node_reports_its_wait_for_kafka_and_stops_on_sigterm(sample_cluster):
     replicated.verify_records(target, [1])
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_only_node_never_imports_twice(sample_cluster):
     target = sample_cluster()
     backup = shutil.copytree(target.node.data, os.path.join(target.directory, "backup"))
@@ -148,7 +148,7 @@ def test_only_node_never_imports_twice(sample_cluster):
     check_refusal(target, target.node, "it is not imported again")
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_empty_disk_of_an_in_sync_broker_waits_for_a_leader_with_the_data(sample_cluster):
     target = replicated.replicate(sample_cluster(), isr=[2, 3])
     empty = target.nodes[3]
@@ -188,7 +188,7 @@ def test_log_that_no_broker_has_starts_empty_once_its_directory_is_created(sampl
     assert sample.read_values(target.node.address, 0, "new") == []
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_topic_whose_znode_has_lost_the_id_keeps_its_records(sample_cluster):
     target, path = sample_cluster(), f"/brokers/topics/{sample.TOPIC}"
     target.chroot.write(path, {"version": 1, "partitions": target.chroot.read_json(path)["partitions"]})
@@ -214,7 +214,7 @@ def test_restored_disk_of_the_claimant_joins_as_a_replacement(sample_cluster):
     assert target.node.output().count("imported the metadata from ZooKeeper") == 1
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_offline_commands_leave_kafka_directories_alone_and_work_afterwards(sample_cluster):
     target = sample_cluster()
     node, before = target.node, target.state()

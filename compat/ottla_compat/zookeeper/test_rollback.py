@@ -82,7 +82,7 @@ def kafka_errors(node):
     return [line for line in errors if "Could not find offset index file" not in line]
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_refusals_and_dry_run_change_nothing(sample_cluster, chroot):
     brokers = sample_cluster("2.8.2")
     node, original = brokers.node, zookeeper_cluster.file_digests(brokers.node.data)
@@ -116,7 +116,7 @@ def test_refusals_and_dry_run_change_nothing(sample_cluster, chroot):
     assert zookeeper.differences(before, brokers.state()) == []
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_finalize_raises_features_and_ends_the_way_back(sample_cluster):
     brokers = sample_cluster("2.8.2").start_as("ottla")
     node, client = brokers.node, Client(brokers)

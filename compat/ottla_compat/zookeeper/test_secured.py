@@ -58,7 +58,6 @@ RIGHTS = {
     "cluster-action": {},
     "allow-everyone": {"allow.everyone.if.no.acl.found": "true"},
 }
-IN_CI = [("scram", "cluster-action")]
 
 
 def describe_partitions(connection):
@@ -80,16 +79,9 @@ def secured_cluster(sample_cluster, login, rights):
     return target
 
 
-@pytest.mark.parametrize(
-    ("login", "rights"),
-    [
-        pytest.param(
-            login, rights, marks=pytest.mark.compat if (login, rights) in IN_CI else pytest.mark.full
-        )
-        for login in LOGINS
-        for rights in RIGHTS
-    ],
-)
+@pytest.mark.full
+@pytest.mark.parametrize("rights", RIGHTS)
+@pytest.mark.parametrize("login", LOGINS)
 def test_three_voters_form_a_quorum_and_restart_at_once(login, rights, sample_cluster):
     target = secured_cluster(sample_cluster, login, rights).start_as("ottla")
     until(lambda: voters(target.node.address) == NODE_IDS, "three voters")
@@ -133,7 +125,7 @@ def test_broker_with_its_own_secret_imports_its_passwords(sample_cluster):
     replicated.verify_records(target, [1, 2])
 
 
-@pytest.mark.compat
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("configs", "has_acl", "expected"),
     [

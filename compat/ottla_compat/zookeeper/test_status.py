@@ -5,11 +5,11 @@ import json
 import pytest
 
 from ottla_compat.lib.cluster import wait
-from ottla_compat.tiers import both_tiers, full_tier
 
 
+@pytest.mark.full
 @pytest.mark.ottla_only
-@pytest.mark.parametrize("version", [both_tiers("2.8.2"), full_tier("2.4.1"), full_tier("3.9.1")])
+@pytest.mark.parametrize("version", ["2.8.2", "2.4.1", "3.9.1"])
 def test_status_shows_the_way_back_and_roll_refuses_the_cluster(version, sample_cluster):
     cluster = sample_cluster(version)
     node = cluster.node

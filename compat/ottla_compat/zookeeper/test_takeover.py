@@ -38,6 +38,7 @@ RUNS = {
 }
 
 
+@pytest.mark.full
 @pytest.mark.compat
 def test_cluster_is_taken_over_written_to_and_rolled_back(new_cluster, checks):
     steps = scenario.Scenario(

@@ -42,8 +42,12 @@ pub struct SeaweedFs {
 impl SeaweedFs {
     /// Starts a server with the empty bucket [`BUCKET`], and waits until it accepts writes.
     ///
-    /// Errors: the installation fails, or the server does not start.
+    /// Errors: `$OTTLA_NO_DOWNLOADS` is set, the installation fails, or the server does not start.
     pub fn start() -> anyhow::Result<Self> {
+        anyhow::ensure!(
+            std::env::var_os("OTTLA_NO_DOWNLOADS").is_none(),
+            "`cargo xtask test` must not need an S3 server: start the name of this test with `s3_`"
+        );
         let mut command = Command::new(install::executable()?);
         let (dir, port) = (TempDir::new()?, free_ports());
         command.args(["server", "-dir=.", "-ip=127.0.0.1", "-s3", "-s3.port.iceberg=0"]);

@@ -30,6 +30,7 @@ impl Monotonic {
 
     /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
+    #[inline]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -38,6 +39,7 @@ impl Monotonic {
 impl Add<Duration> for Monotonic {
     type Output = Self;
 
+    #[inline]
     fn add(self, rhs: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(rhs.as_nanos()).unwrap_or(u64::MAX)))
     }
@@ -46,6 +48,7 @@ impl Add<Duration> for Monotonic {
 impl Sub for Monotonic {
     type Output = Duration;
 
+    #[inline]
     fn sub(self, rhs: Self) -> Duration {
         self.since(rhs)
     }
@@ -70,12 +73,14 @@ impl ClockWatch {
 
     /// Creates a detector with `now` as the first reading.
     #[must_use]
+    #[inline]
     pub const fn new(now: Now) -> Self {
         Self(now)
     }
 
     /// Returns the size of the wall clock's jump since the previous call, in milliseconds, if it exceeds one
     /// minute.
+    #[inline]
     pub fn jump_ms(&mut self, now: Now) -> Option<i64> {
         let before = std::mem::replace(&mut self.0, now);
         let passed = i64::try_from(now.mono.since(before.mono).as_millis()).unwrap_or(i64::MAX);

@@ -61,12 +61,14 @@ impl Offset {
 
     /// Returns the offset `count` records later.
     #[must_use]
+    #[inline]
     pub const fn plus(self, count: i64) -> Self {
         Self(self.0 + count)
     }
 
     /// Returns the following offset.
     #[must_use]
+    #[inline]
     pub const fn next(self) -> Self {
         self.plus(1)
     }
@@ -108,18 +110,21 @@ impl Uuid {
 
     /// Creates an id from its 128-bit value.
     #[must_use]
+    #[inline]
     pub const fn from_u128(value: u128) -> Self {
         Self(value.to_be_bytes())
     }
 
     /// Returns the id as a 128-bit value.
     #[must_use]
+    #[inline]
     pub const fn as_u128(self) -> u128 {
         u128::from_be_bytes(self.0)
     }
 
     /// Returns `true` if this is the all-zero id.
     #[must_use]
+    #[inline]
     pub fn is_zero(self) -> bool {
         self == Self::ZERO
     }

@@ -33,3 +33,20 @@ pub mod world;
 
 pub use minimize::minimize;
 pub use world::{Outcome, RunOptions, run};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A few seeds with slow clients, which are short enough without optimization. `cargo xtask check` runs
+    /// more.
+    #[test]
+    fn short_seeds_violate_no_invariant() {
+        for (nodes, seed) in [(1, 0), (1, 1), (3, 0), (3, 1)] {
+            let options = RunOptions { nodes, think_time_factor: 50, ..RunOptions::NODE };
+            if let Some(violation) = run(options, seed, false).violation {
+                panic!("{violation}\n  {}", options.command(seed));
+            }
+        }
+    }
+}

@@ -46,9 +46,12 @@ struct Arguments {
     /// Run only these client kinds and numbered faults, for example `producers,share,3,7`.
     #[arg(long, default_value_t = Parts::ALL)]
     only: Parts,
-    /// Run the seeds `A..B` (excluding B) and the regression seeds.
+    /// Run the seeds `A..B` (excluding B).
     #[arg(long, value_parser = range, default_value = "0..100")]
     seeds: (u64, u64),
+    /// Also run the seeds that once failed with this number of nodes.
+    #[arg(long, conflicts_with = "seed")]
+    regressions: bool,
     /// Run every Nth seed twice and compare the traces; 0 disables the check.
     #[arg(long, default_value_t = 50)]
     determinism_check_every: u64,
@@ -260,7 +263,8 @@ fn run_in_parallel(arguments: &Arguments, mut report: impl FnMut(SeedResult)) {
     /// The stack size of a main thread.
     const STACK: usize = 8 << 20;
     let range = (arguments.seeds.0..arguments.seeds.1).map(|seed| (seed, arguments.options()));
-    let seeds: Vec<_> = regressions(arguments.options()).chain(range).collect();
+    let seeds: Vec<_> =
+        regressions(arguments.options()).filter(|_| arguments.regressions).chain(range).collect();
     let next = AtomicUsize::new(0);
     let run_seeds = |sender: &mpsc::Sender<SeedResult>| {
         while let Some(&(seed, options)) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {

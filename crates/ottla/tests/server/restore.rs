@@ -159,7 +159,7 @@ async fn populate(node: &Server, ledger: &mut Ledger) -> Vec<(i64, i64)> {
 }
 
 #[tokio::test]
-async fn destroyed_cluster_is_restored_from_s3_and_can_be_restored_again() {
+async fn s3_destroyed_cluster_is_restored_and_can_be_restored_again() {
     let s3 = SeaweedFs::start().unwrap();
     let url = s3.url("production");
     // The new cluster has the default retention, which would delete old records.

@@ -69,6 +69,7 @@ impl<'a> BatchView<'a> {
     /// Returns the batch at the start of `bytes`, ignoring any bytes after it. O(1).
     ///
     /// Errors: the header is invalid, or the batch is incomplete.
+    #[inline]
     pub fn first_of(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(bytes)?;
         let needed = header.size_bytes;
@@ -95,6 +96,7 @@ impl<'a> BatchView<'a> {
     }
 
     /// Checks the CRC. O(size).
+    #[inline]
     pub fn verify_crc(&self) -> Result<(), CrcMismatch> {
         let computed = crc32c(&self.bytes[ATTRIBUTES_OFFSET..]);
         let stored = self.header.crc;
@@ -105,6 +107,7 @@ impl<'a> BatchView<'a> {
     /// decompressed size in bytes.
     ///
     /// Errors: the codec is unknown, or the compressed data is invalid or exceeds `limit`.
+    #[inline]
     pub fn uncompressed_records(&self, limit: usize) -> Result<Cow<'a, [u8]>, CompressionError> {
         match self.header.attributes.compression()? {
             Compression::None => Ok(Cow::Borrowed(self.records_bytes())),
@@ -166,6 +169,7 @@ impl<'a> BatchMut<'a> {
     /// Returns the batch at the start of `bytes`, ignoring any bytes after it. O(1).
     ///
     /// Errors: the header is invalid, or the batch is incomplete.
+    #[inline]
     pub fn first_of(bytes: &'a mut [u8]) -> Result<Self, BatchError> {
         let size_bytes = BatchView::first_of(bytes)?.bytes.len();
         Ok(Self { bytes: &mut bytes[..size_bytes] })
@@ -173,16 +177,19 @@ impl<'a> BatchMut<'a> {
 
     /// Returns a read-only view of the batch.
     #[must_use]
+    #[inline]
     pub fn view(&self) -> BatchView<'_> {
         BatchView::first_of(self.bytes).expect("setters change neither length nor magic")
     }
 
     /// Sets the offset of the first record. The CRC does not cover it.
+    #[inline]
     pub fn set_base_offset(&mut self, base_offset: Offset) {
         self.put(BASE_OFFSET_OFFSET, base_offset.0.to_be_bytes());
     }
 
     /// Sets the epoch of the leader that appends the batch. The CRC does not cover it.
+    #[inline]
     pub fn set_leader_epoch(&mut self, leader_epoch: LeaderEpoch) {
         self.put(LEADER_EPOCH_OFFSET, leader_epoch.0.to_be_bytes());
     }

@@ -81,6 +81,7 @@ pub enum TimestampType {
 impl TimestampType {
     /// Returns the name used in configs: `CreateTime` or `LogAppendTime`.
     #[must_use]
+    #[inline]
     pub const fn name(self) -> &'static str {
         match self {
             Self::CreateTime => "CreateTime",
@@ -90,6 +91,7 @@ impl TimestampType {
 
     /// Returns the type with this config name.
     #[must_use]
+    #[inline]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::CreateTime, Self::LogAppendTime].into_iter().find(|kind| kind.name() == name)
     }
@@ -109,23 +111,27 @@ impl Attributes {
 
     /// Creates attributes with this codec and no flags.
     #[must_use]
+    #[inline]
     pub const fn of(compression: Compression) -> Self {
         Self(compression.code() as i16)
     }
 
     /// Returns the codec of the records. Errors: codec ids 5 to 7 are unknown.
+    #[inline]
     pub const fn compression(self) -> Result<Compression, UnknownCompression> {
         Compression::from_code((self.0 & Self::COMPRESSION_MASK) as u8)
     }
 
     /// Returns `true` if the records are compressed, by any codec, known or not.
     #[must_use]
+    #[inline]
     pub const fn is_compressed(self) -> bool {
         self.0 & Self::COMPRESSION_MASK != 0
     }
 
     /// Returns the timestamp type.
     #[must_use]
+    #[inline]
     pub const fn timestamp_type(self) -> TimestampType {
         if self.0 & Self::TIMESTAMP_TYPE == 0 {
             TimestampType::CreateTime
@@ -136,12 +142,14 @@ impl Attributes {
 
     /// Returns `true` if the records belong to a transaction.
     #[must_use]
+    #[inline]
     pub const fn is_transactional(self) -> bool {
         self.0 & Self::TRANSACTIONAL != 0
     }
 
     /// Returns `true` if the batch holds control records (transaction markers or quorum records).
     #[must_use]
+    #[inline]
     pub const fn is_control(self) -> bool {
         self.0 & Self::CONTROL != 0
     }
@@ -149,6 +157,7 @@ impl Attributes {
     /// Returns `true` if the base timestamp is the delete horizon, after which compaction may remove
     /// tombstones (KIP-534).
     #[must_use]
+    #[inline]
     pub const fn has_delete_horizon(self) -> bool {
         self.0 & Self::DELETE_HORIZON != 0
     }
@@ -156,6 +165,7 @@ impl Attributes {
     /// Returns a copy with `timestamp_type`. Unused bits are cleared, as Kafka does when it rewrites the
     /// attributes.
     #[must_use]
+    #[inline]
     pub const fn with_timestamp_type(self, timestamp_type: TimestampType) -> Self {
         let used = self.0 & Self::USED;
         match timestamp_type {
@@ -166,18 +176,21 @@ impl Attributes {
 
     /// Returns a copy with the transactional flag set.
     #[must_use]
+    #[inline]
     pub const fn with_transactional(self) -> Self {
         Self(self.0 | Self::TRANSACTIONAL)
     }
 
     /// Returns a copy with the control flag set.
     #[must_use]
+    #[inline]
     pub const fn with_control(self) -> Self {
         Self(self.0 | Self::CONTROL)
     }
 
     /// Returns a copy with the delete horizon flag set.
     #[must_use]
+    #[inline]
     pub const fn with_delete_horizon(self) -> Self {
         Self(self.0 | Self::DELETE_HORIZON)
     }
@@ -267,6 +280,7 @@ impl BatchHeader {
     }
 
     /// Sets the size and the CRC for a batch that consists of this header and `records`.
+    #[inline]
     pub fn seal(&mut self, records: &[u8]) {
         self.size_bytes = RECORD_BATCH_OVERHEAD + records.len();
         let head = self.to_bytes();
@@ -295,6 +309,7 @@ impl BatchHeader {
 
     /// Returns the offset of the last record that the batch had when it was written.
     #[must_use]
+    #[inline]
     pub const fn last_offset(&self) -> Offset {
         Offset(self.base_offset.0.wrapping_add(self.last_offset_delta as i64))
     }
@@ -302,12 +317,14 @@ impl BatchHeader {
     /// Returns the offset after the batch. This is the base offset of the next batch, unless compaction
     /// removed it.
     #[must_use]
+    #[inline]
     pub const fn next_offset(&self) -> Offset {
         Offset(self.last_offset().0.wrapping_add(1))
     }
 
     /// Returns the sequence of the last record, or [`NO_SEQUENCE`].
     #[must_use]
+    #[inline]
     pub const fn last_sequence(&self) -> i32 {
         if self.base_sequence == NO_SEQUENCE {
             return NO_SEQUENCE;
@@ -317,6 +334,7 @@ impl BatchHeader {
 
     /// Returns `true` if an idempotent or transactional producer wrote the batch.
     #[must_use]
+    #[inline]
     pub const fn has_producer_id(&self) -> bool {
         // Kafka compares with `> NO_PRODUCER_ID`, so every negative id means "none".
         self.producer_id.0 > ProducerId::NONE.0
@@ -324,12 +342,14 @@ impl BatchHeader {
 
     /// Returns the time after which compaction may remove the batch's tombstones, if it is set (KIP-534).
     #[must_use]
+    #[inline]
     pub const fn delete_horizon(&self) -> Option<Timestamp> {
         if self.attributes.has_delete_horizon() { Some(self.base_timestamp) } else { None }
     }
 
     /// Returns the timestamp of all records under `LogAppendTime`, or `None` if each record has its own.
     #[must_use]
+    #[inline]
     pub const fn log_append_time(&self) -> Option<Timestamp> {
         match self.attributes.timestamp_type() {
             TimestampType::LogAppendTime => Some(self.max_timestamp),

@@ -88,6 +88,7 @@ impl<'a> Reader<'a> {
 
     /// Like [`Reader::new`], but bytes fields share the buffer `bytes`.
     #[must_use]
+    #[inline]
     pub fn shared(bytes: &'a Bytes) -> Self {
         Self { backing: Some(bytes), ..Self::new(bytes) }
     }
@@ -95,6 +96,7 @@ impl<'a> Reader<'a> {
     /// Removes the limits on elements and memory, for stored records and for responses. Anything that a
     /// broker has written must be readable, however large it is.
     #[must_use]
+    #[inline]
     pub fn trusted(self) -> Self {
         Self { budget: usize::MAX, mode: Mode::Trusted, ..self }
     }
@@ -145,6 +147,7 @@ impl<'a> Reader<'a> {
 
     /// Returns the number of unread bytes.
     #[must_use]
+    #[inline]
     pub fn remaining(&self) -> usize {
         self.bytes.len() - self.position
     }
@@ -156,6 +159,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Errors with `TrailingBytes` unless everything has been read.
+    #[inline]
     pub fn finish(&self) -> Result<(), DecodeError> {
         match self.remaining() {
             0 => Ok(()),
@@ -190,46 +194,55 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a boolean byte. Any value except 0 is `true`.
+    #[inline]
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         Ok(self.i8()? != 0)
     }
 
     /// Reads an `i8`.
+    #[inline]
     pub fn i8(&mut self) -> Result<i8, DecodeError> {
         self.fixed().map(i8::from_be_bytes)
     }
 
     /// Reads a big-endian `i16`.
+    #[inline]
     pub fn i16(&mut self) -> Result<i16, DecodeError> {
         self.fixed().map(i16::from_be_bytes)
     }
 
     /// Reads a big-endian `u16`.
+    #[inline]
     pub fn u16(&mut self) -> Result<u16, DecodeError> {
         self.fixed().map(u16::from_be_bytes)
     }
 
     /// Reads a big-endian `i32`.
+    #[inline]
     pub fn i32(&mut self) -> Result<i32, DecodeError> {
         self.fixed().map(i32::from_be_bytes)
     }
 
     /// Reads a big-endian `u32`.
+    #[inline]
     pub fn u32(&mut self) -> Result<u32, DecodeError> {
         self.fixed().map(u32::from_be_bytes)
     }
 
     /// Reads a big-endian `i64`.
+    #[inline]
     pub fn i64(&mut self) -> Result<i64, DecodeError> {
         self.fixed().map(i64::from_be_bytes)
     }
 
     /// Reads a big-endian IEEE 754 `f64`.
+    #[inline]
     pub fn f64(&mut self) -> Result<f64, DecodeError> {
         self.fixed().map(f64::from_be_bytes)
     }
 
     /// Reads a 16-byte UUID.
+    #[inline]
     pub fn uuid(&mut self) -> Result<Uuid, DecodeError> {
         self.fixed().map(Uuid)
     }
@@ -269,12 +282,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a zigzag varint of at most 5 bytes: 0, -1, 1, -2, ... are encoded as 0, 1, 2, 3, ...
+    #[inline]
     pub fn varint(&mut self) -> Result<i32, DecodeError> {
         let raw = self.unsigned_varint()?;
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
     /// Reads a zigzag varint of at most 10 bytes.
+    #[inline]
     pub fn varlong(&mut self) -> Result<i64, DecodeError> {
         let raw = self.unsigned_varlong()?;
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
@@ -307,12 +322,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a nullable string, borrowed unless it is malformed UTF-8.
+    #[inline]
     pub fn nullable_str(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
         let position = self.position;
         self.string_length()?.map(|length| self.text(position, length)).transpose()
     }
 
     /// Reads a string, borrowed unless it is malformed UTF-8.
+    #[inline]
     pub fn str(&mut self) -> Result<Cow<'a, str>, DecodeError> {
         let position = self.position;
         self.nullable_str()?.ok_or(DecodeError::UnexpectedNull { position })
@@ -320,6 +337,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a nullable string in the classic encoding, even in a flexible version. It is borrowed unless it
     /// is malformed UTF-8.
+    #[inline]
     pub fn classic_nullable_str(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
         let position = self.position;
         self.classic_string_length()?.map(|length| self.text(position, length)).transpose()
@@ -351,6 +369,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a nullable bytes field without copying it.
+    #[inline]
     pub fn nullable_slice(&mut self) -> Result<Option<&'a [u8]>, DecodeError> {
         self.bytes_length()?.map(|length| self.raw(length)).transpose()
     }
@@ -369,6 +388,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a bytes field.
+    #[inline]
     pub fn bytes(&mut self) -> Result<Bytes, DecodeError> {
         let position = self.position;
         self.nullable_bytes()?.ok_or(DecodeError::UnexpectedNull { position })
@@ -376,12 +396,14 @@ impl<'a> Reader<'a> {
 
     /// Reads the presence byte of a nullable struct, which is negative for null. Returns `true` if a struct
     /// follows.
+    #[inline]
     pub fn is_present(&mut self) -> Result<bool, DecodeError> {
         Ok(self.i8()? >= 0)
     }
 
     /// Reads the presence varint of a nullable struct in a tagged field, which is 0 for null. Returns `true`
     /// if a struct follows.
+    #[inline]
     pub fn is_tagged_present(&mut self) -> Result<bool, DecodeError> {
         Ok(self.unsigned_varint()? != 0)
     }
@@ -401,6 +423,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the length of an array whose elements take at least `element_size` bytes each.
+    #[inline]
     pub fn array_length(&mut self, element_size: usize) -> Result<usize, DecodeError> {
         let position = self.position;
         self.nullable_array_length(element_size)?.ok_or(DecodeError::UnexpectedNull { position })
@@ -447,6 +470,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips the tagged fields at the end of a struct, if there are any.
+    #[inline]
     pub fn skip_tagged_fields(&mut self) -> Result<(), DecodeError> {
         for _ in 0..self.tagged_field_count()? {
             let field = self.tagged_field()?;
@@ -485,6 +509,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Errors with `TaggedFieldSize` unless the value that was read has the field's declared size.
+    #[inline]
     pub fn end_tagged_field(&self, field: &TaggedField) -> Result<(), DecodeError> {
         if self.position == field.end {
             return Ok(());

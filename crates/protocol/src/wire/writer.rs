@@ -17,12 +17,14 @@ type EncodeFn<T> = fn(&T, &mut Writer, i16);
 impl Writer {
     /// Creates an empty writer.
     #[must_use]
+    #[inline]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Creates an empty writer with capacity for `size` bytes.
     #[must_use]
+    #[inline]
     pub fn with_capacity(size: usize) -> Self {
         Self::from(Vec::with_capacity(size))
     }
@@ -41,12 +43,14 @@ impl Writer {
 
     /// Returns the length of the buffer in bytes, including any initial contents.
     #[must_use]
+    #[inline]
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
     /// Returns `true` if the buffer is empty.
     #[must_use]
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
@@ -70,61 +74,73 @@ impl Writer {
     }
 
     /// Writes `bytes` without a length prefix.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
     /// Writes a boolean as the byte 0 or 1.
+    #[inline]
     pub fn bool(&mut self, value: bool) {
         self.bytes.push(u8::from(value));
     }
 
     /// Writes an `i8`.
+    #[inline]
     pub fn i8(&mut self, value: i8) {
         self.raw(&value.to_be_bytes());
     }
 
     /// Writes a big-endian `i16`.
+    #[inline]
     pub fn i16(&mut self, value: i16) {
         self.raw(&value.to_be_bytes());
     }
 
     /// Writes a big-endian `u16`.
+    #[inline]
     pub fn u16(&mut self, value: u16) {
         self.raw(&value.to_be_bytes());
     }
 
     /// Writes a big-endian `i32`.
+    #[inline]
     pub fn i32(&mut self, value: i32) {
         self.raw(&value.to_be_bytes());
     }
 
     /// Writes a big-endian `u32`.
+    #[inline]
     pub fn u32(&mut self, value: u32) {
         self.raw(&value.to_be_bytes());
     }
 
     /// Writes a big-endian `i64`.
+    #[inline]
     pub fn i64(&mut self, value: i64) {
         self.raw(&value.to_be_bytes());
     }
 
     /// Writes a big-endian IEEE 754 `f64`.
+    #[inline]
     pub fn f64(&mut self, value: f64) {
         self.raw(&value.to_be_bytes());
     }
 
     /// Writes a 16-byte UUID.
+    #[inline]
     pub fn uuid(&mut self, value: Uuid) {
         self.raw(&value.0);
     }
 
     /// Writes an unsigned varint (LEB128) of at most 5 bytes.
+    #[inline]
     pub fn unsigned_varint(&mut self, value: u32) {
         self.unsigned_varlong(value.into());
     }
 
     /// Writes an unsigned varint (LEB128) of at most 10 bytes.
+    #[inline]
     pub fn unsigned_varlong(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.bytes.push((value & 0x7f) as u8 | 0x80);
@@ -134,11 +150,13 @@ impl Writer {
     }
 
     /// Writes a zigzag varint of at most 5 bytes: 0, -1, 1, -2, ... are encoded as 0, 1, 2, 3, ...
+    #[inline]
     pub fn varint(&mut self, value: i32) {
         self.unsigned_varint(((value << 1) ^ (value >> 31)).cast_unsigned());
     }
 
     /// Writes a zigzag varint of at most 10 bytes.
+    #[inline]
     pub fn varlong(&mut self, value: i64) {
         self.unsigned_varlong(((value << 1) ^ (value >> 63)).cast_unsigned());
     }
@@ -149,6 +167,7 @@ impl Writer {
     }
 
     /// Writes the length prefix of a bytes field or an array. `None` is null.
+    #[inline]
     pub fn length(&mut self, length: Option<usize>) {
         if self.flexible {
             self.compact_length(length);
@@ -158,6 +177,7 @@ impl Writer {
     }
 
     /// Writes a string, truncated to 32,767 bytes, the maximum that a reader accepts.
+    #[inline]
     pub fn string(&mut self, text: &str) {
         self.nullable_string(Some(text));
     }
@@ -174,6 +194,7 @@ impl Writer {
 
     /// Writes a nullable string in the classic encoding, even in a flexible version. It is truncated to
     /// 32,767 bytes.
+    #[inline]
     pub fn classic_nullable_string(&mut self, text: Option<&str>) {
         let text = text.map(truncate);
         self.i16(text.map_or(-1, |text| i16::try_from(text.len()).expect("truncated length fits 15 bits")));
@@ -181,22 +202,26 @@ impl Writer {
     }
 
     /// Writes a bytes field.
+    #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.nullable_bytes(Some(bytes));
     }
 
     /// Writes a nullable bytes field.
+    #[inline]
     pub fn nullable_bytes(&mut self, bytes: Option<&[u8]>) {
         self.length(bytes.map(<[u8]>::len));
         self.raw(bytes.unwrap_or_default());
     }
 
     /// Writes the presence byte of a nullable struct.
+    #[inline]
     pub fn present(&mut self, present: bool) {
         self.i8(if present { 1 } else { -1 });
     }
 
     /// Writes the presence varint of a nullable struct in a tagged field.
+    #[inline]
     pub fn tagged_present(&mut self, present: bool) {
         self.unsigned_varint(present.into());
     }
@@ -215,6 +240,7 @@ impl Writer {
     }
 
     /// Ends a struct without tagged fields. Writes nothing in the classic encoding.
+    #[inline]
     pub fn no_tagged_fields(&mut self) {
         if self.flexible {
             self.bytes.push(0);
@@ -223,6 +249,7 @@ impl Writer {
 
     /// Starts a tagged field. The caller writes its value next.
     #[must_use]
+    #[inline]
     pub fn begin_tagged_field(&mut self, tag: u32) -> TaggedFieldStart {
         self.unsigned_varint(tag);
         self.bytes.push(0);

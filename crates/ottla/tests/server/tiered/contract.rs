@@ -156,7 +156,7 @@ fn missing_directory_is_neither_created_nor_reported_as_lost_objects() {
 }
 
 #[test]
-fn every_call_to_s3_is_retried_after_slow_down_and_ends_at_its_deadline() {
+fn s3_every_call_is_retried_after_slow_down_and_ends_at_its_deadline() {
     let s3 = SeaweedFs::start().unwrap();
     let proxy = Proxy::start(&s3, Fault::SlowDown);
     let mut expected = [Ok(()); 7];

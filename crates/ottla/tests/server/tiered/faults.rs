@@ -11,7 +11,7 @@ use crate::harness::eventually;
 
 /// Aiven's plug-in, issue 820: an upload without a deadline stopped all copying of its partition.
 #[tokio::test]
-async fn hanging_store_leaves_produce_and_tail_reads_working_and_uploads_resume() {
+async fn s3_hanging_store_leaves_produce_and_tail_reads_working_and_uploads_resume() {
     let s3 = SeaweedFs::start().unwrap();
     let mut server = broker_at(&s3.url("p")).set("ottla.remote.storage.timeout.ms", "3000");
     server.start().await;
@@ -59,18 +59,18 @@ async fn check_interrupted_upload(signal: Signal) -> Duration {
 
 /// Redpanda, issue 8331: a stop waited ten minutes for its uploads.
 #[tokio::test]
-async fn stop_does_not_wait_for_hanging_upload() {
+async fn s3_stop_does_not_wait_for_hanging_upload() {
     assert!(check_interrupted_upload(Signal::TERM).await < Duration::from_secs(20));
 }
 
 #[tokio::test]
-async fn parts_of_upload_of_killed_broker_are_removed() {
+async fn s3_parts_of_upload_of_killed_broker_are_removed() {
     check_interrupted_upload(Signal::KILL).await;
 }
 
 /// AutoMQ, issue 3177: a 503 crashed a broker during its start.
 #[tokio::test]
-async fn slow_down_responses_are_survived() {
+async fn s3_slow_down_responses_are_survived() {
     let s3 = SeaweedFs::start().unwrap();
     let proxy = Proxy::start(&s3, Fault::SlowDown);
     let mut server = broker_at(&proxy.url());

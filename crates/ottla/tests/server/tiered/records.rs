@@ -34,12 +34,12 @@ async fn records_in_directory_survive_restarts_and_second_cluster_is_rejected() 
 }
 
 #[tokio::test]
-async fn records_in_s3_survive_restarts_and_second_cluster_is_rejected() {
+async fn s3_records_survive_restarts_and_second_cluster_is_rejected() {
     check_records_outlive_local_segments(&Store::s3()).await;
 }
 
 #[tokio::test]
-async fn configuration_for_aivens_plugin_works_and_its_secrets_are_hidden() {
+async fn s3_configuration_for_aivens_plugin_works_and_its_secrets_are_hidden() {
     let s3 = SeaweedFs::start().unwrap();
     let mut server = broker()
         .set("remote.log.storage.system.enable", "true")

@@ -19,7 +19,7 @@ async fn check_start_fails(mut server: Server, variables: &[(&str, &str)], expec
 }
 
 #[tokio::test]
-async fn wrong_credentials_or_missing_bucket_end_the_start() {
+async fn s3_wrong_credentials_or_missing_bucket_end_the_start() {
     let s3 = SeaweedFs::start().unwrap();
     let url = s3.url("p");
     check_start_fails(broker_at(&url), &[("AWS_SECRET_ACCESS_KEY", "hunter2")], "check the credentials")

@@ -1,0 +1,41 @@
+//! `cargo xtask check`: the checks of the Rust code that need another build, or a download.
+
+use crate::suite::{self, Selection, Suite};
+
+/// The timeouts include building from a clean checkout on two cores.
+const SUITES: &[Suite] = &[
+    Suite::new(
+        "s3",
+        40,
+        "the Rust tests that need an S3 server, which is downloaded",
+        // The arguments of `cargo xtask test`, so that its build is reused.
+        &[
+            "cargo test --workspace --tests --quiet --no-fail-fast --features ottla-replication/planted-bugs ::s3_",
+        ],
+    ),
+    Suite::new(
+        "lints",
+        20,
+        "clippy",
+        // Every feature but `gssapi`, which needs Kerberos headers. The other packages enable the test
+        // features.
+        &[
+            "cargo clippy --workspace --all-targets --features ottla-replication/planted-bugs,ottla-sim/planted-bugs -- -D warnings",
+        ],
+    ),
+    Suite::new(
+        "sim",
+        30,
+        "fixed seeds of the optimized simulator, and every seed that once failed",
+        &[
+            "cargo xtask sim --seeds 0..40 --determinism-check-every 20 --regressions",
+            "cargo xtask sim --nodes 3 --seeds 0..60 --determinism-check-every 20 --regressions",
+            "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1400 --determinism-check-every 50",
+        ],
+    ),
+];
+
+/// Runs the selected suites. Errors: one of them failed.
+pub fn run(selection: &Selection) -> anyhow::Result<()> {
+    selection.of(SUITES)?.map_or(Ok(()), |suites| suite::run(&suites, 1, &|_, _| {}))
+}
