@@ -1,6 +1,6 @@
 //! The installation of SeaweedFS from conda-forge.
 //!
-//! The package holds one static executable. On x86-64 it is downloaded directly, so that `cargo xtask test`
+//! The package holds one static executable. On x86-64 it is downloaded directly, so that `cargo xtask check`
 //! needs no package manager. On other CPUs, micromamba selects the build.
 
 use std::env;

@@ -55,8 +55,8 @@ mod list;
 pub use assets::routes;
 pub use chart::{Chart, Unit};
 pub use components::{
-    Column, Tone, badge, by_topic, card, card_with, command, empty_state, facts, link, live, meter, name,
-    notice, prose, table, tabs, tile, tiles, unavailable,
+    Column, Tone, badge, card, card_with, command, empty_state, facts, link, live, meter, name, notice,
+    prose, table, tabs, tile, tiles, unavailable,
 };
 pub use errors::error_pages;
 pub(crate) use errors::not_found;

@@ -36,7 +36,8 @@ pub(crate) const SUBJECTS_MAX: usize = 10;
 /// Returns the findings about the cluster, most severe first.
 #[must_use]
 pub fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
-    let mut findings = client_findings(cluster);
+    let mut findings = partition_findings(cluster);
+    findings.extend(implicit_topics::findings(cluster));
     findings.extend(quorum::findings(&cluster.quorum, cluster.is_single_node()));
     findings.extend(brokers::findings(cluster));
     findings.extend(cluster.brokers.iter().flat_map(|(id, broker)| disks::of_broker(*id, &broker.disks)));
@@ -47,10 +48,15 @@ pub fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
 /// Returns the findings that need no right on the cluster, because any client of the visible topics can
 /// observe their effects.
 pub(crate) fn client_findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
+    let mut findings = partition_findings(cluster);
+    findings.extend(implicit_topics::no_offsets_topic(cluster));
+    findings
+}
+
+fn partition_findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
     let mut findings = Vec::from_iter(quorum::no_controller(&cluster.quorum));
     findings.extend(replication::findings(cluster));
     findings.extend(redundancy::findings(cluster));
-    findings.extend(implicit_topics::findings(cluster));
     findings
 }
 

@@ -1,7 +1,9 @@
 //! The JSON shapes that `--json` and the console's API share (docs/decisions/0054).
 //!
-//! Either may add fields with `#[serde(flatten)]`. The monitor's own reports are in [`crate::report`], and
-//! use the same names. Times are Unix milliseconds.
+//! Either may add fields with `#[serde(flatten)]`. [`Public`] gives the monitor's reports the same names.
+//! Times are Unix milliseconds.
+
+mod reports;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
 use ottla_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
+pub use self::reports::{Public, public};
 use crate::health::ReplicaState;
 
 /// One partition of a topic.
@@ -169,14 +172,16 @@ pub struct Member {
     pub assignment: Vec<TopicPartition>,
 }
 
-impl From<&client::GroupMember> for Member {
-    fn from(member: &client::GroupMember) -> Self {
+impl Member {
+    /// Describes `member` with at most its first `partitions_max` partitions.
+    #[must_use]
+    pub fn new(member: &client::GroupMember, partitions_max: usize) -> Self {
         Self {
             member_id: member.id.clone(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
             host: member.host.clone(),
-            assignment: member.assignment.iter().map(Into::into).collect(),
+            assignment: member.assignment.iter().take(partitions_max).map(Into::into).collect(),
         }
     }
 }

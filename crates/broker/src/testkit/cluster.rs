@@ -54,7 +54,6 @@ enum Event {
 pub struct Cluster {
     /// The time of all machines.
     pub now: Now,
-    origin: Now,
     /// The shards of each machine, also while they are down.
     pub brokers: BTreeMap<i32, BrokerHost>,
     /// The running control planes.
@@ -111,7 +110,6 @@ impl Cluster {
     fn empty(now: Now) -> Self {
         Self {
             now,
-            origin: now,
             brokers: BTreeMap::new(),
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
@@ -259,7 +257,10 @@ impl Cluster {
     }
 
     fn set_time(&mut self, at: Monotonic) {
-        let now = advanced(self.origin, at.max(self.now.mono).since(self.origin.mono));
+        // Steps of less than a millisecond must add up on the wall clock too.
+        let mono = at.max(self.now.mono);
+        let elapsed = Duration::from_millis(mono.0 / 1_000_000 - self.now.mono.0 / 1_000_000);
+        let now = Now { mono, ..advanced(self.now, elapsed) };
         self.now = now;
         self.brokers.values_mut().for_each(|broker| broker.now = now);
     }

@@ -15,11 +15,12 @@ use crate::error::{ApiError, Error};
 /// `None` is the default entity of its type. Source: Kafka `ClientQuotaEntity`.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
+/// The limits of each entity, by key.
+type Quotas = BTreeMap<QuotaEntity, BTreeMap<String, f64>>;
+
 impl Admin {
     /// Returns the quotas of every entity that has any, by key, such as `producer_byte_rate`.
-    pub fn describe_client_quotas(
-        &self,
-    ) -> BoxFuture<'_, Result<BTreeMap<QuotaEntity, BTreeMap<String, f64>>, Error>> {
+    pub fn describe_client_quotas(&self) -> BoxFuture<'_, Result<Quotas, Error>> {
         Box::pin(async move {
             let request = DescribeClientQuotasRequest { components: Vec::new(), strict: false };
             self.call("describe the quotas", &request, |response| {

@@ -1,12 +1,14 @@
 //! The model of one group: its members from Kafka's APIs, and its lag from its coordinator's monitor.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_client::{GroupDescription, GroupMember};
+use ottla_monitor::json::{self, public};
 use ottla_monitor::report::{
     Finding, FindingsQuery, GroupQuery, GroupSummary, LagSample, PartitionLag, Rebalance, Subject,
 };
-use ottla_monitor::{Cluster, Unavailable, json};
+use ottla_monitor::{Cluster, Unavailable};
 use serde::Serialize;
 
 use super::{COORDINATOR_TIMEOUT, check_exists};
@@ -18,15 +20,19 @@ use crate::{HttpError, blocking};
 const OWNERS_MAX: usize = 10;
 const OWNER_ID_SIZE_MAX: usize = 255;
 
+/// Maximum number of assigned partitions in a response, over all members. Each repeats the name of its topic.
+const ASSIGNMENTS_MAX: usize = 10_000;
+
 /// One group. The filter and the page apply to each of its lists.
 #[derive(Serialize)]
 pub(super) struct Group {
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "public")]
     pub summary: GroupSummary,
     pub protocol_type: String,
     pub assignor: String,
     pub coordinator: i32,
     pub findings: Vec<Finding>,
+    #[serde(serialize_with = "public")]
     pub history: Vec<LagSample>,
     pub partitions: Paged<Partition>,
     pub members: Paged<Member>,
@@ -37,7 +43,7 @@ pub(super) struct Group {
 /// The progress in a partition, and the members that read it. Only a share group has several.
 #[derive(Serialize)]
 pub(super) struct Partition {
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "public")]
     pub progress: PartitionLag,
     /// The first members.
     pub member_ids: Vec<String>,
@@ -48,6 +54,11 @@ pub(super) struct Partition {
 pub(super) struct Member {
     #[serde(flatten)]
     pub member: json::Member,
+    /// Number of all assigned partitions.
+    pub assignment_count: usize,
+    /// The indexes of all of them by topic, for the page.
+    #[serde(skip)]
+    pub topics: BTreeMap<Arc<str>, Vec<i32>>,
     /// The sum over the assigned partitions whose lag is known.
     pub lag: Option<u64>,
 }
@@ -141,7 +152,16 @@ fn members(group: &GroupDescription, lags: &[PartitionLag], params: &ListParams)
     members.sort_by_key(|member| (&member.client_id, &member.id));
     let describe = |member: &&GroupMember| {
         let known = member.assignment.iter().filter_map(|it| *lags.get(&(&*it.topic, it.partition))?);
-        Member { member: (*member).into(), lag: known.reduce(u64::saturating_add) }
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        for assigned in &member.assignment {
+            topics.entry(Arc::clone(&assigned.topic)).or_default().push(assigned.partition);
+        }
+        Member {
+            member: json::Member::new(member, ASSIGNMENTS_MAX / params.limit.max(1)),
+            assignment_count: member.assignment.len(),
+            topics,
+            lag: known.reduce(u64::saturating_add),
+        }
     };
     params.select(members.iter().map(describe), members.len())
 }

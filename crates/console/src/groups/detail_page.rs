@@ -158,8 +158,7 @@ fn partitions(partitions: &[Partition]) -> Markup {
 
 fn members(members: &[Member]) -> Markup {
     let rows = html! {
-        @for Member { member, lag } in members {
-            @let assignment = view::by_topic(&member.assignment);
+        @for Member { member, lag, topics: assignment, .. } in members {
             tr {
                 td {
                     (view::name(&member.client_id))

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
+use ottla_monitor::json::public;
 use ottla_monitor::report::{GroupSummary, GroupsQuery};
 use ottla_monitor::{Cluster, Unavailable};
 use serde::{Deserialize, Serialize};
@@ -39,7 +40,7 @@ pub(super) struct Options {
 /// One page of the groups.
 #[derive(Serialize)]
 pub(crate) struct Groups {
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "public")]
     pub groups: Paged<GroupSummary>,
     pub unavailable: Vec<Unavailable>,
 }

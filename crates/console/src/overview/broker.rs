@@ -7,7 +7,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use ottla_client::{ConfigResource, ConfigSource};
-use ottla_monitor::json::Config;
+use ottla_monitor::json::{Config, public};
 use ottla_monitor::report::{
     BrokerReport, ClusterQuery, DiskReport, DisksQuery, HistoryQuery, NodeQuery, NodeReport, Sample,
 };
@@ -28,11 +28,12 @@ const FORECAST_SECONDS_MAX: f64 = 7.0 * 86_400.0;
 
 #[derive(Serialize)]
 pub(super) struct Broker {
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "public")]
     report: BrokerReport,
     /// The process, or `None` if the broker is fenced or did not respond.
     node: Option<NodeReport>,
     history: Vec<Sample>,
+    #[serde(serialize_with = "public", rename = "log_dirs")]
     disks: Vec<DiskReport>,
     /// The configs that are not defaults, or `None` if they could not be read.
     configs: Option<Vec<Config>>,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_monitor::diagnosis::{Health, diagnose};
-use ottla_monitor::json::Quorum;
+use ottla_monitor::json::{Quorum, public};
 use ottla_monitor::report::{
     ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary, HistoryQuery,
     NodeQuery, NodeReport, Sample,
@@ -26,6 +26,7 @@ pub(super) struct Overview {
     pub health: Health,
     /// The most severe findings.
     pub findings: Vec<Finding>,
+    #[serde(serialize_with = "public")]
     pub cluster: ClusterReport,
     /// The addresses of some unfenced brokers, for clients. It is empty if `is_restricted`.
     pub bootstrap_servers: String,
@@ -33,8 +34,10 @@ pub(super) struct Overview {
     pub is_restricted: bool,
     pub group_count: usize,
     /// The groups with the largest lag.
+    #[serde(serialize_with = "public")]
     pub groups: Vec<GroupSummary>,
     pub nodes: BTreeMap<i32, NodeReport>,
+    #[serde(serialize_with = "public", rename = "log_dirs")]
     pub disks: BTreeMap<i32, Vec<DiskReport>>,
     /// The quorum, or `None` if its leader did not respond.
     pub quorum: Option<Quorum>,

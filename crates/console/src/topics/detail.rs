@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
 use ottla_monitor::health::Partition;
+use ottla_monitor::json::public;
 use ottla_monitor::report::{TieringReport, TopicSummary, TopicUsageQuery};
 use ottla_monitor::{Cluster, Unavailable};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
@@ -39,7 +40,7 @@ pub(super) struct Usage {
 /// One topic.
 #[derive(Serialize)]
 pub(super) struct TopicRow {
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "public")]
     pub summary: TopicSummary,
     #[serde(flatten)]
     pub usage: Usage,

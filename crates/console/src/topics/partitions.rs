@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
+use ottla_monitor::json::{self, public};
 use ottla_monitor::report::{ReplicaReport, ReplicasQuery, TieringReport};
-use ottla_monitor::{Cluster, Unavailable, json};
+use ottla_monitor::{Cluster, Unavailable};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use serde::Serialize;
 
@@ -19,6 +20,7 @@ struct Partition {
     #[serde(flatten)]
     state: json::Partition,
     /// The leader's log, or `None` if the leader has not reported it.
+    #[serde(serialize_with = "public")]
     log: Option<ReplicaReport>,
 }
 

@@ -1,15 +1,16 @@
 //! One transactional id, with its latest transaction.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_monitor::json::{Transaction, TransactionListing};
+use ottla_monitor::json::{TopicPartition, Transaction, TransactionListing};
 use serde::Deserialize;
 
 use super::{is_open, state_badge};
 use crate::view::{
-    Column, Icon, Page, Section, by_topic, card, empty_state, format, link, live, table, tile, tiles,
-    topic_url,
+    Column, Icon, Page, Section, card, empty_state, format, link, live, table, tile, tiles, topic_url,
 };
 use crate::{HttpError, Session};
 
@@ -71,4 +72,13 @@ async fn load(session: &Session, id: &str) -> Result<Transaction, HttpError> {
         return Err(HttpError::not_found("the cluster has no transactions yet (TRANSACTIONAL_ID_NOT_FOUND)"));
     }
     Ok(Transaction::from(&session.cluster.admin().describe_transaction(id).await?))
+}
+
+/// Returns the indexes of `partitions` by topic.
+fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<i32>> {
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
+    for TopicPartition { topic, partition } in partitions {
+        topics.entry(topic.as_str()).or_default().push(*partition);
+    }
+    topics
 }

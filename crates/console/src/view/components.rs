@@ -1,10 +1,7 @@
 //! The building blocks of pages.
 
-use std::collections::BTreeMap;
-
 use maud::{Markup, Render, html};
 use ottla_monitor::Unavailable;
-use ottla_monitor::json::TopicPartition;
 
 use super::Icon;
 
@@ -210,15 +207,6 @@ pub fn prose(text: &str) -> Markup {
             @if index % 2 == 1 { code { (part) } } @else { (part) }
         }
     }
-}
-
-/// Returns the indexes of `partitions` by topic.
-pub fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<i32>> {
-    let mut topics = BTreeMap::<_, Vec<_>>::new();
-    for TopicPartition { topic, partition } in partitions {
-        topics.entry(topic.as_str()).or_default().push(*partition);
-    }
-    topics
 }
 
 #[cfg(test)]

@@ -31,12 +31,13 @@ pub(crate) fn unreachable(id: BrokerId, error: &str) -> Finding {
     )
 }
 
-fn fenced(cluster: &Snapshot<'_>, id: BrokerId, has_shut_down: bool) -> Finding {
+fn fenced(cluster: &Snapshot<'_>, id: BrokerId, has_shut_down: Option<bool>) -> Finding {
     let partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);
     let replica_count = partitions.filter(|partition| partition.replicas.contains(&id)).count();
     let cause = match has_shut_down {
-        true => "It has completed a controlled shutdown.",
-        false => "Its heartbeats have stopped, or it is still starting.",
+        Some(true) => "It has completed a controlled shutdown.",
+        Some(false) => "Its heartbeats have stopped, or it is still starting.",
+        None => "It has shut down or failed, or it is still starting.",
     };
     let drain = if replica_count > 0 { format!("`ottla cluster drain {id}` and ") } else { String::new() };
     Finding::new(

@@ -73,6 +73,17 @@ pub(super) fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
         .collect()
 }
 
+/// Returns the finding if `__consumer_offsets` cannot be created, which every consumer notices. The other
+/// findings would reveal the brokers' configs.
+pub(super) fn no_offsets_topic(cluster: &Snapshot<'_>) -> Option<Finding> {
+    let offsets = &IMPLICIT_TOPICS[0];
+    if cluster.topics.iter().any(|topic| Some(topic.name) == offsets.name) {
+        return None;
+    }
+    let mut findings = cluster.brokers.values().filter_map(|broker| of_broker(cluster, broker, offsets));
+    findings.find(|finding| finding.kind == "cannot_create_topic")
+}
+
 /// Finds configs with which `broker` cannot create `topic`, or would create it with too few replicas.
 fn of_broker(cluster: &Snapshot<'_>, broker: &Broker, topic: &ImplicitTopic) -> Option<Finding> {
     const RESTART: &str = "in the configuration of the brokers, and restart them";

@@ -51,8 +51,8 @@ pub enum BrokerState {
     Unreachable(String),
     /// The broker is stopped, or still starting.
     Fenced {
-        /// `true` if it is known to have completed a controlled shutdown.
-        has_shut_down: bool,
+        /// Whether it has completed a controlled shutdown; `None` if that is unknown.
+        has_shut_down: Option<bool>,
     },
 }
 

@@ -44,7 +44,7 @@ impl<'a> Replication<'a> {
     pub fn snapshot(self, quorum: Quorum, is_visible: &'a dyn Fn(&str) -> bool) -> Snapshot<'a> {
         let broker = |registration: &BrokerRegistration| Broker {
             state: match (registration.fenced, registration.in_controlled_shutdown) {
-                (true, has_shut_down) => BrokerState::Fenced { has_shut_down },
+                (true, has_shut_down) => BrokerState::Fenced { has_shut_down: Some(has_shut_down) },
                 (false, true) => BrokerState::ShuttingDown,
                 (false, false) => BrokerState::Up,
             },

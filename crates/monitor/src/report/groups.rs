@@ -19,10 +19,8 @@ pub struct GroupsQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupSummary {
     /// The group id.
-    #[serde(rename = "group")]
     pub id: String,
     /// `classic`, `consumer`, `share` or `streams`.
-    #[serde(rename = "type")]
     pub kind: String,
     /// The state, as ListGroups names it.
     pub state: String,
@@ -33,7 +31,6 @@ pub struct GroupSummary {
     /// Number of unread records, or `None` if it is unknown.
     pub lag: Option<u64>,
     /// Age of the oldest unread record, or `None` if it is unknown.
-    #[serde(rename = "behind_seconds")]
     pub lag_seconds: Option<f64>,
     /// Change of the lag in the recent samples. It is negative while the group catches up.
     pub lag_rate: Option<f64>,
@@ -80,7 +77,6 @@ pub struct PartitionLag {
     /// The partition's index.
     pub partition: i32,
     /// The committed offset, or the start offset of a share partition.
-    #[serde(rename = "committed_offset")]
     pub offset: Option<i64>,
     /// The partition's first offset, or `None` if its leader did not respond.
     pub log_start_offset: Option<i64>,
@@ -89,7 +85,6 @@ pub struct PartitionLag {
     /// Number of unread records.
     pub lag: Option<u64>,
     /// Age of the first unread record.
-    #[serde(rename = "behind_seconds")]
     pub lag_seconds: Option<f64>,
 }
 
@@ -101,7 +96,6 @@ pub struct LagSample {
     /// Number of unread records.
     pub lag: u64,
     /// Age of the oldest unread record, or `None` if it was unknown.
-    #[serde(rename = "behind_seconds")]
     pub lag_seconds: Option<f64>,
 }
 

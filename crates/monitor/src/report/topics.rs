@@ -43,10 +43,8 @@ pub struct BrokerReport {
     /// `true` during a controlled shutdown.
     pub is_shutting_down: bool,
     /// Number of partitions that it leads.
-    #[serde(rename = "leaders")]
     pub leader_count: usize,
     /// Number of its replicas.
-    #[serde(rename = "replicas")]
     pub replica_count: usize,
 }
 
@@ -62,12 +60,10 @@ pub struct DiskReport {
     /// `true` if the directory has failed.
     pub is_offline: bool,
     /// Size of its logs.
-    #[serde(rename = "size_bytes")]
     pub log_bytes: u64,
     /// Size of its file system.
     pub total_bytes: u64,
     /// Usable space on its file system.
-    #[serde(rename = "usable_bytes")]
     pub free_bytes: u64,
     /// The forecast, or `None` if the free space is not shrinking.
     pub seconds_until_full: Option<f64>,
@@ -90,12 +86,10 @@ pub struct TopicsQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TopicSummary {
     /// The name.
-    #[serde(rename = "topic")]
     pub name: String,
     /// `true` for Kafka's internal topics, and for `__remote_log_metadata`.
     pub is_internal: bool,
     /// Number of partitions.
-    #[serde(rename = "partitions")]
     pub partition_count: usize,
     /// Number of replicas of the first partition.
     pub replication_factor: usize,
@@ -169,7 +163,6 @@ pub struct ReplicaReport {
     /// Size of the log.
     pub size_bytes: u64,
     /// The first offset.
-    #[serde(rename = "earliest_offset")]
     pub log_start_offset: i64,
     /// The offset of the next record.
     pub log_end_offset: i64,

@@ -83,7 +83,7 @@ impl Survey {
     pub fn snapshot(&self, min_isr: &dyn Fn(&str) -> usize) -> Snapshot<'_> {
         let broker = |node: &Node| {
             let state =
-                if node.is_up() { BrokerState::Up } else { BrokerState::Fenced { has_shut_down: false } };
+                if node.is_up() { BrokerState::Up } else { BrokerState::Fenced { has_shut_down: None } };
             (node.id, Broker { state, ..Broker::default() })
         };
         let replica = |node: &Node| match (node.is_ready(), node.is_fetching) {

@@ -103,7 +103,7 @@ impl Topics {
                         counted(i32::from(factor), "replica")
                     );
                 }
-                let json = json!(json::CreatedTopic::new(&name, &created));
+                let json = json!(json::CreatedTopic::new(name, &created));
                 (text, json)
             },
         )

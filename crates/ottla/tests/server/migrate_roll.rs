@@ -85,7 +85,7 @@ async fn status_and_plan_follow_the_cluster() {
         .await;
     let first = "1/3 node 3 (broker,controller on 127.0.0.1): would start";
     cluster.prints("migrate roll --to kafka --dry-run --accept-downtime", first);
-    cluster.prints("migrate roll --to kafka --dry-run --node 1", "the quorum needs 2 of its voters");
+    cluster.prints("migrate roll --to kafka --dry-run --node 1", "the quorum needs 2 of 3 voters");
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
 use ottla_broker::shard::{Identity, LogDirs, ShardSetup};
 use ottla_metadata::config::{BrokerConfig, StaticConfig};
+use ottla_metadata::image::ScramImage;
 use ottla_monitor::queue::{self, QuerySender};
 use ottla_monitor::{Monitor, Sources};
 use ottla_storage::io::Disk;
@@ -208,19 +209,24 @@ impl Threads {
             budgets,
             clock,
         };
-        let mut start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
-        if booted.is_cluster_mode {
-            Arc::make_mut(&mut start.image).scram = booted.local_scram_credentials;
-        }
-        threads.start_planes(node, start)?;
+        let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
+        threads.start_planes(node, start, booted.local_scram_credentials)?;
         Ok((threads, Inboxes { events, to_peers }))
     }
 
     /// Starts the controller shard if there is one, or else the data shards; and then the control plane.
-    fn start_planes(&mut self, node: node_thread::NodeSetup, start: BrokerStart) -> anyhow::Result<()> {
+    fn start_planes(
+        &mut self,
+        node: node_thread::NodeSetup,
+        mut start: BrokerStart,
+        local_credentials: ScramImage,
+    ) -> anyhow::Result<()> {
         let has_controller_shard = self.unstarted.len() > usize::from(self.shard_count);
         match self.unstarted.pop_if(|_| has_controller_shard) {
-            Some(inbox) => self.start_shard(self.shard_count, inbox, &start)?,
+            Some(inbox) => {
+                Arc::make_mut(&mut start.image).scram = local_credentials;
+                self.start_shard(self.shard_count, inbox, &start)?;
+            }
             None => self.start_shards(start)?,
         }
         self.running.push(spawn("node".to_owned(), self.to_supervisor.clone(), move || {

@@ -1,8 +1,8 @@
-//! Ephemeral brokers in one process. This is the only test of its binary, because it counts the threads and
-//! descriptors of the process.
+//! Ephemeral brokers in one process.
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ottla_client::{Client, Offset, Producer, Record};
@@ -28,6 +28,13 @@ async fn produce(broker: &EmbeddedBroker) -> PathBuf {
 
 #[tokio::test]
 async fn ephemeral_brokers_are_independent_and_leak_nothing() {
+    // It counts the threads and descriptors of the process, so no other test may run in it.
+    if !std::env::args().any(|argument| argument == "--exact") {
+        let name = "ephemeral::ephemeral_brokers_are_independent_and_leak_nothing";
+        let output = Command::new(std::env::current_exe().unwrap()).args(["--exact", name]).output().unwrap();
+        let report = String::from_utf8_lossy(&output.stdout);
+        return assert!(report.contains(" 1 passed; 0 failed"), "{report}");
+    }
     let before = threads_and_descriptors();
     let set = vec!["ottla.shard.count=3".into()];
     let sharded = Options { ephemeral: true, topics: vec!["orders:1".into()], set, ..Options::default() };

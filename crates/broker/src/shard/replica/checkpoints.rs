@@ -55,7 +55,7 @@ impl ReplicaManager {
         self.copies().filter_map(|(id, dir_index, copy)| {
             Some(PartitionCheckpoint {
                 log_dir: self.logs.dirs().get(dir_index).index,
-                topic: Arc::clone(&self.partitions.get(&id)?.topic()),
+                topic: Arc::clone(self.partitions.get(&id)?.topic()),
                 partition: id.partition,
                 recovery_point: copy.recovery_point,
                 log_start_offset: copy.log_start_offset,

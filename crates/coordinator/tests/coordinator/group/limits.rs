@@ -1,8 +1,7 @@
 //! Limits on the size of records, of deletions and of retained state.
 
 use ottla_coordinator::group::{
-    GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch, RequestContext,
-    RequestToken, reduce_list_filters,
+    GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, LoadedBatch, reduce_list_filters,
 };
 use ottla_coordinator::memory::MemoryBudget;
 use ottla_protocol::error::ErrorCode;
@@ -17,7 +16,6 @@ use ottla_protocol::messages::offset_commit_request::{
 use ottla_protocol::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, Subtopology, Topology,
 };
-use ottla_protocol::time::Now;
 use ottla_protocol::types::{Offset, ProducerId};
 
 use super::scenario::World;
@@ -149,15 +147,8 @@ fn decision_above_the_size_limit_is_rejected_and_rolled_back() {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
-        let context = RequestContext {
-            client_id: String::new(),
-            client_host: String::new(),
-            api_version: 1,
-            requester: None,
-        };
-        let request = GroupRequest::ConsumerGroupHeartbeat(Box::new(request));
-        let now = Now { wall: ottla_protocol::time::Timestamp(ms), ..Now::default() };
-        groups.host.coordinator.handle(Input::Request { token: RequestToken(0), context, request }, now);
+        groups.host.wall_error_ms = ms;
+        groups.host.send(1, GroupRequest::ConsumerGroupHeartbeat(Box::new(request)));
         let GroupResponse::ConsumerGroupHeartbeat(response) = groups.response() else { panic!() };
         response.error_code
     };

@@ -94,7 +94,18 @@ impl Baseline {
             return Some(lag);
         }
         let downtime = if plan.accepts_downtime { Downtime::Accepted } else { Downtime::Rejected };
-        let reasons = stop_reasons(&survey.snapshot(&|topic| limits.min_isr(topic)), id, downtime);
+        // The survey's ISRs may be outdated, and a replica that is catching up may be the only one that can
+        // restore a partition. So the node counts as in sync everywhere.
+        let mut assumed = survey.clone();
+        for state in assumed.partitions.values_mut().filter(|state| state.replicas.contains(&id)) {
+            if !state.isr.contains(&id) {
+                state.isr.extend([id]);
+            }
+            if state.leaders.is_empty() {
+                state.leaders.extend([id]);
+            }
+        }
+        let reasons = stop_reasons(&assumed.snapshot(&|topic| limits.min_isr(topic)), id, downtime);
         let hidden = || Some(format!("topic {} cannot be described", limits.hidden_topics.first()?));
         reasons.into_iter().next().map(|reason| reason.message).or_else(hidden)
     }

@@ -73,6 +73,9 @@ fn node_that_is_down_and_not_selected_counts_neither_as_voter_nor_as_replica() {
     set_partition(&mut five, "t", &[1, 2, 3], &[1, 2, 3]);
     assert_eq!(obstacle(&accepting, &five, 1, 2), "");
     assert_eq!(obstacle(&accepting, &five, 2, 2), "1 partition would fall below min.insync.replicas: t-0");
+    // Node 2 is catching up, and is the only replica that can restore the minimum.
+    set_partition(&mut five, "t", &[1, 2, 3], &[1]);
+    assert_eq!(obstacle(&accepting, &five, 2, 2), "1 partition would fall below min.insync.replicas: t-0");
 }
 
 #[test]

@@ -142,7 +142,7 @@ impl BrokerStatus {
     /// Returns the broker as the health rules read it.
     pub fn health(&self) -> health::Broker {
         let state = match (self.state(), &self.error) {
-            (BrokerState::Fenced, _) => health::BrokerState::Fenced { has_shut_down: false },
+            (BrokerState::Fenced, _) => health::BrokerState::Fenced { has_shut_down: None },
             (BrokerState::Unreachable, Some(error)) => health::BrokerState::Unreachable(error.to_string()),
             _ => health::BrokerState::Up,
         };

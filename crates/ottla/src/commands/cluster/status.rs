@@ -107,7 +107,7 @@ impl Status {
         let mut brokers: BTreeMap<_, _> = self.brokers.iter().map(|it| (it.id, it.health())).collect();
         // Kafka 3 does not list a fenced broker.
         for id in loads(&self.topics).into_keys() {
-            let state = health::BrokerState::Fenced { has_shut_down: false };
+            let state = health::BrokerState::Fenced { has_shut_down: None };
             brokers.entry(id).or_insert(health::Broker { state, ..health::Broker::default() });
         }
         let has_share_groups = self.features.as_ref().is_none_or(|all| level_of(all, "share.version") > 0);

@@ -140,7 +140,7 @@ fn describe_json(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
             })
         })
         .collect();
-    let members: Vec<_> = group.members.iter().map(Member::from).collect();
+    let members: Vec<_> = group.members.iter().map(|member| Member::new(member, usize::MAX)).collect();
     json!({
         "group": group.id,
         "type": group.group_type,

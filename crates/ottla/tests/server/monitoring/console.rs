@@ -129,7 +129,7 @@ async fn overview_of_any_node_shows_the_whole_cluster() {
     })
     .await;
     assert_eq!(column(&overview["cluster"]["brokers"], "id"), json!([1, 2, 3]));
-    assert!(overview["quorum"]["leader"].is_i64() && overview["disks"]["3"][0]["total_bytes"].is_u64());
+    assert!(overview["quorum"]["leader"].is_i64() && overview["log_dirs"]["3"][0]["total_bytes"].is_u64());
     assert!(!page(&http, "/").await.contains("Get started"));
 
     let broker = poll(&http, "/api/v1/brokers/2", |it| it["configs"].is_array()).await;

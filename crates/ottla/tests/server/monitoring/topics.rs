@@ -72,7 +72,7 @@ async fn topics_are_listed_with_their_usage_partitions_and_groups() {
     assert_eq!(orders["size_bytes"], sizes.as_array().unwrap().iter().flat_map(Value::as_u64).sum::<u64>());
     let page = http.json("/api/v1/topics/orders/partitions?limit=2&page=2").await;
     assert_eq!((column(&page["items"], "partition"), &page["total"]), (json!([2, 3]), &json!(5)));
-    assert_eq!(column(&column(&page["items"], "log"), "high_watermark"), json!([0, 3]));
+    assert_eq!(column(&column(&page["items"], "log"), "latest_offset"), json!([0, 3]));
     eventually("the groups are sorted by their lag", async || {
         let groups = &http.json("/api/v1/topics/orders/groups").await["items"];
         (column(groups, "group") == json!(["behind", "ahead"]) && column(groups, "lag") == json!([3, 1]))
