@@ -2,6 +2,7 @@
 
 mod comments;
 mod modules;
+mod test_executables;
 mod vocabulary;
 
 use anyhow::ensure;
@@ -17,6 +18,7 @@ pub fn run() -> anyhow::Result<()> {
         ("config table", configs::check()?),
         ("broker modules", modules::check_broker(&files)),
         ("server modules", modules::check_server(&files)),
+        ("test executables", test_executables::check(&files)),
         ("comment width", comments::check_width(&files)),
         ("vocabulary", vocabulary::check(&files)),
         ("comment style", rates.check()),

@@ -12,8 +12,8 @@ from ottla_compat.packaging import archive
 
 pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
-# The aim is 35 MB, which the binary misses: it has 47 MB. This limit detects further growth.
-SIZE_MAX = 50_000_000
+# The release build has 36 MB. This limit detects growth.
+SIZE_MAX = 42_000_000
 
 
 def output(*command, **options):
