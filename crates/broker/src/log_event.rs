@@ -4,7 +4,7 @@ use std::error::Error;
 
 use ottla_protocol::types::Offset;
 
-/// What a log line reports. Attach it as `event = LogEvent::NodeStatus.as_field()`.
+/// The meaning of a log line. Attach it as `event = LogEvent::NodeStatus.as_field()`.
 ///
 /// It implements `Error` because that is the only kind of `tracing` field whose type a subscriber can
 /// recover.

@@ -28,7 +28,7 @@ pub struct Line {
     pub message: String,
     /// The names and values of the other fields.
     pub fields: Vec<(&'static str, Value)>,
-    /// What the line reports, if programs read it. Neither format prints it.
+    /// The meaning of the line, if programs read it. Neither format prints it.
     pub event: Option<LogEvent>,
 }
 

@@ -37,7 +37,7 @@ pub enum Output<E> {
     Other(E),
 }
 
-/// What the log does with a batch.
+/// The handling of a batch by the log.
 #[derive(Clone, Copy, PartialEq)]
 pub enum LogMode {
     /// It appends and commits the batch.
