@@ -74,7 +74,7 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "helm",
         15,
-        "the Helm chart renders and passes its lint",
+        "the Helm chart on a real Kubernetes control plane (needs root)",
         &["pytest compat/ottla_compat/helm -m compat"],
     ),
     Suite::new("share", 15, "share groups", &["pytest compat/ottla_compat/share -m compat"]),

@@ -46,7 +46,6 @@ def template(*options, values=None):
 
 
 @pytest.mark.parametrize("name", VALUE_SETS)
-@pytest.mark.compat
 def test_lint_passes(name):
     programs.output(programs.helm("lint", "--strict", values=VALUE_SETS[name]))
 

@@ -9,11 +9,11 @@ import subprocess
 import pytest
 
 from ottla_compat.lib import clients
+from ottla_compat.tiers import compat_tier, full_tier
 
 
-@pytest.mark.full
 @pytest.mark.ottla_only
-@pytest.mark.parametrize("arguments", [[], ["--full"]], ids=["short", "long"])
+@pytest.mark.parametrize("arguments", [compat_tier([], id="short"), full_tier(["--full"], id="long")])
 def test_release_runs_on_a_real_control_plane(arguments, work_dir, checks):
     command = [clients.python(), "-u", "-m", "ottla_compat.helm.scenario", work_dir, *arguments]
     environment = clients.python_environment()
