@@ -77,6 +77,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/bad_input -m full"],
     ),
     long("kill9", "500 kills with torn writes under load", &["pytest compat/ottla_compat/kill9 -m full"]),
+    long(
+        "power-loss",
+        "power losses of ext4, XFS and btrfs under load (needs root)",
+        &["pytest compat/ottla_compat/power_loss -m full"],
+    ),
     long("share", "share consumers under kill -9", &["pytest compat/ottla_compat/share -m full"]),
     long("transactions", "exactly once under kill -9", &["pytest compat/ottla_compat/transactions -m full"]),
     long(

@@ -1,0 +1,1 @@
+"""Suite `power-loss`: power losses of real file systems under load."""
