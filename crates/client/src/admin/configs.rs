@@ -190,6 +190,16 @@ pub enum ConfigChange {
 }
 
 impl ConfigChange {
+    /// Returns the key.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        let (Self::Set { name, .. }
+        | Self::Delete { name }
+        | Self::Append { name, .. }
+        | Self::Subtract { name, .. }) = self;
+        name
+    }
+
     /// Returns a change that sets `name` to `value`.
     pub fn set(name: impl Into<String>, value: impl Into<String>) -> Self {
         Self::Set { name: name.into(), value: value.into() }

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use ottla_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
+use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use ottla_protocol::messages::list_transactions_request::ListTransactionsRequest;
 use ottla_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
@@ -257,7 +258,8 @@ impl Admin {
             if open.is_empty() {
                 return Ok(open);
             }
-            let known = self.known_partitions(&open).await?;
+            let known =
+                self.known_partitions(open.iter().map(|it| it.producer.producer_id).collect()).await?;
             open.retain(|transaction| {
                 let partitions = known.get(&transaction.producer.producer_id);
                 !partitions.is_some_and(|partitions| partitions.contains(&transaction.partition))
@@ -266,13 +268,26 @@ impl Admin {
         })
     }
 
+    /// Returns `true` if no coordinator knows the open transaction of `producer` in `partition`, whatever its
+    /// age. The coordinators list only the transactional ids that the client may describe.
+    ///
+    /// Errors: a request to a broker failed.
+    pub fn is_hanging<'a>(
+        &'a self,
+        partition: &'a TopicPartition,
+        producer: &'a ProducerState,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let known = self.known_partitions([producer.producer_id].into()).await?;
+            Ok(!known.get(&producer.producer_id).is_some_and(|partitions| partitions.contains(partition)))
+        })
+    }
+
     /// Returns, by producer id, the partitions of the transactions that the coordinators know.
     async fn known_partitions(
         &self,
-        open: &[HangingTransaction],
+        producer_ids: BTreeSet<ProducerId>,
     ) -> Result<BTreeMap<ProducerId, BTreeSet<TopicPartition>>, Error> {
-        let producer_ids: BTreeSet<ProducerId> =
-            open.iter().map(|transaction| transaction.producer.producer_id).collect();
         let filter =
             TransactionFilter { producer_ids: producer_ids.into_iter().collect(), ..Default::default() };
         let mut known = BTreeMap::<ProducerId, BTreeSet<TopicPartition>>::new();
@@ -306,6 +321,32 @@ impl Admin {
                 let message = Some("no open transaction starts at this offset".to_owned());
                 Error::api(what, ApiError { code: ErrorCode::INVALID_TXN_STATE, message })
             })
+        })
+    }
+
+    /// Fences the producer of a transactional id. The coordinator aborts its open transaction in all
+    /// partitions, or completes one whose commit has begun. Source: Kafka `Admin.forceTerminateTransaction`.
+    ///
+    /// Errors: those of [`Admin::describe_transaction`].
+    pub fn terminate_transaction<'a>(
+        &'a self,
+        transactional_id: &'a str,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            // InitProducerId would create an unknown id.
+            let timeout = self.describe_transaction(transactional_id).await?.timeout;
+            let request = InitProducerIdRequest {
+                transactional_id: Some(transactional_id.to_owned()),
+                transaction_timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
+                ..Default::default()
+            };
+            let what = format!("terminate the transaction of `{transactional_id}`");
+            let fenced = self.client.retry(&what, || async {
+                let coordinator = self.client.transaction_coordinator(transactional_id).await?;
+                let response = self.client.send_to(coordinator, &request).await?;
+                ApiError::check(response.error_code, None).map_err(|error| Error::api(what.clone(), error))
+            });
+            fenced.await
         })
     }
 

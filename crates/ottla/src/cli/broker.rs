@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::{ClusterOptions, KeyValue, Mode, OutputOptions};
+use super::{ClusterOptions, Confirmation, KeyValue, OutputOptions};
 
 /// Arguments of `ottla broker`.
 #[derive(Debug, Args)]
@@ -95,7 +95,7 @@ pub struct BrokerAlterOptions {
     /// Accept keys that the broker does not know, such as those of a plug-in of Apache Kafka
     #[arg(long)]
     pub allow_unknown: bool,
-    /// The mode.
+    /// The mode and the confirmation.
     #[command(flatten)]
-    pub mode: Mode,
+    pub confirmation: Confirmation,
 }

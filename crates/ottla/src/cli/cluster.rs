@@ -195,9 +195,9 @@ pub struct FeatureOptions {
     /// Change one feature, such as share.version=2 or metadata.version=4.4; repeatable
     #[arg(long, short, value_name = "NAME=LEVEL", conflicts_with = "release_version")]
     pub feature: Vec<KeyValue>,
-    /// The mode.
+    /// The mode and the confirmation.
     #[command(flatten)]
-    pub mode: Mode,
+    pub confirmation: Confirmation,
 }
 
 /// Options for executing a reassignment plan.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
 
-use super::{Mode, OutputOptions};
+use super::{Confirmation, OutputOptions};
 
 /// Options of `ottla doctor`.
 #[derive(Clone, Debug, Args)]
@@ -44,9 +44,9 @@ pub struct DoctorOptions {
     /// Delete the stray partition directories that earlier startups set aside, including their records
     #[arg(long)]
     pub remove_strays: bool,
-    /// The mode.
+    /// The mode and the confirmation.
     #[command(flatten)]
-    pub mode: Mode,
+    pub confirmation: Confirmation,
     /// Output options.
     #[command(flatten)]
     pub output: OutputOptions,

@@ -113,9 +113,9 @@ Examples:
         /// IDs of the groups
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
-        /// The mode.
+        /// The mode and the confirmation.
         #[command(flatten)]
-        mode: Mode,
+        confirmation: Confirmation,
     },
     /// Delete a group's committed offsets for topics that it is not subscribed to.
     #[command(after_help = "\
@@ -129,9 +129,9 @@ Examples:
         /// A topic, or some of its partitions; repeatable
         #[arg(long, short, required = true, value_name = "TOPIC[:N,..]")]
         topic: Vec<TopicPartitions>,
-        /// The mode.
+        /// The mode and the confirmation.
         #[command(flatten)]
-        mode: Mode,
+        confirmation: Confirmation,
     },
 }
 

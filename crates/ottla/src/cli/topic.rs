@@ -107,9 +107,9 @@ Examples:
         /// Succeed without changes if a topic does not exist
         #[arg(long)]
         if_exists: bool,
-        /// The mode.
+        /// The mode and the confirmation.
         #[command(flatten)]
-        mode: Mode,
+        confirmation: Confirmation,
     },
 }
 
@@ -148,6 +148,9 @@ pub struct TopicAlterOptions {
     /// Reassignment options, and the mode.
     #[command(flatten)]
     pub moves: MoveOptions,
+    /// Skip the confirmation of a config that can delete records, which is only requested on a terminal
+    #[arg(long = "yes", short = 'y', conflicts_with = "is_dry_run")]
+    pub is_confirmed: bool,
 }
 
 /// Options of `ottla topic delete-records`.

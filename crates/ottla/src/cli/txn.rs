@@ -3,7 +3,7 @@
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 
-use super::{ClusterOptions, Mode, OutputOptions, Seconds};
+use super::{ClusterOptions, Confirmation, OutputOptions, Seconds};
 
 /// The states of a transactional ID. Source: Kafka `TransactionState`.
 const STATES: [&str; 8] = [
@@ -89,7 +89,27 @@ Examples:
         #[arg(long, default_value = "900", value_name = "SECONDS")]
         older_than: Seconds,
     },
+    /// End the transaction of a transactional ID in all of its partitions, and fence its producer.
+    ///
+    /// The transaction is aborted, unless its commit has begun. The application must create a new producer.
+    #[command(
+        alias = "force-terminate",
+        after_help = "\
+Examples:
+  ottla txn terminate billing-1"
+    )]
+    Terminate {
+        /// The transactional ID
+        #[arg(value_name = "ID")]
+        id: String,
+        /// The mode and the confirmation.
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
     /// Abort a hanging transaction on a partition.
+    ///
+    /// A transaction that its coordinator knows is rejected, because its other partitions could still commit.
+    /// Use `terminate` for that.
     #[command(after_help = "\
 Examples:
   ottla txn abort orders --partition 3 --start-offset 1742")]
@@ -103,8 +123,8 @@ Examples:
         /// First offset of the transaction, as shown by `find-hanging`
         #[arg(long, value_name = "OFFSET")]
         start_offset: i64,
-        /// The mode.
+        /// The mode and the confirmation.
         #[command(flatten)]
-        mode: Mode,
+        confirmation: Confirmation,
     },
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueHint};
 use ottla_client::ScramMechanism;
 
-use super::{ClusterOptions, Mode, OutputOptions};
+use super::{ClusterOptions, Confirmation, Mode, OutputOptions};
 
 /// Arguments of `ottla user`.
 #[derive(Debug, Args)]
@@ -53,9 +53,9 @@ Examples:
         /// Names of the users
         #[arg(required = true, value_name = "USER")]
         users: Vec<String>,
-        /// The mode.
+        /// The mode and the confirmation.
         #[command(flatten)]
-        mode: Mode,
+        confirmation: Confirmation,
     },
 }
 

@@ -6,8 +6,22 @@
 use std::io::IsTerminal;
 
 use anyhow::ensure;
+use ottla_client::ConfigChange;
 
 use crate::cli::{Confirmation, Mode};
+
+/// The configs of topics and brokers whose change can delete records, each with a value that never does.
+const DELETING_CONFIGS: [(&str, &str); 9] = [
+    ("cleanup.policy", ""),
+    ("log.cleanup.policy", ""),
+    ("log.retention.bytes", "-1"),
+    ("log.retention.ms", "-1"),
+    ("ottla.lost.log.dir.ids", ""),
+    ("remote.storage.enable", "true"),
+    ("retention.bytes", "-1"),
+    ("retention.ms", "-1"),
+    ("unclean.leader.election.enable", "false"),
+];
 
 impl Mode {
     /// Returns `done`, or `planned` in a dry run.
@@ -28,6 +42,21 @@ impl Confirmation {
     pub fn is_needed(self) -> bool {
         let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
         is_interactive && !self.is_confirmed && !self.mode.is_dry_run
+    }
+
+    /// Like [`Self::confirm`], if one of `changes` can delete records.
+    pub fn confirm_configs(self, changes: &[ConfigChange]) -> anyhow::Result<()> {
+        let deletes = |change: &&ConfigChange| {
+            DELETING_CONFIGS
+                .iter()
+                .any(|(key, safe)| change.name() == *key && **change != ConfigChange::set(*key, *safe))
+        };
+        match changes.iter().find(deletes) {
+            Some(change) => {
+                self.confirm(&format!("Change {}? That can delete records forever.", change.name()))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Prompts with `question` on a terminal.

@@ -26,8 +26,16 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
     let mut diagnosis = diagnose(options);
     let mut repaired = Vec::new();
     // The report of a dry run is that of a check, which states what each option would do.
-    if (options.repair || options.remove_strays) && !options.mode.is_dry_run {
+    if (options.repair || options.remove_strays) && !options.confirmation.mode.is_dry_run {
         let locks = lock(&disk, &diagnosis)?;
+        let strays =
+            diagnosis.findings.iter().filter(|it| it.repair.as_ref().is_some_and(|it| it.loses_records()));
+        let strays: Vec<_> = strays.map(|finding| format!("{}\n", finding.path.display())).collect();
+        if options.remove_strays && !strays.is_empty() {
+            options
+                .confirmation
+                .confirm(&format!("{}Delete these with their records, forever?", strays.concat()))?;
+        }
         for finding in &diagnosis.findings {
             let Some(repair) = &finding.repair else { continue };
             let is_wanted = if repair.loses_records() { options.remove_strays } else { options.repair };
@@ -48,7 +56,7 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
     } else {
         std::io::stdout().write_all(to_text(&diagnosis, &repaired).as_bytes())?;
     }
-    options.mode.finish();
+    options.confirmation.mode.finish();
     Ok(if diagnosis.has_problems() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 

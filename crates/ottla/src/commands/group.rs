@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::explain::print_error;
 use super::output::{error_json, or_broken_pipe, print_json, print_table, table};
 use super::{listing, lookup};
-use crate::cli::{GroupArgs, GroupCommand, KeyValue, Mode, TopicPartitions};
+use crate::cli::{Confirmation, GroupArgs, GroupCommand, KeyValue, Mode, TopicPartitions};
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
@@ -41,9 +41,9 @@ impl Groups {
             GroupCommand::Describe { groups, no_time } => self.describe(groups, !no_time).await,
             GroupCommand::Alter { group, set, delete, mode } => self.alter(&group, set, delete, mode).await,
             GroupCommand::Reset(options) => self.reset(&options).await,
-            GroupCommand::Delete { groups, mode } => self.delete(&groups, mode).await,
-            GroupCommand::DeleteOffsets { group, topic, mode } => {
-                self.delete_offsets(&group, &topic, mode).await
+            GroupCommand::Delete { groups, confirmation } => self.delete(&groups, confirmation).await,
+            GroupCommand::DeleteOffsets { group, topic, confirmation } => {
+                self.delete_offsets(&group, &topic, confirmation).await
             }
         }
     }
@@ -102,11 +102,12 @@ impl Groups {
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn delete(&self, groups: &[String], mode: Mode) -> anyhow::Result<ExitCode> {
+    async fn delete(&self, groups: &[String], confirmation: Confirmation) -> anyhow::Result<ExitCode> {
+        let mode = confirmation.mode;
         let names: Vec<&str> = groups.iter().map(String::as_str).collect();
         let mut results = Vec::new();
         // A wrong name may be a misplaced word, and then the other names are in doubt too.
-        if mode.is_dry_run || groups.len() > 1 {
+        if mode.is_dry_run || groups.len() > 1 || confirmation.is_needed() {
             for group in groups {
                 results.push((group.clone(), self.check_deletable(group).await));
             }
@@ -115,6 +116,7 @@ impl Groups {
             results.retain(|(_, result)| result.is_err());
             eprintln!("no group was deleted");
         } else if !mode.is_dry_run {
+            confirmation.confirm(&format!("Delete {} with all committed offsets?", names.join(", ")))?;
             results = self.admin.delete_groups(&names).await?;
         }
         let done = mode.select("deleted", "would delete");
@@ -143,8 +145,9 @@ impl Groups {
         &self,
         group: &str,
         topics: &[TopicPartitions],
-        mode: Mode,
+        confirmation: Confirmation,
     ) -> anyhow::Result<ExitCode> {
+        let mode = confirmation.mode;
         // Use the committed offsets to find the partitions, because the topic may have been deleted.
         let committed = self.admin.list_group_offsets(group).await?;
         if committed.is_empty() {
@@ -169,6 +172,10 @@ impl Groups {
         let results = if mode.is_dry_run {
             partitions.into_iter().map(|partition| (partition, Ok(()))).collect()
         } else {
+            confirmation.confirm(&format!(
+                "Delete {} of group {group}?",
+                ottla_monitor::format::counted(partitions.len(), "committed offset")
+            ))?;
             self.admin.delete_group_offsets(group, &partitions).await?
         };
         let done = mode.select("deleted", "would delete");

@@ -26,7 +26,7 @@ use super::lookup;
 use super::offsets::OffsetReader;
 use super::output::{align_right, error_json, or_broken_pipe, print_json, print_table, table};
 use super::tiering::{self, TieringReader, Tiers};
-use crate::cli::{Mode, PartitionFilter, TopicArgs, TopicCommand};
+use crate::cli::{Confirmation, Mode, PartitionFilter, TopicArgs, TopicCommand};
 
 /// Runs `ottla topic`.
 pub async fn run(args: TopicArgs) -> anyhow::Result<ExitCode> {
@@ -51,7 +51,9 @@ impl Topics {
             }
             TopicCommand::Alter(options) => self.alter(&options).await,
             TopicCommand::DeleteRecords(options) => self.delete_records(&options).await,
-            TopicCommand::Delete { topics, if_exists, mode } => self.delete(&topics, if_exists, mode).await,
+            TopicCommand::Delete { topics, if_exists, confirmation } => {
+                self.delete(&topics, if_exists, confirmation).await
+            }
         }
     }
 
@@ -196,12 +198,18 @@ impl Topics {
         Ok(exit)
     }
 
-    async fn delete(&self, names: &[String], if_exists: bool, mode: Mode) -> anyhow::Result<ExitCode> {
+    async fn delete(
+        &self,
+        names: &[String],
+        if_exists: bool,
+        confirmation: Confirmation,
+    ) -> anyhow::Result<ExitCode> {
+        let mode = confirmation.mode;
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let ignored = if_exists.then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         let mut results: EachResult<String, ()> = Vec::new();
         // A wrong name may be a misplaced word, and then the other names are in doubt too.
-        if mode.is_dry_run || names.len() > 1 {
+        if mode.is_dry_run || names.len() > 1 || confirmation.is_needed() {
             let described = self.admin.describe_topics(&names).await?;
             results.extend(described.into_iter().map(|(name, topic)| (name, topic.map(drop))));
         }
@@ -210,6 +218,12 @@ impl Topics {
             results.retain(|(_, result)| result.is_err());
             eprintln!("no topic was deleted");
         } else if !mode.is_dry_run {
+            let existing: Vec<_> =
+                results.iter().filter(|it| it.1.is_ok()).map(|(name, _)| name.as_str()).collect();
+            if !existing.is_empty() {
+                confirmation
+                    .confirm(&format!("Delete {} with all records, forever?", existing.join(", ")))?;
+            }
             results = self.admin.delete_topics(&names).await?;
         }
         let done = mode.select("deleted", "would delete");

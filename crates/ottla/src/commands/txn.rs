@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use ottla_client::{
     Admin, Error, HangingTransaction, TopicPartition, TransactionDescription, TransactionFilter,
 };
@@ -17,7 +17,7 @@ use super::explain::print_error;
 use super::output::{align_right, error_json, or_broken_pipe, print_json, print_table, table};
 use super::time::format_rfc3339;
 use super::{listing, lookup};
-use crate::cli::{Mode, TxnArgs, TxnCommand};
+use crate::cli::{Confirmation, TxnArgs, TxnCommand};
 
 /// Runs `ottla txn`.
 pub async fn run(args: TxnArgs) -> anyhow::Result<ExitCode> {
@@ -49,9 +49,11 @@ impl Transactions {
             TxnCommand::FindHanging { topics, partition, older_than } => {
                 self.find_hanging(&topics, partition, older_than.0).await
             }
-            TxnCommand::Abort { topic, partition, start_offset, mode } => {
+            TxnCommand::Terminate { id, confirmation } => self.terminate(&id, confirmation).await,
+            TxnCommand::Abort { topic, partition, start_offset, confirmation } => {
                 lookup::partitions(self.admin.client(), &topic, &[partition]).await?;
-                self.abort(TopicPartition::new(topic.as_str(), partition), Offset(start_offset), mode).await
+                self.abort(TopicPartition::new(topic.as_str(), partition), Offset(start_offset), confirmation)
+                    .await
             }
         }
     }
@@ -170,12 +172,61 @@ impl Transactions {
         Ok((led, ExitCode::FAILURE))
     }
 
+    async fn terminate(&self, id: &str, confirmation: Confirmation) -> anyhow::Result<ExitCode> {
+        let (mode, described) = match self.admin.describe_transaction(id).await {
+            Ok(described) => (confirmation.mode, described),
+            Err(error) => return Err(lookup::transaction_error(self.admin.client(), id, error).await),
+        };
+        let partitions = counted(described.partitions.len(), "partition");
+        confirmation.confirm(&format!(
+            "Fence the producer of {id}, whose transaction is {} in {partitions}?",
+            described.state
+        ))?;
+        if !mode.is_dry_run {
+            self.admin.terminate_transaction(id).await?;
+        }
+        if self.is_json {
+            print_json(&json!(Transaction::from(&described)))?;
+        } else {
+            let done = mode.select("fenced", "would fence");
+            writeln!(
+                std::io::stdout(),
+                "{done} the producer of {id}, whose transaction was {} in {partitions}",
+                described.state
+            )?;
+        }
+        mode.finish();
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Fails unless the transaction is hanging. A marker in only one partition would break the atomicity of
+    /// another.
+    async fn check_hanging(&self, partition: &TopicPartition, start_offset: Offset) -> anyhow::Result<()> {
+        let producer = self.admin.find_open_transaction(partition, start_offset).await?;
+        listing::check_transaction_coordinators(self.admin.client()).await?;
+        if !self.admin.is_hanging(partition, &producer).await? {
+            let filter = TransactionFilter { producer_ids: vec![producer.producer_id], ..Default::default() };
+            let listed = self.admin.list_transactions(&filter).await?;
+            let id = listed.first().map_or("ID", |it| &it.transactional_id);
+            bail!(
+                "the transaction is not hanging: its coordinator knows it, and its other partitions could still \
+                 commit\n  To end all of it, run `ottla txn terminate {id}`."
+            );
+        }
+        Ok(())
+    }
+
     async fn abort(
         &self,
         partition: TopicPartition,
         start_offset: Offset,
-        mode: Mode,
+        confirmation: Confirmation,
     ) -> anyhow::Result<ExitCode> {
+        let mode = confirmation.mode;
+        self.check_hanging(&partition, start_offset).await?;
+        confirmation.confirm(&format!(
+            "Abort the hanging transaction on {partition}? Its records are then never committed."
+        ))?;
         let producer = if mode.is_dry_run {
             self.admin.find_open_transaction(&partition, start_offset).await?
         } else {

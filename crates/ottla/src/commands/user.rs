@@ -59,10 +59,12 @@ impl Users {
                 Ok(())
             }
             UserCommand::List => self.list(&credentials),
-            UserCommand::Delete { users, mode } => {
+            UserCommand::Delete { users, confirmation } => {
+                let mode = confirmation.mode;
                 if let Some(user) = users.iter().find(|user| mechanisms_of(user).is_empty()) {
                     return Err(unknown(user));
                 }
+                confirmation.confirm(&format!("Delete the passwords of {}?", users.join(", ")))?;
                 for credential in credentials.iter().filter(|it| !mode.is_dry_run && users.contains(&it.user))
                 {
                     self.admin.delete_scram_credential(&credential.user, credential.mechanism).await?;

@@ -53,25 +53,27 @@ impl Brokers {
         for (resource, changes) in &requests {
             self.admin.validate_configs(resource, changes).await?;
         }
-        for (resource, changes) in requests.iter().filter(|_| !options.mode.is_dry_run) {
+        options.confirmation.confirm_configs(&configs)?;
+        for (resource, changes) in requests.iter().filter(|_| !options.confirmation.mode.is_dry_run) {
             self.admin.alter_configs(resource, changes).await?;
         }
         if self.is_json {
             let (id, configs, levels) = (options.id, configs.len(), levels.len());
             print_json(&json!({ "broker": id, "configs_changed": configs, "loggers_changed": levels }))?;
         } else {
-            let names: Vec<&str> = configs.iter().chain(&levels).map(name).collect();
-            let done = options.mode.select("altered", "would alter");
+            let names: Vec<&str> = configs.iter().chain(&levels).map(ConfigChange::name).collect();
+            let done = options.confirmation.mode.select("altered", "would alter");
             writeln!(std::io::stdout(), "{done} {resource}: {}", names.join(", "))?;
         }
-        options.mode.finish();
+        options.confirmation.mode.finish();
         Ok(ExitCode::SUCCESS)
     }
 
     async fn check_loggers(&self, broker: &BrokerStatus, changes: &[ConfigChange]) -> anyhow::Result<()> {
         broker.check_running()?;
         let loggers = self.admin.describe_configs(&ConfigResource::BrokerLogger(broker.id)).await?;
-        let Some(unknown) = changes.iter().map(name).find(|name| loggers.iter().all(|it| it.name != *name))
+        let Some(unknown) =
+            changes.iter().map(ConfigChange::name).find(|name| loggers.iter().all(|it| it.name != *name))
         else {
             return Ok(());
         };
@@ -91,15 +93,6 @@ fn level_changes(options: &BrokerAlterOptions) -> Vec<ConfigChange> {
         ConfigChange::set(logger, level.to_uppercase())
     });
     set.chain(options.delete_log_level.iter().map(ConfigChange::delete)).collect()
-}
-
-fn name(change: &ConfigChange) -> &str {
-    match change {
-        ConfigChange::Set { name, .. }
-        | ConfigChange::Delete { name }
-        | ConfigChange::Append { name, .. }
-        | ConfigChange::Subtract { name, .. } => name,
-    }
 }
 
 /// Checks the keys against the configs that `brokers` report, and warns of changes that have no effect.

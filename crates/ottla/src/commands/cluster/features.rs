@@ -39,12 +39,18 @@ impl ClusterAdmin {
         options: &FeatureOptions,
         direction: UpgradeType,
     ) -> anyhow::Result<ExitCode> {
-        let (features, mode) = (self.admin.describe_features().await?, options.mode);
+        let (features, mode) = (self.admin.describe_features().await?, options.confirmation.mode);
         let current = |name: &str| level_of(&features, name);
         let changes = changes(&features, options, direction)?;
         if changes.is_empty() {
             self.print_message("nothing to do: the cluster has these feature levels")?;
         } else {
+            if direction == UpgradeType::Upgrade {
+                let names: Vec<_> = changes.iter().map(|(name, _)| *name).collect();
+                options
+                    .confirmation
+                    .confirm(&format!("Upgrade {}? Most upgrades cannot be undone.", names.join(", ")))?;
+            }
             let result = match mode.is_dry_run {
                 true => self.admin.validate_features(&changes, direction).await,
                 false => self.admin.update_features(&changes, direction).await,

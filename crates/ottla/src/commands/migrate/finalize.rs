@@ -16,8 +16,8 @@ use ottla_protocol::types::BrokerId;
 use serde_json::json;
 
 use super::connection::connect;
-use crate::cli::FeatureOptions;
 use crate::cli::migrate::finalize::FinalizeOptions;
+use crate::cli::{Confirmation, FeatureOptions};
 use crate::commands::cluster::features::{add_remedy, changes, level_of};
 use crate::commands::cluster::{self, ClusterAdmin};
 use crate::commands::output::print_json;
@@ -66,7 +66,11 @@ async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::
         release >= current,
         "metadata.version is at {current}, which is newer than {release}\n  Omit --release-version."
     );
-    let upgrade = FeatureOptions { release_version: Some(release), feature: Vec::new(), mode };
+    let upgrade = FeatureOptions {
+        release_version: Some(release),
+        feature: Vec::new(),
+        confirmation: Confirmation { mode, is_confirmed: true },
+    };
     let changes = changes(&features, &upgrade, UpgradeType::Upgrade)?;
     let defaults = admin.describe_configs(&ConfigResource::BrokerDefault).await?;
     let can_roll_back = defaults.iter().any(|entry| entry.name == ZOOKEEPER_ROLLBACK_ENABLE);

@@ -10,7 +10,7 @@ use ottla_monitor::health::MIN_ISR;
 use serde_json::json;
 
 use super::Topics;
-use crate::cli::TopicAlterOptions;
+use crate::cli::{Confirmation, TopicAlterOptions};
 use crate::commands::broker::status;
 use crate::commands::cluster::ClusterAdmin;
 use crate::commands::lookup;
@@ -18,7 +18,8 @@ use crate::commands::output::print_json;
 
 impl Topics {
     pub(super) async fn alter(&self, options: &TopicAlterOptions) -> anyhow::Result<ExitCode> {
-        let TopicAlterOptions { topic, partitions, replication_factor, set, delete, moves } = options;
+        let TopicAlterOptions { topic, partitions, replication_factor, set, delete, moves, is_confirmed } =
+            options;
         let set = set.iter().map(|config| ConfigChange::set(&config.key, &config.value));
         let changes: Vec<ConfigChange> = set.chain(delete.iter().map(ConfigChange::delete)).collect();
         ensure!(
@@ -39,6 +40,7 @@ impl Topics {
         if let Some(total) = *partitions {
             self.admin.validate_partitions(topic, total).await?;
         }
+        Confirmation { mode, is_confirmed: *is_confirmed }.confirm_configs(&changes)?;
         let mut json = json!({ "topic": topic, "configs_changed": changes.len(), "partitions": partitions });
         // The replicas come first: new partitions get the new factor, and a higher `min.insync.replicas` does
         // not block producers while the new replicas catch up.
