@@ -31,6 +31,7 @@ const SUITES: &[Suite] = &[
             "cargo xtask sim --seeds 0..40 --determinism-check-every 20 --regressions",
             "cargo xtask sim --nodes 3 --seeds 0..60 --determinism-check-every 20 --regressions",
             "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1400 --determinism-check-every 50",
+            "cargo xtask sim --nodes 3 --operator --tiering-percent 50 --think-time-factor 50 --seeds 0..80",
         ],
     ),
 ];

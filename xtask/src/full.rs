@@ -27,6 +27,11 @@ pub const SUITES: &[Suite] = &[
         &["cargo xtask sim --nodes 3 --tiering --think-time-factor 50 --seeds 0..3000"],
     ),
     long(
+        "sim-operator",
+        "simulator: 3,000 seeds of three nodes with an operator, half of them with tiered storage",
+        &["cargo xtask sim --nodes 3 --operator --tiering-percent 50 --think-time-factor 50 --seeds 0..3000"],
+    ),
+    long(
         "sim-load",
         "simulator: 1,500 seeds of three nodes under full load",
         &["cargo xtask sim --nodes 3 --seeds 0..1500"],
@@ -53,6 +58,7 @@ pub const SUITES: &[Suite] = &[
             "cargo xtask sim --plant all --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --tiering --seeds 0..200",
+            "cargo xtask sim --plant all --nodes 3 --operator --tiering-percent 50 --seeds 0..200",
             "cargo xtask sim --plant AbandonElr --nodes 5 --think-time-factor 50 --seeds 0..200",
         ],
     ),

@@ -44,7 +44,7 @@ def shell(work_dir):
 
 @pytest.mark.compat
 @pytest.mark.ottla_only
-@pytest.mark.parametrize("page", ["README.md", "docs/guide/queues.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/guide/queues.md", "docs/guide/backups.md"])
 def test_page(checks, shell, page):
     runner = Runner(checks, {"localhost": shell})
     runner.run(page)

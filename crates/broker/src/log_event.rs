@@ -1,8 +1,10 @@
 //! The meaning of the log lines that programs read, independent of their wording.
 
 use std::error::Error;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{BrokerId, Offset};
 
 /// The meaning of a log line. Attach it as `event = LogEvent::NodeStatus.as_field()`.
 ///
@@ -23,6 +25,25 @@ pub enum LogEvent {
         node: ForeignNode,
         /// The id of its cluster, if it has sent one.
         cluster_id: Option<String>,
+    },
+    /// Records are kept in this `-stray` directory, because no partition of this broker has them.
+    #[error("stray replica")]
+    StrayReplica {
+        /// The directory.
+        path: PathBuf,
+        /// `true` if they were committed in a partition that still exists, whose leader lacks them.
+        is_divergent: bool,
+    },
+    /// The only replica of a partition has lost its files, and continues without their records.
+    #[error("lost records")]
+    LostRecords(FailedRead),
+    /// The active controller rejects a running process, because another one runs with its node id.
+    #[error("duplicate node id")]
+    DuplicateNode {
+        /// The node id.
+        id: BrokerId,
+        /// The address from which the rejected process connects.
+        address: IpAddr,
     },
     /// This node has started, stopped, paused, or lost or regained its controller. The message names no
     /// topic, group, user or address, so that every viewer may see it.
@@ -59,4 +80,14 @@ impl LogEvent {
     pub fn as_field(&self) -> &(dyn Error + 'static) {
         self
     }
+}
+
+/// Logs that a replica directory is kept at `path`, although no partition uses it for this `reason`.
+pub(crate) fn report_stray(path: &Path, reason: &dyn std::fmt::Display) {
+    tracing::warn!(
+        event = LogEvent::StrayReplica { path: path.to_path_buf(), is_divergent: false }.as_field(),
+        path = %path.display(),
+        %reason,
+        "stray replica directory is kept; `ottla doctor --remove-strays` deletes it"
+    );
 }

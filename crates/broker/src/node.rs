@@ -55,10 +55,11 @@ use crate::security::authorizer::Authorizer;
 use api::DelayedResponse;
 use api::tls_validation::TlsValidations;
 use boot::{
-    Directories, Identity, NodeParts, booted_log_dirs, check_no_duplicate_replicas, inventory_or_offline,
+    Directories, Identity, NodeParts, booted_log_dirs, inventory_or_offline, resolve_duplicate_replicas,
     take_inventory,
 };
 use checkpoints::CheckpointWriter;
+use controller::duplicate_nodes::DuplicateNodes;
 use controller::failure_detector::{FailureDetector, ReachableBrokers};
 use controller::size_limit::MetadataSizeLimit;
 use controller::snapshot_schedule::SnapshotSchedule;
@@ -171,6 +172,7 @@ pub struct Node {
     size_limit: MetadataSizeLimit,
     mutation_quotas: MutationQuotas,
     failure_detector: FailureDetector,
+    duplicate_nodes: DuplicateNodes,
     rejection_log: crate::log_throttle::LogThrottle,
     event_log: EventLog,
     reachable_brokers: ReachableBrokers,
@@ -234,6 +236,7 @@ impl Node {
             size_limit: MetadataSizeLimit::new(parts.process_memory),
             mutation_quotas: MutationQuotas::new(config.quotas.mutation_windows),
             failure_detector: FailureDetector::default(),
+            duplicate_nodes: DuplicateNodes::default(),
             rejection_log: Default::default(),
             event_log: EventLog::default(),
             reachable_brokers: ReachableBrokers::default(),
@@ -300,7 +303,7 @@ impl Node {
         if booted.iter().all(|dir| dir.is_offline) {
             return Err(BootError::NoLogDirs(config.node.log_dirs.clone()));
         }
-        check_no_duplicate_replicas(&booted)?;
+        resolve_duplicate_replicas(&*self.disk, image, self.identity.node_id, &mut booted, &mut self.random)?;
         let (mut checkpoint_dirs, mut to_remove) = (Vec::new(), Vec::new());
         for (directory, inventory) in directories.online.into_iter().zip(inventories) {
             let path = directory.dir.path();
@@ -569,11 +572,15 @@ impl Node {
             match event {
                 QuorumEvent::Send(request) => self.effects.push_back(NodeEffect::SendToPeer(request)),
                 QuorumEvent::Respond(response) => self.effects.push_back(NodeEffect::Respond(response)),
-                QuorumEvent::Fetched(batch) => control.fetched(batch),
+                QuorumEvent::Fetched(batch) => {
+                    // A replaced voter must not acknowledge these records in its successor's name.
+                    self.check_fetched_registrations(&batch)?;
+                    self.control().fetched(batch);
+                }
                 QuorumEvent::Truncated(end) => control.truncate(end),
                 QuorumEvent::Reloaded(image) => {
                     let committed = control.reload(*image, &self.published);
-                    self.publish(committed);
+                    self.publish(committed)?;
                 }
                 QuorumEvent::RoleChanged { epoch, role, end } => self.role_changed(epoch, role, end)?,
             }
@@ -625,7 +632,7 @@ impl Node {
         if let Some(committed) = committed {
             let now = self.now.wall;
             self.control().count_commit(now);
-            self.publish(committed);
+            self.publish(committed)?;
         }
         self.maybe_load_authorizer();
         // Some responses wait only for a control record, such as the first record of an epoch.
@@ -653,7 +660,10 @@ impl Node {
         }
     }
 
-    fn publish(&mut self, committed: Committed) {
+    /// Errors: the image has another incarnation of this node. The shards take their broker epoch from the
+    /// image, so they must never see that one.
+    fn publish(&mut self, committed: Committed) -> Result<(), NodeFailure> {
+        self.check_not_replaced(&committed.image)?;
         self.snapshots.bytes_since += committed.bytes;
         self.size_limit.add_committed(committed.bytes);
         let image = Arc::new(committed.image);
@@ -674,6 +684,8 @@ impl Node {
         self.probe_new_brokers();
         self.acknowledge_controlled_shutdowns();
         self.register_directories();
+        self.maybe_register_again();
+        Ok(())
     }
 
     /// Appends the records of a controller decision. Returns `None` if they do not fit one batch.

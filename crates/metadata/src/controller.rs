@@ -17,6 +17,7 @@ mod directories;
 mod elections;
 mod features;
 mod heartbeats;
+mod invariants;
 mod leadership;
 mod partitions;
 mod periodic_tasks;

@@ -49,6 +49,9 @@ pub struct MetadataChanges {
     /// Whether the newer image is the first since the node's start to reach the high watermark. Only a node
     /// with an authorizer reports this.
     pub caught_up: bool,
+    /// Whether the newer image is from a fetched snapshot. A topic or a replica that it lacks may then never
+    /// have been deleted: the snapshot may be of a recovered or restored quorum.
+    pub is_reloaded: bool,
 }
 
 impl MetadataChanges {

@@ -1,6 +1,7 @@
 //! The diagnosis rules for errors that leave no state behind. They read the events of the recent log lines.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -24,7 +25,14 @@ const EVIDENCE_MAX: usize = 10;
 
 pub(crate) fn findings(node: BrokerId, viewer: &Viewer<'_>) -> Vec<Finding> {
     let lines = recent_lines::lines();
-    let rules = [corrupt_log, corrupt_remote_log, cluster_id_mismatch];
+    let rules = [
+        corrupt_log,
+        corrupt_remote_log,
+        lost_records,
+        stray_replica,
+        duplicate_node_id,
+        cluster_id_mismatch,
+    ];
     rules.iter().filter_map(|rule| rule(node, viewer, &lines)).collect()
 }
 
@@ -69,6 +77,87 @@ fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) 
                  `__remote_log_metadata` has unlimited retention. If the records are lost, move the \
                  consumers past them with `ottla group reset` or `ottla topic delete-records`."
             .to_owned(),
+    })
+}
+
+fn lost_records(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
+    let mut partitions = BTreeMap::new();
+    for line in lines.iter().filter(|line| age(line) < CORRUPTION_AGE_MAX) {
+        if let Some(LogEvent::LostRecords(FailedRead { topic, partition, offset, cause })) = &line.event
+            && viewer.image.topics.by_name(topic).is_some()
+            && viewer.sees_topic(topic)
+        {
+            let offset = offset.unwrap_or_default();
+            partitions.insert(
+                (topic, partition),
+                format!("{topic}-{partition} continues at offset {offset}: {cause}."),
+            );
+        }
+    }
+    (!partitions.is_empty()).then(|| Finding {
+        kind: "lost_records".to_owned(),
+        severity: Severity::Warning,
+        subject: Subject::Broker(node.0),
+        summary: format!(
+            "Broker {node} has started without the records of {} that had no other replica.",
+            plural(partitions.len(), "partition")
+        ),
+        evidence: partitions.into_values().take(EVIDENCE_MAX).collect(),
+        remedy: "If the files still exist, `ottla log dump` prints their records. Check the offsets of the \
+                 partitions' consumers, and correct them with `ottla group reset`."
+            .to_owned(),
+    })
+}
+
+fn stray_replica(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
+    let recent = lines.iter().filter(|line| viewer.sees_all() && age(line) < CORRUPTION_AGE_MAX);
+    let strays = recent.filter_map(|line| match &line.event {
+        Some(LogEvent::StrayReplica { path, is_divergent }) => Some((!is_divergent, path)),
+        _ => None,
+    });
+    let strays: BTreeSet<_> = strays.collect();
+    let is_divergent = !strays.first()?.0;
+    let describe = |(is_unused, path): &(bool, &PathBuf)| match is_unused {
+        true => format!("{} belongs to no replica of this broker.", path.display()),
+        false => format!("{} has committed records that the partition's leader lacked.", path.display()),
+    };
+    Some(Finding {
+        kind: "stray_replica".to_owned(),
+        // A topic that is deleted or reassigned while its broker is down leaves such directories too.
+        severity: if is_divergent { Severity::Warning } else { Severity::Notice },
+        subject: Subject::Broker(node.0),
+        summary: format!(
+            "Broker {node} keeps records that no partition serves, in {}.",
+            plural(strays.len(), "stray replica")
+        ),
+        evidence: strays.iter().take(EVIDENCE_MAX).map(describe).collect(),
+        remedy:
+            "`ottla log dump` prints their records. If they are not needed, stop the broker and run `ottla \
+                 doctor --remove-strays` on its data directory."
+                .to_owned(),
+    })
+}
+
+fn duplicate_node_id(_: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
+    viewer.check_cluster(AclOperation::Describe).ok()?;
+    let recent = lines.iter().filter(|line| age(line) < MISMATCH_AGE_MAX);
+    let duplicates = recent.filter_map(|line| match &line.event {
+        Some(LogEvent::DuplicateNode { id, address }) => {
+            Some(format!("Node {id} is running, and a process at {address} tries to register with its id."))
+        }
+        _ => None,
+    });
+    let evidence: BTreeSet<_> = duplicates.collect();
+    (!evidence.is_empty()).then(|| Finding {
+        kind: "duplicate_node_id".to_owned(),
+        severity: Severity::Critical,
+        subject: Subject::Cluster,
+        summary: "Two running nodes have the same id.".to_owned(),
+        evidence: evidence.into_iter().take(EVIDENCE_MAX).collect(),
+        remedy:
+            "Stop the second process: it takes the id over as soon as the first one restarts. To add it as a \
+                 node, empty its data directory, and give it another `node.id` or start it with `--join`."
+                .to_owned(),
     })
 }
 

@@ -5,6 +5,7 @@
 
 pub mod migrate;
 pub mod planner;
+pub mod remote;
 pub mod restore;
 
 use anyhow::Context;

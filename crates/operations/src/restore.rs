@@ -23,11 +23,14 @@ use anyhow::{Context, bail, ensure};
 use ottla_client::Client;
 use ottla_protocol::time::Timestamp;
 use ottla_storage::remote::RemoteStorage;
+use ottla_storage::remote::backup::Owner;
 use tokio::runtime::Runtime;
 
 pub use self::lineage::Lineage;
+pub(crate) use self::plan::map_in_parallel;
 pub use self::plan::{Plan, Selection, TopicPlan};
 use self::target::Target;
+pub(crate) use self::target::{cluster_as_owner, produce_events};
 
 /// The observer of the long steps. A step ends when the next one begins, or when its function returns.
 pub trait Progress: Sync {
@@ -76,7 +79,7 @@ impl<'a> Restore<'a> {
         progress: &dyn Progress,
     ) -> anyhow::Result<()> {
         self.missing = self.runtime.block_on(self.target.check(plan))?;
-        check_same_store(self.storage, &self.target, timeout, progress)?;
+        check_same_store(self.storage, &self.target.owner, timeout, progress)?;
         self.runtime.block_on(self.target.adapt_topics(plan))
     }
 
@@ -101,23 +104,48 @@ impl<'a> Restore<'a> {
     }
 }
 
-/// Checks that `target` uses `storage`. A rehearsal on a copy could otherwise take over the original.
-fn check_same_store(
+/// Creates a topic that the cluster lacks from its segments, with its id and without a retention. Returns the
+/// warnings.
+///
+/// Errors: the cluster does not allow a restore, or has another topic with the name; or a step has failed.
+pub(crate) fn restore_topic(
+    (runtime, client): (&Runtime, &Client),
     storage: &RemoteStorage,
-    target: &Target,
+    name: &str,
+    now: Timestamp,
+    progress: &dyn Progress,
+) -> anyhow::Result<Vec<String>> {
+    let target = runtime.block_on(Target::inspect(client))?;
+    let selection = Selection { includes_unlisted: true, keeps_expired: true, skips_acls: true };
+    let mut plan = Plan::read_topics(storage, selection, Some(name), now, progress)?;
+    let errors = plan
+        .partitions()
+        .flat_map(|(partition, it)| it.errors.iter().map(move |it| format!("{partition}: {it}")));
+    plan.warnings.extend(errors.collect::<Vec<_>>());
+    let missing = runtime.block_on(target.check(&plan))?;
+    plan.put_empty_segments(storage, &missing, now)?;
+    runtime.block_on(target.restore(&mut plan, &missing, now))?;
+    Ok(plan.warnings)
+}
+
+/// Checks that the cluster `target` uses `storage`. A rehearsal on a copy could otherwise take over the
+/// original.
+pub(crate) fn check_same_store(
+    storage: &RemoteStorage,
+    target: &Owner,
     timeout: Duration,
     progress: &dyn Progress,
 ) -> anyhow::Result<()> {
     progress.begin("checking that the cluster uses this remote storage", None);
-    storage.put_probe(&target.owner)?;
+    storage.put_probe(target)?;
     let start = Instant::now();
-    while storage.has_probe(&target.owner)? {
+    while storage.has_probe(target)? {
         if start.elapsed() > timeout {
-            storage.delete_probe(&target.owner)?;
+            storage.delete_probe(target)?;
             bail!(
                 "the cluster does not use this remote storage, or cannot delete objects in it; nothing was \
                  changed\n  Give the store of the brokers' ottla.remote.storage.url. If it is this one, read \
-                 their logs, check that they have ottla.remote.storage.restore.enable=true, or raise --timeout."
+                 their logs, or raise --timeout."
             );
         }
         std::thread::sleep(Duration::from_millis(100));

@@ -19,6 +19,7 @@ mod perf;
 mod produce;
 mod profile;
 mod quota;
+mod remote;
 mod restore;
 mod serve;
 mod spellings;
@@ -51,6 +52,7 @@ pub use self::perf::{LoadOptions, PerfArgs, PerfCommand, PerfConsumeOptions, Per
 pub use self::produce::{AcksOption, Codec, InputFormat, ProduceOptions};
 pub use self::profile::{ProfileArgs, ProfileCommand, ProfileOptions};
 pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
+pub use self::remote::{RemoteArgs, RemoteCommand};
 pub use self::restore::RestoreOptions;
 pub use self::serve::{LogFormat, ServeOptions};
 pub use self::standard_form::standard_form;
@@ -101,7 +103,7 @@ pub enum Command {
     Consume(ConsumeOptions),
     /// List, describe, alter and delete groups of any type, show their lag, and reset their offsets.
     Group(GroupArgs),
-    /// List and describe transactions, and find and abort hanging ones.
+    /// List and describe transactions, end them, and find and abort hanging ones.
     Txn(TxnArgs),
     /// Show the cluster status, and manage replicas, leaders, nodes, the quorum and features.
     Cluster(ClusterArgs),
@@ -131,6 +133,8 @@ pub enum Command {
     Storage(StorageArgs),
     /// Move a cluster from Apache Kafka to Ottla without copying its data, or back.
     Migrate(Box<migrate::MigrateArgs>),
+    /// List, adopt and delete remote segments that no partition serves, and claim the remote storage.
+    Remote(RemoteArgs),
     /// Rebuild a lost cluster from its remote storage: topics, records, configs, ACLs and group offsets.
     Restore(RestoreOptions),
     /// Print a script that completes commands and options in a shell.

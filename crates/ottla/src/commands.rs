@@ -26,6 +26,7 @@ pub mod perf;
 pub mod produce;
 pub mod profile;
 pub mod quota;
+pub mod remote;
 pub mod restore;
 pub mod storage;
 mod tiering;
@@ -73,6 +74,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Config(args) => config::run(*args),
         Command::Storage(args) => storage::run(args),
         Command::Migrate(args) => migrate::run(*args),
+        Command::Remote(args) => remote::run(&args),
         Command::Restore(options) => restore::run(&options),
         Command::Completion(options) => manual::print_completion(&options),
         Command::Man(options) => manual::write_man_pages(&options),

@@ -68,6 +68,13 @@ pub enum Bug {
     ExpireBeyondLogStart,
     /// A log is opened without the batches that only the journal has.
     SkipJournalReplay,
+    /// A process that was replaced continues with its successor's broker epoch.
+    AdoptSuccessorEpoch,
+    /// A broker writes to the bucket although it runs on a copy, and deletes all segments without a record.
+    SweepUnknownSegments,
+    /// The segments of a topic whose tiered storage is enabled again are deleted, although replicas rely on
+    /// them.
+    DeleteReenabledSegments,
 }
 
 impl Bug {
@@ -106,12 +113,16 @@ impl Bug {
     ];
 
     /// The bugs that need tiered storage.
-    pub const TIERED: [Self; 4] = [
+    pub const TIERED: [Self; 5] = [
         Self::DeleteBeforeCopied,
         Self::HideLaterRemoteAborts,
         Self::SkipRemoteSnapshot,
         Self::ExpireBeyondLogStart,
+        Self::DeleteReenabledSegments,
     ];
+
+    /// The bugs that need an operator who makes mistakes.
+    pub const OPERATED: [Self; 2] = [Self::AdoptSuccessorEpoch, Self::SweepUnknownSegments];
 }
 
 #[cfg(feature = "planted-bugs")]

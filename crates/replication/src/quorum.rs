@@ -92,6 +92,9 @@ pub use rpc::{
 pub use upgrade::UpgradeError;
 pub use voters::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint, VoterSet, endpoint};
 
+/// Number of fetch timeouts after which a replica concludes that another process leads with its id.
+const REPLACED_FETCH_TIMEOUTS: u32 = 10;
+
 /// The highest epoch accepted from a peer. If the epochs were exhausted, no leader could be elected again.
 const EPOCH_MAX: LeaderEpoch = LeaderEpoch(i32::MAX - (1 << 20));
 
@@ -111,6 +114,10 @@ pub struct Quorum {
     state: State,
     /// Offset below which all records are known to be committed. Never decreases.
     high_watermark: Option<Offset>,
+    /// See [`Self::load_committed`].
+    committed_at_start: OffsetAndEpoch,
+    /// The last epoch that another process with this id was said to lead, and since when.
+    foreign_epoch: Option<(LeaderEpoch, Monotonic)>,
     /// See [`Self::is_caught_up`].
     is_caught_up: bool,
     /// The nodes that have ever registered as controllers, as reported by the host.
@@ -149,6 +156,8 @@ impl Quorum {
             election: durable.unwrap_or(ElectionState::FIRST),
             state: State::unattached(Monotonic::NEVER),
             high_watermark: None,
+            committed_at_start: OffsetAndEpoch::ZERO,
+            foreign_epoch: None,
             is_caught_up: false,
             controllers: BTreeSet::new(),
             last_leader_contact: None,
@@ -169,6 +178,13 @@ impl Quorum {
     pub fn load_control(&mut self, offset: Offset, record: &ControlRecord) {
         assert!(!self.is_started, "control records must be loaded before Input::Start");
         self.membership.add(offset, record);
+    }
+
+    /// Loads the end of the records that an earlier run knew to be committed. The replica never truncates
+    /// them. If its log has lost some, it starts no election, and votes as if it had them, until it has
+    /// caught up.
+    pub fn load_committed(&mut self, end: OffsetAndEpoch) {
+        self.committed_at_start = end;
     }
 
     /// Adds nodes that have registered as controllers. They may be, or may have been, voters without this
@@ -462,7 +478,20 @@ impl Quorum {
     /// Returns `true` if this replica may start an election: it is a voter, or its removal may not be
     /// committed yet.
     fn may_start_election(&self) -> bool {
-        self.membership.may_be_voter(self.config.local.key, self.high_watermark)
+        self.membership.may_be_voter(self.config.local.key, self.high_watermark) && self.lost_end().is_none()
+    }
+
+    /// Returns the end of the committed records that this replica has lost and not fetched again, if there
+    /// are any.
+    fn lost_end(&self) -> Option<OffsetAndEpoch> {
+        Some(self.committed_at_start).filter(|end| !self.is_caught_up && self.log.end_offset() < end.offset)
+    }
+
+    /// Returns the offset below which the records of the local log are known to be committed.
+    fn committed_end(&self) -> Offset {
+        // Offsets below the log start are in a snapshot, which holds only committed records.
+        let current = self.high_watermark.unwrap_or(Offset::ZERO).max(self.log.start_offset());
+        current.max(self.committed_at_start.offset.min(self.log.end_offset()))
     }
 
     /// Returns the address of the voter on node `id`.
@@ -546,6 +575,10 @@ impl Quorum {
         if epoch > EPOCH_MAX {
             return Some(false);
         }
+        if leader == Some(self.config.local.key.id) && self.is_replaced_as_leader(epoch, now) {
+            self.outbox.push(Effect::Halt(Fault::Replaced { epoch }));
+            return Some(false);
+        }
         if let (Some(leader), true) = (leader, endpoints.is_empty()) {
             endpoints = self.known_endpoints(leader);
         }
@@ -576,6 +609,19 @@ impl Quorum {
                 _ => None,
             }
         }
+    }
+
+    /// Handles the information that this replica's id leads `epoch`. Returns `true` if another process does
+    /// so, and has for long. One that the voters cannot reach at this id's address soon loses its epoch.
+    fn is_replaced_as_leader(&mut self, epoch: LeaderEpoch, now: Now) -> bool {
+        let is_own = epoch == self.election.epoch && self.election.leader == Some(self.config.local.key.id);
+        if is_own || epoch < self.election.epoch {
+            return false;
+        }
+        let since =
+            self.foreign_epoch.filter(|(known, _)| *known == epoch).map_or(now.mono, |(_, since)| since);
+        self.foreign_epoch = Some((epoch, since));
+        now.mono.since(since) > self.config.limits.fetch_timeout * REPLACED_FETCH_TIMEOUTS
     }
 
     /// Handles the information that `epoch` has started, and is led by `leader` if that is `Some`. Returns

@@ -88,6 +88,8 @@ pub enum Event {
     Repair,
     /// The next step of a feature change is due.
     ChangeFeature,
+    /// The next step of the operator who makes mistakes is due.
+    Operate,
     /// A fault of the object store or a check of tiered storage is due.
     Tiering(TieringEvent),
     /// The run enters its next phase.

@@ -72,6 +72,8 @@ pub enum ClusterFault {
     RemovedReplica,
     /// `eligible.leader.replicas.version` is switched on or off.
     FeatureChange,
+    /// The operator restores, clones, replaces or misconfigures a node.
+    Mistake,
 }
 
 const ALL: [ClusterFault; 12] = [
@@ -118,6 +120,7 @@ impl ClusterFault {
                 | Self::BitFlip
                 | Self::Outage
                 | Self::RemovedReplica
+                | Self::Mistake
         )
     }
 
@@ -142,6 +145,7 @@ impl ClusterFault {
             Self::Outage => "power loss during an outage",
             Self::RemovedReplica => "removed replica",
             Self::FeatureChange => "feature change",
+            Self::Mistake => "operator's mistake",
         }
     }
 }
@@ -176,6 +180,9 @@ impl World {
         if cluster_fault.may_lose_data() && !self.may_lose_data(index) {
             cluster_fault = ClusterFault::Kill;
         }
+        if cluster_fault == ClusterFault::Mistake && !self.may_make_mistake(index) {
+            cluster_fault = ClusterFault::ColdCache;
+        }
         if cluster_fault == ClusterFault::BitFlip && self.unhealthy_reason().is_some() {
             cluster_fault = ClusterFault::Kill;
         }
@@ -195,6 +202,7 @@ impl World {
             }
             ClusterFault::RemovedReplica => self.plan_replica_removal(index),
             ClusterFault::FeatureChange => self.begin_feature_change(),
+            ClusterFault::Mistake => self.begin_mistake(index),
             ClusterFault::Restart => self.machines[index].stop(&sim),
             ClusterFault::Pause => {
                 self.machines[index].paused_until = sim.now() + sim.range(50 * MS, 20 * SECOND);

@@ -216,6 +216,11 @@ impl History {
         acknowledged.map_or(0, |(offset, _)| offset + 1)
     }
 
+    /// Returns the acknowledged records of a partition whose offsets are known.
+    pub fn acknowledged(&self, topic_partition: &TopicPartition) -> impl Iterator<Item = (i64, Value)> {
+        self.acknowledged.get(topic_partition).into_iter().flatten().map(|(offset, value)| (*offset, *value))
+    }
+
     /// Registers a transaction and returns its number.
     pub fn begin_transaction(&mut self) -> TransactionNumber {
         self.transactions.push(TransactionOutcome::Unknown);

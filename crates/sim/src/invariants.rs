@@ -240,7 +240,7 @@ impl World {
                 }
             }
         }
-        self.bit_flip.as_ref().map(ToString::to_string)
+        self.bit_flip.as_ref().map(ToString::to_string).or_else(|| self.operator.unfinished_mistake())
     }
 
     /// Logs the state of every replica, to help diagnose a violation.
@@ -318,7 +318,7 @@ impl World {
 }
 
 /// Returns the end offset of the synced part of a node's metadata log.
-fn synced_metadata_end(machine: &Machine) -> Offset {
+pub(crate) fn synced_metadata_end(machine: &Machine) -> Offset {
     let dir = Path::new("/data/__cluster_metadata-0");
     let mut end = Offset::ZERO;
     for (name, bytes) in machine.disk.synced_files(dir) {
@@ -334,7 +334,7 @@ fn synced_metadata_end(machine: &Machine) -> Offset {
 }
 
 /// Returns the base offset of a log's first local segment.
-fn local_start(machine: &Machine, dir: &Path) -> Option<Offset> {
+pub(crate) fn local_start(machine: &Machine, dir: &Path) -> Option<Offset> {
     machine
         .disk
         .names(dir)

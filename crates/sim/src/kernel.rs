@@ -50,6 +50,8 @@ pub enum Phase {
     Finishing,
     /// The logs are checked against the history.
     Audit,
+    /// The operator restores several nodes, and recovers the cluster.
+    Disaster,
 }
 
 struct Task {
@@ -73,6 +75,8 @@ pub struct Kernel {
     only: Parts,
     /// Whether the nodes enforce ACLs.
     pub has_authorizer: bool,
+    /// Whether an operator makes mistakes.
+    pub has_operator: bool,
     /// The object store and its settings, in a run with tiered storage.
     pub tiering: Option<Tiering>,
     /// The faults and client kinds that have started, each with its log line.
@@ -103,6 +107,7 @@ impl Kernel {
             think_time_factor: options.think_time_factor,
             only: options.only,
             has_authorizer: Random::new(seed ^ AUTHORIZER_STREAM).range(0, 100) < options.authorizer_percent,
+            has_operator: options.has_operator,
             parts: RefCell::default(),
         })
     }

@@ -22,6 +22,7 @@ pub mod kernel;
 pub mod machine;
 mod minimize;
 pub mod network;
+mod operator;
 pub mod parts;
 pub mod peers;
 pub mod process;
@@ -42,8 +43,8 @@ mod tests {
     /// more.
     #[test]
     fn short_seeds_violate_no_invariant() {
-        for (nodes, seed) in [(1, 0), (1, 1), (3, 0), (3, 1)] {
-            let options = RunOptions { nodes, think_time_factor: 50, ..RunOptions::NODE };
+        for (nodes, seed, has_operator) in [(1, 0, false), (1, 1, false), (3, 0, false), (3, 1, true)] {
+            let options = RunOptions { nodes, has_operator, think_time_factor: 50, ..RunOptions::NODE };
             if let Some(violation) = run(options, seed, false).violation {
                 panic!("{violation}\n  {}", options.command(seed));
             }

@@ -9,6 +9,7 @@ use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::log_levels::LogLevels;
 use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::node::format::{self, FormatOptions, InitialQuorum};
+use ottla_broker::node::quorum_recovery::QuorumRecovery;
 use ottla_broker::node::{AutoFormat, BrokerStart, Node, NodeInput, NodeSetup};
 use ottla_broker::request::ShardId;
 use ottla_broker::shard::{Identity, LogDirs, Shard, ShardSetup};
@@ -37,7 +38,8 @@ const FILES_MAX: usize = 24;
 /// The log directories. Only some runs with tiered storage have the second.
 pub const LOG_DIRS: [&str; 2] = ["/data", "/data2"];
 
-const CLUSTER_ID: &str = "simulated-cluster-0001";
+/// `cluster.id`.
+pub(crate) const CLUSTER_ID: &str = "simulated-cluster-0001";
 
 /// Number of controllers in a cluster.
 pub const VOTERS_MAX: usize = 3;
@@ -67,6 +69,8 @@ pub enum Quorum {
     Dynamic,
     /// Like `Dynamic`, and a new node adds itself as a voter.
     AutoJoin,
+    /// One node is the only voter, after `ottla storage recover-quorum`.
+    Recovered,
 }
 
 /// The desired state of a machine's broker.
@@ -141,6 +145,8 @@ pub struct Machine {
     pub desired_state: DesiredState,
     /// The id of its log directory, in a dynamic quorum.
     pub directory_id: Uuid,
+    /// The node ids with which an operator has replaced those of `controller.quorum.voters`.
+    pub edited_voters: Option<Vec<usize>>,
 }
 
 impl Machine {
@@ -175,7 +181,26 @@ impl Machine {
             cluster_config,
             desired_state: DesiredState::Running,
             directory_id,
+            edited_voters: None,
         }
+    }
+
+    /// Returns the index of its node.
+    #[must_use]
+    pub const fn index(&self) -> usize {
+        self.index
+    }
+
+    /// Runs `ottla storage recover-quorum`, and changes the config as the command demands. Errors: the reason
+    /// why it failed.
+    pub fn recover_quorum(&mut self, sim: &Sim) -> Result<(), String> {
+        self.cluster_config.quorum = Quorum::Recovered;
+        let config = Arc::new(StaticConfig::from_iter(self.configs(sim)));
+        let (now, endpoint) =
+            (Now { wall: self.wall(sim), mono: Monotonic(0) }, Some(voter_endpoint(self.index)));
+        let recovery =
+            QuorumRecovery::plan(&self.disk.shared(), Path::new(LOG_DIRS[0]), config, endpoint, now);
+        recovery.map_err(|error| error.to_string())?.apply(now.wall).map_err(|error| error.to_string())
     }
 
     /// Returns `true` if a fault that loses data is planned and has not happened yet.
@@ -365,6 +390,7 @@ impl Machine {
         let (ids, port) = (1..=sim.nodes().min(VOTERS_MAX), ListenerId::Controller.port());
         let (key, voters): (_, Vec<String>) = match quorum {
             Quorum::Static => {
+                let ids = self.edited_voters.clone().unwrap_or_else(|| ids.collect()).into_iter();
                 ("controller.quorum.voters", ids.map(|id| format!("{id}@node{id}:{port}")).collect())
             }
             _ => ("controller.quorum.bootstrap.servers", ids.map(|id| format!("node{id}:{port}")).collect()),
@@ -400,7 +426,7 @@ impl ClusterConfig {
 }
 
 /// Returns the log directories of every broker.
-fn log_dirs(sim: &Sim) -> &'static [&'static str] {
+pub(crate) fn log_dirs(sim: &Sim) -> &'static [&'static str] {
     let has_second = sim.tiering.as_ref().is_some_and(|tiering| tiering.config.has_second_log_dir);
     &LOG_DIRS[..=usize::from(has_second)]
 }
@@ -412,8 +438,10 @@ fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, cluster_config: Cl
     };
     let quorum = match index < VOTERS_MAX {
         _ if cluster_config.quorum == Quorum::Static => InitialQuorum::Static,
-        true => InitialQuorum::Controllers((0..VOTERS_MAX).map(voter).collect()),
-        false => InitialQuorum::Unknown,
+        true if cluster_config.quorum != Quorum::Recovered => {
+            InitialQuorum::Controllers((0..VOTERS_MAX).map(voter).collect())
+        }
+        _ => InitialQuorum::Unknown,
     };
     let options = FormatOptions {
         cluster_id: Some(CLUSTER_ID.to_owned()),

@@ -36,6 +36,9 @@ struct Arguments {
     /// Run every seed with tiered storage.
     #[arg(long, conflicts_with = "tiering_percent")]
     tiering: bool,
+    /// Add an operator who restores, clones, replaces and misconfigures nodes. Needs `--nodes 3`.
+    #[arg(long)]
+    operator: bool,
     /// Run one seed and print its trace.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -60,7 +63,7 @@ struct Arguments {
     #[arg(long, num_args = 0..=1, default_missing_value = "info")]
     logs: Option<String>,
     /// Plant a bug, or `all` bugs one at a time, and print the first seed that finds it. Fails if no seed
-    /// does. `--tiering` selects the bugs of tiered storage; the others run without it.
+    /// does. `--operator` and `--tiering` select the bugs that need them; the others run without.
     #[cfg(feature = "planted-bugs")]
     #[arg(long)]
     plant: Option<String>,
@@ -80,6 +83,7 @@ impl Arguments {
             think_time_factor: self.think_time_factor,
             authorizer_percent: self.authorizer_percent,
             tiering_percent: if self.tiering { 100 } else { self.tiering_percent },
+            has_operator: self.operator,
             only: self.only,
         }
     }
@@ -87,6 +91,7 @@ impl Arguments {
 
 fn main() {
     let arguments = Arguments::parse();
+    assert!(!arguments.operator || arguments.nodes == 3, "--operator needs --nodes 3");
     #[cfg(feature = "planted-bugs")]
     if let Some(name) = &arguments.plant {
         std::process::exit(i32::from(!plant(name, arguments.options(), arguments.seeds)));
@@ -108,6 +113,7 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
     std::panic::set_hook(Box::new(|_| {}));
     let (mut planted, mut found_count) = (0, 0);
     let (bugs, options) = match options {
+        RunOptions { has_operator: true, .. } => (&Bug::OPERATED[..], options),
         RunOptions { tiering_percent: 100, .. } => (&Bug::TIERED[..], options),
         RunOptions { nodes: 1, .. } => (&Bug::ALL[..], RunOptions { tiering_percent: 0, ..options }),
         _ => (&Bug::MULTI_NODE[..], RunOptions { tiering_percent: 0, ..options }),
@@ -204,8 +210,8 @@ impl Totals {
     }
 }
 
-/// Returns the seeds that once failed, each with its think time factor and its percentages of the authorizer
-/// and of tiered storage. They are the first word of each line of a file in `seeds/`.
+/// Returns the seeds that once failed, each with its think time factor, its percentages of the authorizer
+/// and of tiered storage, and 1 for an operator. They are the first word of each line of a file in `seeds/`.
 fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
     let file = match options.nodes {
         1 => include_str!("../seeds/regressions.txt"),
@@ -217,7 +223,11 @@ fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
         let (seed, think_time_factor) = (numbers.next()?, numbers.next()?);
         let (authorizer_percent, tiering_percent) =
             (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-        Some((seed, RunOptions { think_time_factor, authorizer_percent, tiering_percent, ..options }))
+        let has_operator = numbers.next() == Some(1);
+        Some((
+            seed,
+            RunOptions { think_time_factor, authorizer_percent, tiering_percent, has_operator, ..options },
+        ))
     })
 }
 

@@ -76,6 +76,9 @@ impl World {
 
     /// Returns the voter sets that may be in effect: two during a voter change.
     pub(crate) fn voter_sets(&self) -> Vec<Vec<usize>> {
+        if let Some(voter) = self.operator.recovered_voter() {
+            return vec![vec![voter]];
+        }
         let before: Vec<usize> = (0..self.sim.nodes().min(VOTERS_MAX)).collect();
         let Some(Replacement { old, new, voters, .. }) = &self.replacement else { return vec![before] };
         let both: Vec<usize> = before.iter().copied().chain([*new]).collect();

@@ -7,8 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ottla_storage::io::simulated::CrashMode;
-use ottla_storage::remote::RemoteStorage;
+use ottla_storage::remote::record::SegmentState;
 use ottla_storage::remote::simulated::{SimulatedStore, StoreFault};
+use ottla_storage::remote::{RemoteSegment, RemoteStorage};
 
 use crate::event::Event;
 use crate::faults::ClusterFault;
@@ -22,7 +23,7 @@ mod cleanup;
 mod invariants;
 mod view;
 
-pub(crate) use invariants::TieringChecker;
+pub(crate) use invariants::{TieringChecker, is_complete};
 
 /// Number of the first fault of the store. Those of the cluster do not get that far.
 const FIRST_FAULT: u32 = 80;
@@ -229,6 +230,8 @@ impl World {
             TieringEvent::FaultEnd if sim.phase() == Phase::Faults => self.heal_store(),
             TieringEvent::Fault(_) | TieringEvent::FaultEnd => {}
             TieringEvent::LateWrites => tiering.store.apply_late_writes(),
+            // The restored cluster uses offsets again.
+            TieringEvent::Check if sim.phase() == Phase::Disaster => {}
             TieringEvent::Check => {
                 self.check_tiering(tiering);
                 sim.after(CHECK_INTERVAL, Event::Tiering(TieringEvent::Check));
@@ -307,6 +310,24 @@ impl World {
     /// Describes the upload or deletion that is still missing after the audit, if there is one.
     pub(crate) fn unfinished_tiering(&self) -> Option<&str> {
         self.tiering.as_ref()?.unfinished.as_deref()
+    }
+
+    /// Returns the finished segments in `__remote_log_metadata` whose objects are gone.
+    pub(crate) fn missing_segments(&self) -> Vec<Arc<RemoteSegment>> {
+        let (Some(tiering), Some(image)) = (&self.sim.tiering, self.newest_image()) else {
+            return Vec::new();
+        };
+        let segments = cleanup::recorded_segments(&view::View {
+            tiering,
+            image,
+            machines: &self.machines,
+            sim: &self.sim,
+        });
+        let finished = segments.into_values().filter(|(_, state)| *state == SegmentState::CopyFinished);
+        finished
+            .map(|(segment, _)| segment)
+            .filter(|it| tiering.storage().check_exists(it).is_err())
+            .collect()
     }
 
     /// Checks the invariants, and after the audit also the progress of the cleanup.

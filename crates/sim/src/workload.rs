@@ -29,6 +29,7 @@ mod fetch;
 mod operator;
 mod pipeline;
 mod producer;
+pub mod recovered;
 mod replay;
 mod share_member;
 mod share_session;
@@ -37,6 +38,8 @@ mod tail;
 mod transactions;
 mod watcher;
 mod witness;
+
+pub use fetch::values;
 
 /// Written by plain and idempotent producers.
 pub const EVENTS: &str = "events";

@@ -16,6 +16,7 @@ use crate::invariants::InvariantChecker;
 use crate::kernel::{Kernel, MICRO, MS, Phase, SECOND, Sim};
 use crate::machine::{ClusterConfig, DesiredState, Machine, Quorum, VOTERS_MAX};
 use crate::network::{Caller, Frame, LinkId, NetworkConditions, RequestError};
+use crate::operator::Operator;
 use crate::parts::{Part, Parts};
 use crate::process::{Exit, Message, Process};
 use crate::random::Random;
@@ -65,6 +66,7 @@ pub struct World {
     pub(crate) feature_change: Option<FeatureChange>,
     pub(crate) checker: InvariantChecker,
     pub(crate) tiering: Option<TieringState>,
+    pub(crate) operator: Operator,
 }
 
 /// The options of a run, apart from its seed.
@@ -80,6 +82,8 @@ pub struct RunOptions {
     pub authorizer_percent: u64,
     /// Percentage of the seeds that run with tiered storage.
     pub tiering_percent: u64,
+    /// Whether an operator makes mistakes, in a cluster of three nodes.
+    pub has_operator: bool,
     /// The enabled faults and client kinds.
     pub only: Parts,
 }
@@ -92,6 +96,7 @@ impl RunOptions {
         think_time_factor: 1,
         authorizer_percent: 25,
         tiering_percent: 33,
+        has_operator: false,
         only: Parts::ALL,
     };
     /// Three nodes, with faults.
@@ -100,7 +105,16 @@ impl RunOptions {
     /// Returns the command line that runs `seed` with these options.
     #[must_use]
     pub fn command(self, seed: u64) -> String {
-        let Self { nodes, has_faults, think_time_factor, authorizer_percent, tiering_percent, only } = self;
+        let Self {
+            nodes,
+            has_faults,
+            think_time_factor,
+            authorizer_percent,
+            tiering_percent,
+            has_operator,
+            only,
+        } = self;
+        let operator = if has_operator { " --operator" } else { "" };
         let faults = if has_faults { "" } else { " --no-faults" };
         let only = if only == Parts::ALL { String::new() } else { format!(" --only {only}") };
         let factor = format!("--think-time-factor {think_time_factor}");
@@ -112,7 +126,9 @@ impl RunOptions {
             percent if percent == Self::NODE.tiering_percent => String::new(),
             percent => format!(" --tiering-percent {percent}"),
         };
-        format!("cargo xtask sim --nodes {nodes} {factor}{faults}{acls}{tiering} --seed {seed}{only}")
+        format!(
+            "cargo xtask sim --nodes {nodes} {factor}{faults}{acls}{tiering}{operator} --seed {seed}{only}"
+        )
     }
 }
 
@@ -159,13 +175,14 @@ impl World {
         // A short timeout makes several nodes start elections at once.
         let election_timeout_ms = if sim.nodes() > 1 { [20, 200, 1000][sim.index(3)] } else { 1000 };
         // Each durability mechanism gets a share of the seeds (docs/decisions/0029).
-        let (isr_size_min, has_elr, changes_feature) = match if sim.nodes() > 1 { sim.index(20) } else { 0 } {
-            0..11 => (2, true, false),
-            11..15 => (1, true, false),
-            15 => (2, false, false),
-            16 => (2, false, true),
-            _ => (2, true, true),
-        };
+        let (isr_size_min, has_elr, changes_feature) =
+            match if sim.nodes() > 1 && !sim.has_operator { sim.index(20) } else { 0 } {
+                0..11 => (2, true, false),
+                11..15 => (1, true, false),
+                15 => (2, false, false),
+                16 => (2, false, true),
+                _ => (2, true, true),
+            };
         let mut cluster_config = ClusterConfig {
             election_timeout_ms,
             quorum: Quorum::Static,
@@ -173,18 +190,20 @@ impl World {
             isr_size_min,
             has_elr,
         };
-        let replacing_fault = (sim.nodes() >= VOTERS_MAX && sim.chance(250)).then(|| sim.index(5) as u32);
+        let replacing_fault =
+            (sim.nodes() >= VOTERS_MAX && !sim.has_operator && sim.chance(250)).then(|| sim.index(5) as u32);
         if replacing_fault.is_some() {
             cluster_config.quorum = [Quorum::Static, Quorum::Dynamic, Quorum::AutoJoin][sim.index(3)];
             cluster_config.has_short_metadata_log = sim.chance(500);
         }
+        cluster_config.has_short_metadata_log |= sim.has_operator && sim.chance(300);
         sim.log(|| format!("{cluster_config:?}"));
         let machines = (0..sim.nodes()).map(|index| Machine::new(index, sim, cluster_config)).collect();
         let mut fault_kinds = ClusterFault::choose(sim);
         // Synced data may be destroyed only where a second replica is always eligible to lead.
         let has_second_copy = sim.nodes() >= VOTERS_MAX && isr_size_min > 1 && has_elr && !changes_feature;
         // Two operators would interfere with each other when they stop and start nodes.
-        if has_second_copy && replacing_fault.is_none() && sim.chance(400) {
+        if has_second_copy && replacing_fault.is_none() && !sim.has_operator && sim.chance(400) {
             fault_kinds.extend([ClusterFault::BitFlip; 2]);
         }
         if has_second_copy && sim.chance(400) {
@@ -198,7 +217,11 @@ impl World {
             fault_kinds.extend([ClusterFault::RemovedReplica; 2].into_iter().filter(|_| has_second_copy));
             tiering.config.restrict(&mut fault_kinds);
         }
+        if sim.has_operator {
+            fault_kinds.extend(vec![ClusterFault::Mistake; fault_kinds.len()]);
+        }
         Self {
+            operator: Operator::default(),
             tiering: sim.tiering.as_ref().map(|_| TieringState::new(sim.random(Random::split))),
             sim: Rc::clone(sim),
             context: context.clone(),
@@ -221,6 +244,9 @@ impl World {
         }
         workload::begin(&self.context);
         self.begin_tiering();
+        if sim.has_operator {
+            sim.after(SECOND, Event::Operate);
+        }
         let fault_duration = sim.range(40 * SECOND, 100 * SECOND);
         sim.after(sim.range(4 * SECOND, 10 * SECOND), Event::Fault(0));
         sim.after(fault_duration, Event::NextPhase);
@@ -251,8 +277,13 @@ impl World {
                 Phase::Audit
                     if !sim.has_unfinished() && self.is_healthy() && self.unfinished_tiering().is_none() =>
                 {
-                    return self.final_check();
+                    self.final_check();
+                    if !self.begin_disaster() {
+                        return;
+                    }
+                    continue;
                 }
+                Phase::Disaster if self.operator.is_done() => return,
                 Phase::Finishing | Phase::Audit if entered > 0 && sim.now() > entered + PHASE_TIMEOUT => {
                     let waiting = self.unhealthy_reason().or_else(|| self.unfinished_operation());
                     let waiting = waiting.or_else(|| self.unfinished_tiering().map(str::to_owned));
@@ -275,9 +306,10 @@ impl World {
         }
     }
 
-    /// Describes an operator's unfinished replacement or repair, if there is one.
+    /// Describes an operator's unfinished replacement, repair or mistake, if there is one.
     fn unfinished_operation(&self) -> Option<String> {
-        self.unfinished_replacement().or_else(|| self.bit_flip.as_ref().map(BitFlip::to_string))
+        let repair = self.bit_flip.as_ref().map(BitFlip::to_string);
+        self.unfinished_replacement().or(repair).or_else(|| self.operator.unfinished_mistake())
     }
 
     /// Returns the machines that belong to the cluster, with their indexes.
@@ -314,7 +346,7 @@ impl World {
             }
             Event::Reset(link) => self.reset(link),
             Event::Peers { machine, incarnation } => {
-                let until = self.machines[machine].paused_until;
+                let until = self.machine_of(machine, incarnation).paused_until;
                 if until > sim.now() {
                     return sim.after(until - sim.now(), Event::Peers { machine, incarnation });
                 }
@@ -338,6 +370,7 @@ impl World {
             Event::FaultEnd(fault_end) => self.end_fault(fault_end),
             Event::Replace => self.replace(),
             Event::Repair => self.repair(),
+            Event::Operate => self.operate(),
             Event::ChangeFeature => self.change_feature(),
             Event::NextPhase => match sim.phase() {
                 Phase::Faults => {
@@ -351,8 +384,8 @@ impl World {
     }
 
     /// Returns the time at which the destination machine can receive `event`, or 0 if it can now.
-    fn receivable_at(&self, event: &Event) -> u64 {
-        let sim = &self.sim;
+    fn receivable_at(&mut self, event: &Event) -> u64 {
+        let sim = Rc::clone(&self.sim);
         match event {
             Event::Request { link, .. } => {
                 let machine = sim.network.borrow_mut().link(*link).map(|link| link.machine);
@@ -361,7 +394,9 @@ impl World {
                 if is_powered_off { sim.now() + SECOND } else { 0 }
             }
             Event::Response { link, .. } | Event::Reset(link) => match sim.caller(*link) {
-                Some(Caller::Node { machine, .. }) => self.machines[machine].paused_until,
+                Some(Caller::Node { machine, incarnation }) => {
+                    self.machine_of(machine, incarnation).paused_until
+                }
                 _ => 0,
             },
             _ => 0,
@@ -370,7 +405,19 @@ impl World {
 
     /// Returns a node's process, if this incarnation is still running.
     fn process(&mut self, machine: usize, incarnation: u64) -> Option<&mut Process> {
-        self.machines[machine].process.as_mut().filter(|process| process.incarnation() == incarnation)
+        self.machine_of(machine, incarnation).process.as_mut().filter(|it| it.incarnation() == incarnation)
+    }
+
+    /// Returns the machine of a node's process: its twin's, or else its own.
+    fn machine_of(&mut self, index: usize, incarnation: u64) -> &mut Machine {
+        match self.operator.twin.as_mut().filter(|twin| twin.runs(index, incarnation)) {
+            Some(twin) => &mut twin.machine,
+            None => &mut self.machines[index],
+        }
+    }
+
+    fn is_twin(&self, index: usize, incarnation: u64) -> bool {
+        self.operator.twin.as_ref().is_some_and(|twin| twin.runs(index, incarnation))
     }
 
     fn request(&mut self, link: LinkId, frame: Frame) {
@@ -378,7 +425,15 @@ impl World {
         let Some(machine) = sim.arrived(link, &frame) else { return };
         let known = sim.network.borrow_mut().link(link).map(|link| (link.server, link.listener_id));
         let Some((server, listener_id)) = known else { return };
-        let process = self.machines[machine].process.as_mut();
+        // A clone reaches only itself.
+        let clone = self.operator.twin.as_ref().and_then(|twin| twin.clone_calling(sim.caller(link)?));
+        let process = match server.map(|(incarnation, _)| incarnation).or(clone) {
+            Some(incarnation) if clone.is_none() || self.is_twin(machine, incarnation) => {
+                self.process(machine, incarnation)
+            }
+            Some(_) => None,
+            None => self.machines[machine].process.as_mut(),
+        };
         let process = process.filter(|process| match server {
             Some((incarnation, _)) => process.incarnation() == incarnation && process.exit.is_none(),
             None => process.listens(listener_id),
@@ -433,7 +488,7 @@ impl World {
     fn thread(&mut self, index: usize, incarnation: u64, thread: usize) {
         let _logs_of = tracing::info_span!("node", id = index + 1).entered();
         let sim = Rc::clone(&self.sim);
-        let machine = &mut self.machines[index];
+        let machine = self.machine_of(index, incarnation);
         if machine.paused_until > sim.now() {
             let event = Event::Thread { machine: index, incarnation, thread };
             return sim.after(machine.paused_until - sim.now(), event);
@@ -446,7 +501,11 @@ impl World {
         };
         let now = process.clock(sim.now(), wall);
         process.run(&sim, thread, now);
+        if self.is_twin(index, incarnation) {
+            return self.after_twin_work();
+        }
         if self.machines.len() > 1
+            && !self.operator.has_forked_cluster()
             && let Some(process) = &self.machines[index].process
         {
             let mut history = self.context.history();
@@ -465,7 +524,7 @@ impl World {
     fn job(&mut self, index: usize, incarnation: u64, work: Work) {
         let _logs_of = tracing::info_span!("node", id = index + 1).entered();
         let sim = Rc::clone(&self.sim);
-        let machine = &mut self.machines[index];
+        let machine = self.machine_of(index, incarnation);
         if machine.process.as_ref().is_none_or(|process| process.incarnation() != incarnation) {
             return;
         }
@@ -515,7 +574,10 @@ impl World {
                 let machine = &self.machines[index];
                 let is_disk = self.machines.len() == 1 || machine.has_disk_fault || machine.disk.has_failed();
                 // As in Kafka, a broker exits if it cannot reach a controller for a minute after its start.
-                if !is_disk && !reason.starts_with("broker registration timed out") {
+                if !is_disk
+                    && !reason.starts_with("broker registration timed out")
+                    && !self.operator.has_forked_cluster()
+                {
                     self.context.history().fail("no fatal error without a disk fault", reason);
                 }
                 let survival = if is_disk { CrashMode::LoseUnsynced } else { CrashMode::ProcessKill };
@@ -540,6 +602,12 @@ impl World {
         drop(process);
         let resets_connections = survival == CrashMode::ProcessKill;
         self.machines[index].is_powered_off = self.machines.len() > 1 && !resets_connections;
+        self.end_connections(index, incarnation, resets_connections);
+        self.sim.after(down, Event::Start(index));
+    }
+
+    /// Ends the connections of a process that has ended. Only a machine with power resets them.
+    pub(crate) fn end_connections(&self, index: usize, incarnation: u64, resets_connections: bool) {
         let links = self.sim.network.borrow().accepted_by(index, incarnation);
         for link in links.into_iter().filter(|_| resets_connections) {
             self.sim.after(self.sim.range(50 * MICRO, 5 * MS), Event::Reset(link));
@@ -552,7 +620,6 @@ impl World {
                 self.sim.abandon(link);
             }
         }
-        self.sim.after(down, Event::Start(index));
     }
 
     fn start(&mut self, index: usize) {
@@ -565,6 +632,7 @@ impl World {
         }
         self.maybe_remove_replica(index);
         self.maybe_flip(index);
+        self.maybe_back_up(index);
         let machine = &mut self.machines[index];
         let started = machine.start(&sim);
         let has_crashed = machine
@@ -585,7 +653,7 @@ impl World {
                     .map_or(CrashMode::ProcessKill, |planned_crash| planned_crash.survival);
                 machine.disk.crash(survival);
                 machine.has_lost_data |= survival != CrashMode::ProcessKill;
-                if is_expected {
+                if is_expected || self.on_start_rejected(index, &reason) {
                     sim.after(SECOND, Event::Start(index));
                 } else {
                     self.context.history().fail("a broker restarts after a crash", reason);

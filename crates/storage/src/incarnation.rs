@@ -7,6 +7,9 @@
 //! registers with that epoch, as after a clean shutdown. The file needs no sync: any crash that loses it may
 //! have lost records too.
 //!
+//! A backup that is put back without a reboot has lost records within one lifetime. So the file also names
+//! the [origin](Disk::origin) of the lock file, and is void if a checkpoint file is a copy.
+//!
 //! Apache Kafka ignores the file. It assigns new broker epochs, so a stale file does not cover anything that
 //! Kafka has done since.
 
@@ -18,7 +21,9 @@ use serde_json::{Value, json};
 
 use crate::error::StorageError;
 use crate::io::{Disk, OpenMode, read_file};
-use crate::layout::{INCARNATION, TEMPORARY_SUFFIX};
+use crate::layout::{
+    HIGH_WATERMARK_CHECKPOINT, INCARNATION, LOCK, RECOVERY_POINT_CHECKPOINT, TEMPORARY_SUFFIX,
+};
 
 const FILE_SIZE_MAX: u64 = 64 << 10;
 
@@ -35,7 +40,13 @@ pub struct IncarnationFile {
 /// Reads the incarnation file. Returns `None` if it is missing or unreadable, or if writes may have been lost
 /// since it was written. Blocks on disk I/O.
 pub fn read_if_intact(disk: &dyn Disk, log_dir: &Path) -> Option<IncarnationFile> {
-    let lifetime = disk.lifetime(log_dir)?;
+    let lifetime = lifetime(disk, log_dir)?;
+    // A tool such as rsync replaces only the files that differ from its backup, which the lock file never
+    // does.
+    let is_copy = |name: &str| disk.origin(&log_dir.join(name)).is_some_and(|origin| origin.is_copy);
+    if [INCARNATION, HIGH_WATERMARK_CHECKPOINT, RECOVERY_POINT_CHECKPOINT].into_iter().any(is_copy) {
+        return None;
+    }
     let bytes = read_file(disk, &log_dir.join(INCARNATION), FILE_SIZE_MAX).ok()??;
     let incarnation: Value = serde_json::from_slice(&bytes).ok()?;
     let broker_epoch = incarnation.get("brokerEpoch")?.as_i64()?;
@@ -47,7 +58,7 @@ pub fn read_if_intact(disk: &dyn Disk, log_dir: &Path) -> Option<IncarnationFile
 /// Records that this incarnation uses the log directory. The file is replaced atomically but not synced. May
 /// block if the disk is busy.
 pub fn write(disk: &dyn Disk, log_dir: &Path, incarnation: IncarnationFile) -> Result<(), StorageError> {
-    let Some(lifetime) = disk.lifetime(log_dir) else { return remove(disk, log_dir) };
+    let Some(lifetime) = lifetime(disk, log_dir) else { return remove(disk, log_dir) };
     let successor = incarnation.successor.map(|id| id.to_string());
     let incarnation = json!({ "version": 0, "brokerEpoch": incarnation.broker_epoch, "lifetime": lifetime, "successor": successor });
     let temporary = log_dir.join(format!("{INCARNATION}{TEMPORARY_SUFFIX}"));
@@ -60,6 +71,13 @@ pub fn write(disk: &dyn Disk, log_dir: &Path, incarnation: IncarnationFile) -> R
 /// intact.
 pub fn remove(disk: &dyn Disk, log_dir: &Path) -> Result<(), StorageError> {
     disk.remove_file(&log_dir.join(INCARNATION)).map(drop)
+}
+
+/// Returns a text that changes with a reboot, a remount, or a copy of the directory.
+fn lifetime(disk: &dyn Disk, log_dir: &Path) -> Option<String> {
+    let origin = disk.origin(&log_dir.join(LOCK)).map(|it| (it.inode, it.created_ns, it.changed_ns));
+    let (inode, created_ns, changed_ns) = origin.unwrap_or_default();
+    Some(format!("{} {inode} {} {changed_ns}", disk.lifetime(log_dir)?, created_ns.unwrap_or(0)))
 }
 
 #[cfg(test)]
@@ -92,6 +110,27 @@ mod tests {
             assert!(disk.exists(&Path::new(DIR).join(INCARNATION)).unwrap());
             assert_eq!(read_if_intact(&disk, Path::new(DIR)), None, "{crash_mode:?}");
         }
+    }
+
+    #[test]
+    fn copy_of_a_directory_is_not_intact() {
+        let disk = disk_with_file();
+        drop(disk.lock(&Path::new(DIR).join(LOCK)).unwrap());
+        write(&disk, Path::new(DIR), EXAMPLE).unwrap();
+        assert_eq!(read_if_intact(&disk, Path::new(DIR)), Some(EXAMPLE));
+        assert_eq!(read_if_intact(&disk.copy(Some(1)), Path::new(DIR)), None);
+    }
+
+    #[test]
+    fn real_directory_with_a_restored_checkpoint_is_not_intact() {
+        let dir = tempfile::tempdir().unwrap();
+        write(&PosixDisk, dir.path(), EXAMPLE).unwrap();
+        let checkpoint = dir.path().join(HIGH_WATERMARK_CHECKPOINT);
+        drop(PosixDisk.open(&checkpoint, OpenMode::Create).unwrap());
+        let before = read_if_intact(&PosixDisk, dir.path());
+        PosixDisk.set_modified(&checkpoint, ottla_protocol::time::Timestamp(1000)).unwrap();
+        let has_birth_time = PosixDisk.origin(&checkpoint).unwrap().created_ns.is_some();
+        assert_eq!(read_if_intact(&PosixDisk, dir.path()), before.filter(|_| !has_birth_time));
     }
 
     #[test]

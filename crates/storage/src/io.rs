@@ -67,6 +67,19 @@ pub struct FileStat {
     pub device: u64,
 }
 
+/// The attributes of a file that a copy of the file does not inherit. A snapshot of the whole device does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileOrigin {
+    /// The inode number. Some file systems keep it only while they are mounted.
+    pub inode: u64,
+    /// The time of its creation in nanoseconds since the Unix epoch, if the file system records it.
+    pub created_ns: Option<i64>,
+    /// The time of the last change of its content or attributes, in the same unit.
+    pub changed_ns: i64,
+    /// `true` if it was modified before it was created, as is a copy that preserves times.
+    pub is_copy: bool,
+}
+
 /// Capacity and free space of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
@@ -117,6 +130,9 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// it is unavailable. While the identifier is unchanged, no successful write below `dir` has been lost,
     /// synced or not.
     fn lifetime(&self, dir: &Path) -> Option<String>;
+
+    /// Returns the origin of a file, or `None` if the file does not exist or cannot be examined.
+    fn origin(&self, path: &Path) -> Option<FileOrigin>;
 
     /// Returns the count and the cache of open files.
     fn files(&self) -> &OpenFiles;

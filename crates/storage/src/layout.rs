@@ -29,6 +29,13 @@ pub const LOCK: &str = ".lock";
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// The broker incarnation that uses the directory; see [`crate::incarnation`]. Apache Kafka ignores the file.
 pub const INCARNATION: &str = ".ottla_incarnation";
+/// The end of the metadata that the node knows to be committed, in its metadata directory. Apache Kafka
+/// ignores this file and the next two.
+pub const COMMITTED_METADATA: &str = ".ottla_committed_metadata";
+/// The topics whose deletion the node has seen; see [`crate::deleted_topics`].
+pub const DELETED_TOPICS: &str = ".ottla_deleted_topics";
+/// The broker's last token in remote storage; see [`crate::remote::writers`].
+pub const REMOTE_WRITER: &str = ".ottla_remote_writer";
 /// Prefix of a [`JournalFileName`]. Apache Kafka ignores such files.
 pub const JOURNAL_PREFIX: &str = ".ottla_journal.";
 /// The metadata records that a freshly formatted controller starts from.

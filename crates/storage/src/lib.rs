@@ -12,6 +12,7 @@ pub mod compaction;
 pub mod config;
 #[cfg(test)]
 mod crash_tests;
+pub mod deleted_topics;
 pub mod dump;
 pub mod error;
 #[cfg(test)]

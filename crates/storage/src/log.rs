@@ -60,7 +60,7 @@ use crate::io::Disk;
 use crate::leader_epochs::{EpochEnd, EpochEntry, LeaderEpochs};
 use crate::producer_state::{ProducerStates, ProducerSummary, TransactionChange};
 use crate::segment::Segment;
-pub use close::delete_replica;
+pub use close::{delete_replica, mark_stray};
 use fence::FencedDisk;
 pub use fence::LogFence;
 use flush::SyncState;

@@ -81,6 +81,9 @@ pub struct RecoveryReport {
     pub unverified_log_start: Option<Offset>,
     /// The log ends below its checkpointed recovery point, and no truncation explains that.
     pub lacks_synced_records: bool,
+    /// The oldest segments were removed, and not by retention. With [`OnCorruption::Truncate`] the log is
+    /// emptied, so that it fetches them again. Otherwise its log start offset has risen.
+    pub lacks_oldest_segments: bool,
 }
 
 impl RecoveryReport {
@@ -119,6 +122,9 @@ impl fmt::Display for RecoveryReport {
         }
         if self.lacks_synced_records {
             f.write_str(", ends below the recovery point")?;
+        }
+        if self.lacks_oldest_segments {
+            f.write_str(", the oldest segments are missing")?;
         }
         if self.started_over {
             f.write_str(", restarted empty at the log start offset")?;

@@ -27,11 +27,12 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod upload;
+pub mod writers;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use cache::Cache;
-pub use cleanup::{ListedPartition, ListedSegment};
+pub use cleanup::{ListedPartition, ListedSegment, MarkedStart};
 pub use manifest::SegmentIndexes;
 pub use read::{ReadAhead, RemoteRead, RemoteRecords, RemoteSearch};
 pub use remote_log::{RemoteLog, RemoteRange};
@@ -51,6 +52,8 @@ pub struct RemoteStorage {
     prefix: String,
     cache: Cache,
     block_size: u32,
+    /// `None` until this broker may write.
+    confirmed: Mutex<Option<writers::Confirmed>>,
 }
 
 impl RemoteStorage {
@@ -58,7 +61,13 @@ impl RemoteStorage {
     #[must_use]
     pub fn new(store: Arc<dyn ObjectStore>, prefix: &str, cache_size: usize) -> Self {
         let block_size = (cache_size / BLOCK_COUNT_MIN).clamp(1, BLOCK_SIZE) as u32;
-        Self { store, prefix: prefix.to_owned(), cache: Cache::new(cache_size), block_size }
+        Self {
+            store,
+            prefix: prefix.to_owned(),
+            cache: Cache::new(cache_size),
+            block_size,
+            confirmed: Mutex::default(),
+        }
     }
 
     /// Returns the object store.

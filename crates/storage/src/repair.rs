@@ -1,13 +1,14 @@
 //! Offline repair of logs that are not open. Every replaced file is kept under another name.
 
 use std::io::IoSlice;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_protocol::record::header::{Attributes, LEADER_EPOCH_OFFSET, MAGIC_V2, NO_SEQUENCE};
 use ottla_protocol::record::{BatchHeader, Compression};
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use crate::error::StorageError;
 use crate::io::{Disk, DiskFile, OpenMode, read_exact_at};
@@ -19,9 +20,10 @@ const COPY_SIZE: usize = 1 << 20;
 /// Suffix of the backup of a replaced file. Both Ottla and Kafka ignore such files.
 const BACKUP_SUFFIX: &str = ".corrupt";
 
-/// Removes corrupt ranges from the segment at `path`; `ranges` must be in file order. Empty batches, like
-/// those of compaction, replace the lost offsets so that the log has no gap. A batch whose only fault is its
-/// leader epoch is repaired instead. Returns the path of the backup.
+/// Removes corrupt ranges from the segment at `path`; `ranges` must be in file order. The batches that
+/// the journal has are put back, and empty batches, like those of compaction, replace the lost offsets so
+/// that the log has no gap. A batch whose only fault is its leader epoch is repaired instead. Returns the
+/// path of the backup.
 ///
 /// Errors: the disk fails. The segment is then either unchanged or fully repaired.
 pub fn remove_corrupt_ranges(
@@ -43,7 +45,14 @@ pub fn remove_corrupt_ranges(
             repaired.copy_from(&original, range.from, range.to)?;
             repaired.file.write_at(&[IoSlice::new(&range.epoch.0.to_be_bytes())], position)?;
         } else {
-            repaired.write(&placeholder(range))?;
+            let (mut next, mut epoch) = (range.offset, range.epoch);
+            for batch in &range.journaled {
+                let Ok(header) = BatchHeader::parse(batch) else { continue };
+                repaired.write(&placeholder(next..header.base_offset, epoch))?;
+                repaired.write(batch)?;
+                (next, epoch) = (header.next_offset(), header.leader_epoch);
+            }
+            repaired.write(&placeholder(next..range.resumes_at.unwrap_or(next), epoch))?;
         }
         from = range.to;
     }
@@ -92,18 +101,16 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     path.into()
 }
 
-/// Builds an empty batch that covers the offsets lost in `range`. Returns no bytes if no offset is lost or no
-/// batch follows.
-fn placeholder(range: &CorruptRange) -> Vec<u8> {
-    let Some(Offset(end)) = range.resumes_at else { return Vec::new() };
-    let Ok(count) = i32::try_from(end - range.offset.0) else { return Vec::new() };
+/// Builds an empty batch that covers the `lost` offsets. Returns no bytes if there are none.
+fn placeholder(lost: Range<Offset>, epoch: LeaderEpoch) -> Vec<u8> {
+    let Ok(count) = i32::try_from(lost.end.0 - lost.start.0) else { return Vec::new() };
     if count == 0 {
         return Vec::new();
     }
     let header = BatchHeader {
-        base_offset: range.offset,
+        base_offset: lost.start,
         size_bytes: 0,
-        leader_epoch: range.epoch,
+        leader_epoch: epoch,
         magic: MAGIC_V2,
         crc: 0,
         attributes: Attributes::of(Compression::None),
@@ -119,14 +126,18 @@ fn placeholder(range: &CorruptRange) -> Vec<u8> {
 }
 
 /// A file that is written sequentially.
-struct Copy {
+pub(crate) struct Copy {
     file: Arc<dyn DiskFile>,
     end: u64,
 }
 
 impl Copy {
-    fn begin(disk: &dyn Disk, path: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn begin(disk: &dyn Disk, path: &Path) -> Result<Self, StorageError> {
         Ok(Self { file: disk.open(path, OpenMode::Truncate)?, end: 0 })
+    }
+
+    pub(crate) fn sync(&self) -> Result<(), StorageError> {
+        self.file.sync_data()
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
@@ -138,7 +149,12 @@ impl Copy {
     }
 
     /// Appends the bytes `from..to` of `source`.
-    fn copy_from(&mut self, source: &Arc<dyn DiskFile>, mut from: u64, to: u64) -> Result<(), StorageError> {
+    pub(crate) fn copy_from(
+        &mut self,
+        source: &Arc<dyn DiskFile>,
+        mut from: u64,
+        to: u64,
+    ) -> Result<(), StorageError> {
         let mut buffer =
             vec![0; COPY_SIZE.min(usize::try_from(to.saturating_sub(from)).unwrap_or(COPY_SIZE))];
         while from < to {

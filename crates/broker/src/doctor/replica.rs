@@ -48,7 +48,15 @@ impl ReplicaCheck<'_> {
             tiering: is_tiered.then(TieringConfig::default),
             ..LogConfig::default()
         });
-        let found = Log::inspect(self.disk, self.path, &config, &self.context(), self.thoroughness)?;
+        let mut found = Log::inspect(self.disk, self.path, &config, &self.context(), self.thoroughness)?;
+        if let Some(journaled) = &self.journaled {
+            let epochs = read_epochs(&**self.disk, &self.path.join(LEADER_EPOCH_CHECKPOINT));
+            let epochs = epochs.ok().flatten().unwrap_or_default();
+            for range in &mut found.corruption {
+                let offsets = range.offset..range.resumes_at.unwrap_or(range.offset);
+                range.journaled = journaled.batches_in(&offsets, &epochs);
+            }
+        }
         self.add_findings(&found, findings);
         findings.extend(found.stale.iter().map(|file| {
             if (is_tiered || self.image.is_none()) && has_epochs_below(&**self.disk, file, first_segment) {
@@ -203,6 +211,12 @@ fn corruption(range: &CorruptRange, fails_to_open: bool) -> Finding {
         }
         Some(_) => "no offset is lost".to_owned(),
         None => format!("the records from offset {} on are lost", range.offset),
+    };
+    let lost = match range.journaled.len() {
+        0 => lost,
+        count => {
+            format!("{lost}, except for {count} of their batches, which a repair takes from the journal")
+        }
     };
     let description = format!("{} bytes are corrupt: {}; {lost}", range.to - range.from, range.reason);
     let at_start = if fails_to_open {

@@ -30,6 +30,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, Uuid};
 use ottla_replication::quorum::VoterEndpoint;
 use ottla_storage::io::Disk;
+use ottla_storage::log::mark_stray;
 
 use self::directories::open_directories;
 use self::previous_incarnation::{PreviousIncarnation, common_epoch};
@@ -40,6 +41,7 @@ use super::lifecycle::{LifecycleConfig, registration};
 use crate::budget::ProcessMemory;
 use crate::config::log_levels::LogLevels;
 use crate::kraft_level::KRaftLevel;
+use crate::log_event::report_stray;
 use crate::message::BootedLogDir;
 
 pub(crate) use self::directories::stray_reason;
@@ -131,7 +133,7 @@ impl Node {
         let layers = ConfigLayers::of_static(Arc::clone(&setup.static_config));
         let config = BrokerConfig::resolve(&layers)?;
         check_startup(&layers)?;
-        let directories = open_directories(&disk, setup, &config, now.wall, &mut random)?;
+        let directories = open_directories(&disk, setup, &config, now, &mut random)?;
         let mut control = QuorumController::open(&disk, setup, &config, &directories, now, &mut random)?;
         check_startup(&control.layers(&control.committed_image()))?;
         control.start(now)?;
@@ -282,15 +284,48 @@ pub(super) fn booted_log_dirs(directories: &Directories, inventories: &[Inventor
     log_dirs
 }
 
-/// Checks that no replica is in two log directories. Source: Kafka `LogManager.loadLog`.
-pub(super) fn check_no_duplicate_replicas(log_dirs: &[BootedLogDir]) -> Result<(), BootError> {
+/// Keeps one directory of each replica that two log directories have: the one that the metadata names. The
+/// other is the source of a move that could not be deleted, or on a disk that was missing, and becomes stray.
+///
+/// Errors: the metadata names neither. Source: Kafka `LogManager.loadLog`, which always fails.
+pub(super) fn resolve_duplicate_replicas(
+    disk: &dyn Disk,
+    image: &MetadataImage,
+    node_id: BrokerId,
+    log_dirs: &mut [BootedLogDir],
+    random: &mut Random,
+) -> Result<(), BootError> {
     let mut locations: BTreeMap<&str, &BootedLogDir> = BTreeMap::new();
-    for dir in log_dirs {
+    let mut strays = Vec::new();
+    for dir in &*log_dirs {
         for replica in &dir.replicas {
-            if let Some(first) = locations.insert(&replica.name, dir) {
+            let Some(first) = locations.get(&*replica.name).copied() else {
+                locations.insert(&replica.name, dir);
+                continue;
+            };
+            let topic = image.topics.by_name(&replica.topic);
+            let assigned = topic.and_then(|topic| topic.partition(replica.partition)?.directory(node_id));
+            if assigned == Some(dir.directory_id) {
+                locations.insert(&replica.name, dir);
+                strays.push((first.index, replica.name.clone()));
+            } else if assigned == Some(first.directory_id) {
+                strays.push((dir.index, replica.name.clone()));
+            } else {
                 let (first, second) = (first.path.clone(), dir.path.clone());
                 return Err(BootError::DuplicateReplica { replica: replica.name.clone(), first, second });
             }
+        }
+    }
+    for dir in log_dirs {
+        for (_, name) in strays.iter().filter(|(index, _)| *index == dir.index) {
+            dir.replicas.retain(|replica| replica.name != *name);
+            // A disk that is still read-only keeps the name, and the next start decides in the same way.
+            let path = dir.path.join(name);
+            let stray = mark_stray(disk, &path, random.uuid()).unwrap_or(path);
+            report_stray(
+                &stray,
+                &"the metadata assigns the replica to another log directory, which has it too",
+            );
         }
     }
     Ok(())

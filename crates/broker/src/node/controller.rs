@@ -9,6 +9,7 @@
 //! log.
 
 pub(super) mod brokers;
+pub(super) mod duplicate_nodes;
 pub(super) mod failure_detector;
 pub(super) mod size_limit;
 pub(super) mod snapshot_schedule;
@@ -158,6 +159,7 @@ impl QuorumController {
         let mut loading = Loading::new(&image);
         let end = image.provenance.last_contained_offset.next();
         metadata_log.load(end, |batch| loading.replay(batch))?;
+        metadata_log.check_static_voters()?;
         let mut uncommitted = VecDeque::new();
         if !metadata_log.is_only_voter() {
             // Records after the snapshot may still be truncated. They count as committed only once a leader
@@ -172,13 +174,16 @@ impl QuorumController {
             quorum_node_ids: metadata_log.quorum().membership().voters().ids().collect(),
         };
         let controller = Controller::new(controller_config.clone(), &loading.delta.apply(), now);
-        let Loading { delta: committed, provenance, bytes: bytes_after_snapshot, open_transaction } = loading;
+        let Loading { delta: committed, provenance, bytes: bytes_after_snapshot, open_transaction, .. } =
+            loading;
         let records = metadata_log.take_bootstrap_records();
         let bootstrap = if records.is_empty() {
             read_bootstrap(&**disk, &directories.metadata)?
         } else {
             BootstrapMetadata { records }
         };
+        // The previous process may have ended before it recorded them.
+        metadata_log.record_deleted_topics(committed.latest(), &loading.deleted_topics);
         Ok(Self {
             metadata_log,
             controller,
@@ -260,7 +265,7 @@ impl QuorumController {
         self.open_transaction.clear();
         self.committed = MetadataDelta::new(&image);
         self.provenance = image.provenance;
-        let changes = MetadataChanges::between(published, &image);
+        let changes = MetadataChanges { is_reloaded: true, ..MetadataChanges::between(published, &image) };
         Committed { image, changes, bytes: 0 }
     }
 
@@ -415,10 +420,12 @@ impl QuorumController {
             self.counters.appended_records += 1;
             self.counters.unclean_elections +=
                 u64::from(is_unclean_election(self.controller.image(), record));
+            self.controller.assert_may_write(record);
             let replayed = self.controller.replay(at, record);
             replayed.unwrap_or_else(|error| {
                 panic!("cannot replay the controller's own record at {at:?}: {error}")
             });
+            self.controller.assert_written(record);
         }
         self.uncommitted.push_back(uncommitted);
         Ok(())
@@ -444,6 +451,7 @@ impl QuorumController {
     pub(super) fn commit(&mut self) -> Result<Option<Committed>, ReplayFailure> {
         let high_watermark = self.metadata_log.high_watermark();
         let mut bytes = 0;
+        let mut deleted_topics = Vec::new();
         while let Some(next) = self
             .uncommitted
             .pop_front_if(|next| next.appended.provenance.last_contained_offset < high_watermark)
@@ -451,6 +459,7 @@ impl QuorumController {
             for (at, record) in next.with_provenance() {
                 let offset = at.last_contained_offset;
                 self.committed.replay(at, record).map_err(|reason| ReplayFailure { offset, reason })?;
+                deleted_topics.extend(deleted_topic(record));
                 if self.committed.in_transaction() {
                     self.open_transaction.push((at, record.clone()));
                 } else {
@@ -465,6 +474,7 @@ impl QuorumController {
         }
         let mut image = self.committed.apply();
         image.provenance = self.provenance;
+        self.metadata_log.record_deleted_topics(&image, &deleted_topics);
         let changes = self.committed.changes().clone();
         self.committed = self.committed.next();
         Ok(Some(Committed { image, changes, bytes }))
@@ -483,6 +493,12 @@ impl QuorumController {
     pub(super) fn in_transaction(&self) -> bool {
         self.committed.in_transaction()
     }
+}
+
+/// Returns the topic that `record` deletes.
+fn deleted_topic(record: &MetadataRecord) -> Option<TopicId> {
+    let MetadataRecord::RemoveTopic(record) = record else { return None };
+    Some(TopicId(record.topic_id))
 }
 
 /// Returns `true` if `record` elects a leader that is in neither the ISR nor the ELR of `image`.
@@ -520,19 +536,27 @@ struct Loading {
     provenance: Provenance,
     /// The records of the open transaction.
     open_transaction: Vec<(Provenance, MetadataRecord)>,
+    deleted_topics: Vec<TopicId>,
     bytes: u64,
 }
 
 impl Loading {
     fn new(image: &MetadataImage) -> Self {
         let delta = MetadataDelta::new(image);
-        Self { delta, provenance: image.provenance, open_transaction: Vec::new(), bytes: 0 }
+        Self {
+            delta,
+            provenance: image.provenance,
+            open_transaction: Vec::new(),
+            deleted_topics: Vec::new(),
+            bytes: 0,
+        }
     }
 
     fn replay(&mut self, batch: LoadedBatch) -> Result<(), BootError> {
         for (offset, record) in batch.records {
             let at = Provenance { last_contained_offset: offset, ..batch.provenance };
             self.delta.replay(at, &record).map_err(|reason| BootError::Replay { offset, reason })?;
+            self.deleted_topics.extend(deleted_topic(&record));
             if self.delta.in_transaction() {
                 self.open_transaction.push((at, record));
             } else {

@@ -25,7 +25,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch};
 use ottla_replication::quorum::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint, VoterSet};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, replace_file};
-use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR};
+use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, COMMITTED_METADATA};
 use ottla_storage::log_dir::{LogDir, LogDirError, MetaProperties, MetaPropertiesError};
 
 use crate::node::metadata_log::BOOTSTRAP_SNAPSHOT;
@@ -244,6 +244,8 @@ pub(crate) fn format_dirs(
             _ => fresh_directory_id(random, &used),
         };
         let disk = Arc::clone(dir.disk());
+        // `--initial-controllers` gives a directory the id that it had before it was emptied.
+        disk.remove_file(&dir.path().join(COMMITTED_METADATA))?;
         replace_file(&*disk, &dir.path().join(BOOTSTRAP_CHECKPOINT), &bootstrap)?;
         if matches!(kind, DirectoryKind::DynamicMetadata | DirectoryKind::DynamicMetadataVoter)
             && let Some(voters) = initial_voters(options, directory_id)

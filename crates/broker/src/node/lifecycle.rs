@@ -10,6 +10,7 @@
 pub(super) mod controller_channel;
 mod directories;
 pub(super) mod registration;
+mod replacement;
 mod shutdown;
 #[cfg(test)]
 mod tests;
@@ -120,6 +121,8 @@ pub struct Lifecycle {
     registration: BrokerRegistrationRequest,
     /// `None` while a registration is needed.
     broker_epoch: Option<i64>,
+    /// `true` if the controller has rejected `broker_epoch` in the last heartbeat.
+    is_epoch_rejected: bool,
     is_ready: bool,
     is_fenced: bool,
     /// The failed directories, each with `true` once the controller has acknowledged it.
@@ -161,6 +164,7 @@ impl Lifecycle {
             state: LifecycleState::Starting,
             registration,
             broker_epoch: None,
+            is_epoch_rejected: false,
             is_ready: false,
             is_fenced: true,
             offline_dirs: BTreeMap::new(),
@@ -205,6 +209,19 @@ impl Lifecycle {
     #[must_use]
     pub fn broker_epoch(&self) -> Option<i64> {
         self.broker_epoch
+    }
+
+    /// Returns the incarnation id with which the broker registers.
+    #[must_use]
+    pub fn incarnation_id(&self) -> Uuid {
+        self.registration.incarnation_id
+    }
+
+    /// Returns `true` if the controller has rejected the broker epoch. Only the metadata shows whether the
+    /// broker was replaced, or may [register again](Self::register_again).
+    #[must_use]
+    pub fn is_epoch_rejected(&self) -> bool {
+        self.is_epoch_rejected
     }
 
     /// Returns `true` unless the last heartbeat response reported the broker as unfenced.
@@ -274,6 +291,7 @@ impl Lifecycle {
     /// or out of date. Source: Kafka `BrokerRegistrationTracker`.
     pub fn register_again(&mut self, now: Monotonic) {
         self.broker_epoch = None;
+        self.is_epoch_rejected = false;
         self.expedite(now);
     }
 
@@ -417,13 +435,12 @@ impl Lifecycle {
             if let Some(suppressed) = self.rejection_log.allow(now) {
                 tracing::warn!(%code, suppressed, "broker heartbeat rejected");
             }
-            if matches!(code, ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) {
-                // The broker was unregistered, or the controller knows only its previous incarnation.
-                self.broker_epoch = None;
-            }
+            self.is_epoch_rejected =
+                matches!(code, ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED);
             self.back_off(code, now);
             return None;
         }
+        self.is_epoch_rejected = false;
         self.failures = 0;
         for directory in std::mem::take(&mut self.reported_dirs) {
             self.failure_deadlines.remove(&directory);

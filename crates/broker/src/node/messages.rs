@@ -8,6 +8,7 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::BrokerId;
 use ottla_replication::quorum::Fault;
 use ottla_storage::StorageError;
 
@@ -132,8 +133,14 @@ pub enum NodeFailure {
     #[error("cannot activate the controller: {0}")]
     Activation(#[from] ActivationError),
     /// The initial broker registration timed out.
-    #[error("broker registration timed out: {0}")]
+    #[error("broker registration timed out: {0}{hint}", hint = registration_hint(*.0))]
     NotRegistered(ErrorCode),
+    /// Another process has registered with this node's id.
+    #[error(
+        "another process has registered as node {0}, so this one stops. If that one replaces it, do not start this \
+         one again; otherwise give each node its own node.id and data directory (docs/guide/backups.md)"
+    )]
+    Replaced(BrokerId),
     /// The directory of the metadata log, or the last online log directory, has failed.
     #[error("the metadata log directory {path} failed", path = .0.display())]
     Directory(PathBuf),
@@ -165,5 +172,17 @@ impl From<QuorumError> for NodeFailure {
             QuorumError::Read(error) => error.into(),
             QuorumError::Fault(fault) => fault.into(),
         }
+    }
+}
+
+/// Returns the likely cause of a registration's last error, as the rest of a sentence.
+fn registration_hint(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::DUPLICATE_BROKER_REGISTRATION => "; another running node has this node.id",
+        ErrorCode::REQUEST_TIMED_OUT => {
+            "; no active controller was found. If the controllers run on a backup that is older than this node's \
+             metadata, see docs/guide/backups.md"
+        }
+        _ => "",
     }
 }

@@ -19,6 +19,7 @@
 //! * `messages`: Raft requests and responses.
 
 mod batch;
+mod committed;
 mod follower;
 mod job;
 mod messages;
@@ -32,31 +33,33 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use batch::{BATCH_RECORDS_MAX, BATCH_SIZE_MAX};
 use bytes::Bytes;
+use committed::CommittedFile;
+use follower::Receiving;
+use job::PersistTask;
+use messages::InboundRequests;
 use ottla_metadata::config::MetadataLogConfig;
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::{MetadataImage, Provenance};
 use ottla_metadata::record::{self, MetadataRecord};
 use ottla_metadata::snapshot::Snapshot;
+use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
-use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_replication::quorum::{
-    ControlRecord, Effect, ElectionState, Fault, Input, KRaftVersion, Quorum, Role, VoterEndpoint,
-    control_batch, endpoint,
+    ControlRecord, Effect, ElectionState, Fault, Input, KRaftVersion, OffsetAndEpoch, Quorum, Role,
+    VoterEndpoint, control_batch, endpoint,
 };
-use ottla_storage::StorageError;
 use ottla_storage::append::{AppendContext, AppendError, AppendOrigin, LeaderBatch};
 use ottla_storage::io::Disk;
 use ottla_storage::layout::{QUORUM_STATE, SnapshotName};
 use ottla_storage::log::{FlushTicket, Log};
+use ottla_storage::{StorageError, deleted_topics};
+use snapshots::{SnapshotTask, Snapshots};
 
 use crate::message::NodeResponse;
 use crate::peer::{PeerAddress, PeerRequest};
-use batch::{BATCH_RECORDS_MAX, BATCH_SIZE_MAX};
-use follower::Receiving;
-use job::PersistTask;
-use messages::InboundRequests;
-use snapshots::{SnapshotTask, Snapshots};
 
 pub use batch::MetadataReadError;
 pub(crate) use batch::{BatchContent, content as batch_content};
@@ -149,6 +152,9 @@ pub(crate) struct MetadataLog {
     log: Log,
     quorum: Quorum,
     snapshots: Snapshots,
+    committed: CommittedFile,
+    /// The voters of a static quorum in `quorum-state`, when the log was opened.
+    previous_voters: Vec<BrokerId>,
     /// See [`Self::take_bootstrap_records`].
     bootstrap_records: Vec<MetadataRecord>,
     config: MetadataLogConfig,
@@ -460,7 +466,23 @@ impl MetadataLog {
                 (performed, _) => performed?,
             }
         }
+        self.record_committed();
         Ok(())
+    }
+
+    /// Records the end of the records that are both committed and synced.
+    fn record_committed(&mut self) {
+        let Some(high_watermark) = self.quorum.high_watermark() else { return };
+        let (offset, recorded) = (high_watermark.min(self.log.recovery_point()), self.committed.end().offset);
+        // The log had lost records, and the leader lacks them too.
+        let is_given_up = self.quorum.is_caught_up() && self.quorum.log().end_offset() < recorded;
+        if offset > recorded || is_given_up {
+            let last = self.log.leader_epochs().iter().rfind(|entry| entry.start_offset < offset);
+            let epoch = last.map(|entry| entry.epoch);
+            let epoch = epoch.or_else(|| Some(self.quorum.log().latest_snapshot()?.epoch));
+            self.committed
+                .write(&*self.disk, OffsetAndEpoch { epoch: epoch.unwrap_or(LeaderEpoch(0)), offset });
+        }
     }
 
     fn next_effect(&mut self, now: Monotonic) -> Option<Effect> {
@@ -501,6 +523,18 @@ impl MetadataLog {
     /// Returns the offset below which all records are committed; `Offset::ZERO` while it is unknown.
     pub(crate) fn high_watermark(&self) -> Offset {
         self.quorum.high_watermark().unwrap_or(Offset::ZERO)
+    }
+
+    /// Records that committed records have deleted these topics, if `image` is that of a cluster with tiered
+    /// storage. Blocks on two syncs, so that no snapshot replaces those records first.
+    pub(crate) fn record_deleted_topics(&self, image: &MetadataImage, ids: &[TopicId]) {
+        if !ids.is_empty()
+            && image.topics.by_name(REMOTE_LOG_METADATA).is_some()
+            && let Some(log_dir) = self.dir.parent()
+            && let Err(error) = deleted_topics::add(&*self.disk, log_dir, ids)
+        {
+            tracing::warn!(%error, "failed to record deleted topics; a restart may leave their remote segments");
+        }
     }
 
     /// Returns the offset of the next append.

@@ -17,45 +17,49 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::delta::MetadataChanges;
-use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::message::Request;
-use ottla_protocol::messages::alter_partition_request::{AlterPartitionRequest, TopicData};
 use ottla_protocol::time::{ClockWatch, Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
+use ottla_storage::remote::RemotePartition;
 use ottla_storage::remote::backup::Owner;
-use ottla_storage::remote::{RemoteError, RemoteErrorKind, RemotePartition};
 
 use crate::log_throttle::LogThrottle;
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
 use crate::shard::context::{ShardContext, millis};
 use crate::shard::job::Job;
-use crate::shard::job::remote::{RemoteJob, RemoteJobDone, RemoteOutcome, RemoteWork, Write, owner};
+use crate::shard::job::remote::{RemoteJob, RemoteJobDone, RemoteOutcome, RemoteWork, Write};
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::outbound::{OutboundRequestKind, RemoteRequest};
 use audit::Audit;
 use backups::Backups;
+use claim::Claim;
 use consumer::{Barrier, MetadataConsumer};
 use copy::CopyTask;
 use deleted_topics::DeletedTopics;
 use discard::Discards;
 use expiration::ExpirationTask;
+use lost_records::LostRecords;
 use restart::Restart;
 use segments::Segments;
 use slots::{JobKind, Slots};
+use sweep::Sweep;
 use writer::MetadataWriter;
 
 mod audit;
 mod backups;
+mod claim;
 mod consumer;
 mod copy;
 mod deleted_topics;
 mod discard;
 mod expiration;
+mod lost_records;
 mod restart;
 mod segments;
 mod slots;
+mod sweep;
 mod writer;
 
 /// Time after which a failed request for the metadata topic is repeated, or an unmet condition checked again.
@@ -65,8 +69,6 @@ const SETUP_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of partitions that one run takes from the timers, and from each queue. Their tasks tend to
 /// be due together, and the shard serves requests between two runs.
 const RUN_PARTITIONS_MAX: usize = 32;
-/// Timeout of a confirmation by the controller.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which unused blocks leave the cache.
 const CACHE_IDLE_TIME: Duration = Duration::from_secs(60);
 
@@ -75,6 +77,7 @@ pub(crate) struct RemoteLogManager {
     segments: Segments,
     consumer: MetadataConsumer,
     writer: MetadataWriter,
+    lost_records: LostRecords,
     tasks: BTreeMap<PartitionId, LeaderTask>,
     restarts: BTreeMap<PartitionId, Restart>,
     /// Partitions with a cleanup job in flight, which may outlive its task.
@@ -93,9 +96,8 @@ pub(crate) struct RemoteLogManager {
     backups: Backups,
     audit: Audit,
     claim: Claim,
-    /// The reason for which the store has last refused the claim, until an attempt succeeds.
-    claim_conflict: Option<Arc<str>>,
-    next_setup: Monotonic,
+    /// The barriers that followers have yet to pass in these leader epochs.
+    follower_barriers: BTreeMap<PartitionId, (LeaderEpoch, Barrier)>,
     next_eviction: Monotonic,
     failure_log: LogThrottle,
 }
@@ -107,17 +109,13 @@ pub struct RemoteStorageSnapshot {
     pub cached_size: usize,
     /// Number of reads of all shards that are queued or running.
     pub pending_read_count: usize,
-    /// The description of the prefix's owner, if that is another cluster.
+    /// The reason why the broker only reads the store, if an operator must remove it.
     pub claim_conflict: Option<Arc<str>>,
-}
-
-/// The state of this cluster's ownership of the prefix. Nothing is written or deleted without it.
-#[derive(Debug, PartialEq)]
-enum Claim {
-    /// With the reason for which the last attempt failed.
-    Missing(Option<Arc<str>>),
-    InFlight(Option<Arc<str>>),
-    Held(Owner),
+    /// The led partitions with complete segments that `__remote_log_metadata` lacks, and the numbers of
+    /// those.
+    pub unknown_segments: Vec<(RemotePartition, usize)>,
+    /// The same for the partitions of topics that the metadata lacks, although no record has deleted them.
+    pub unknown_topics: Vec<(RemotePartition, usize)>,
 }
 
 /// The work of the leader of a partition that is tiered, or may still have objects.
@@ -130,6 +128,7 @@ struct LeaderTask {
     next_run: Monotonic,
     copy: CopyTask,
     expiration: ExpirationTask,
+    sweep: Sweep,
 }
 
 /// Exponential backoff of a task's calls to the store.
@@ -159,6 +158,7 @@ impl RemoteLogManager {
             segments: Segments::default(),
             consumer: MetadataConsumer::default(),
             writer: MetadataWriter::default(),
+            lost_records: LostRecords::default(),
             tasks: BTreeMap::new(),
             restarts: BTreeMap::new(),
             cleaning: BTreeSet::new(),
@@ -171,9 +171,8 @@ impl RemoteLogManager {
             discards: Discards::default(),
             backups: Backups::new(start),
             audit: Audit::new(start),
-            claim: Claim::Missing(None),
-            claim_conflict: None,
-            next_setup: start,
+            claim: Claim::new(start),
+            follower_barriers: BTreeMap::new(),
             next_eviction: if cx.id.0 == 0 { start } else { Monotonic::NEVER },
             failure_log: LogThrottle::default(),
         }
@@ -183,7 +182,9 @@ impl RemoteLogManager {
         RemoteStorageSnapshot {
             cached_size: cx.remote_storage.as_ref().map_or(0, |storage| storage.cached_size()),
             pending_read_count: cx.budgets.remote_reads.used(),
-            claim_conflict: self.claim_conflict.clone(),
+            claim_conflict: self.claim.conflict(),
+            unknown_segments: self.tasks.values().filter_map(|task| self.unknown_segments(task)).collect(),
+            unknown_topics: self.deleted_topics.unknown().to_vec(),
         }
     }
 
@@ -198,7 +199,7 @@ impl RemoteLogManager {
         let periodic = periodic.min(self.audit.deadline());
         let config = &cx.config.remote_storage;
         let queues = JobKind::ALL.map(|kind| self.slots[kind as usize].deadline(kind.limit(config)));
-        queues.into_iter().fold(timer.min(metadata).min(periodic).min(self.next_setup), Monotonic::min)
+        queues.into_iter().fold(timer.min(metadata).min(periodic).min(self.claim.deadline()), Monotonic::min)
     }
 
     /// Starts and ends the tasks that a new metadata image affects; `None` for the first image.
@@ -214,10 +215,14 @@ impl RemoteLogManager {
         }
         let is_replaced = self.consumer.on_metadata(cx, replicas);
         if is_replaced {
-            (self.segments, self.writer) = (Segments::default(), MetadataWriter::default());
-            (self.claim, self.next_setup) = (Claim::Missing(None), now.mono);
+            (self.segments, self.writer, self.lost_records) = Default::default();
             self.tasks.clear();
+            self.follower_barriers.clear();
             self.timers.extend(self.restarts.keys().map(|id| (Monotonic(0), *id)));
+        }
+        self.update_owner(cx, now);
+        if changes.is_some_and(|changes| !changes.brokers.is_empty() || changes.has_broker_configs()) {
+            self.claim.on_brokers_changed(cx, now);
         }
         self.writer.wake(now.mono);
         let ids: Vec<PartitionId> = match changes {
@@ -238,9 +243,7 @@ impl RemoteLogManager {
             }
         };
         ids.into_iter().for_each(|id| self.reconcile(replicas, id));
-        if changes.is_some_and(|changes| !changes.deleted_topics.is_empty()) {
-            self.deleted_topics.wake(now.mono);
-        }
+        changes.into_iter().for_each(|changes| self.deleted_topics.on_metadata(changes, now));
         if changes.is_some_and(|it| it.acls || !it.configs.is_empty() || !it.deleted_topics.is_empty()) {
             self.backups.on_metadata_changed(now);
         }
@@ -249,44 +252,61 @@ impl RemoteLogManager {
     /// Passes a partition's segments to its replica, and starts, ends or wakes its leader's task.
     fn reconcile(&mut self, replicas: &mut ReplicaManager, id: PartitionId) {
         let replica = replicas.partition_mut(id);
-        if !replica.as_ref().is_some_and(|it| it.is_leader()) && self.tasks.remove(&id).is_some() {
-            // The next leader may rely on these segments, if tiered storage is enabled again.
+        let led =
+            replica.as_ref().filter(|it| it.is_leader()).map(|it| (it.leader_epoch(), it.remote().is_some()));
+        if self.tasks.get(&id).is_some_and(|task| Some((task.leader_epoch, task.is_tiered)) != led) {
+            self.tasks.remove(&id);
+            // Replicas may rely on these segments, if tiered storage is enabled again.
             self.segments.of(id).for_each(|(segment, _)| self.writer.cancel_deletion(segment.id));
         }
+        let barrier = self.follower_barriers.remove(&id);
         let Some(replica) = replica else { return };
         let partition = RemotePartition { topic: Arc::clone(replica.topic()), id };
         let (leader_epoch, is_tiered) = (replica.leader_epoch(), replica.remote().is_some());
         if let Some(remote) = replica.remote_mut() {
-            let mut finished = self.segments.finished(&partition);
-            // A deletion that began while tiered storage was disabled can commit after it is enabled again.
-            if finished.iter().any(|it| self.writer.is_deleting(it.id)) {
-                finished = finished.iter().filter(|it| !self.writer.is_deleting(it.id)).cloned().collect();
+            remote.set_finished(self.segments.finished(&partition));
+            if led.is_none() && remote.loaded_in != Some(leader_epoch) {
+                let barrier = barrier.filter(|(epoch, _)| *epoch == leader_epoch);
+                let barrier = barrier.unwrap_or_else(|| (leader_epoch, self.consumer.barrier(id)));
+                self.follower_barriers.insert(id, barrier);
+            } else if led.is_none() {
+                expiration::complete_epochs(replica);
             }
-            remote.set_finished(finished);
         }
-        if !replica.is_leader() || !(may_have_objects(replica) || self.segments.of(id).next().is_some()) {
+        if led.is_none() || !(may_have_objects(replica) || self.segments.of(id).next().is_some()) {
             self.tasks.remove(&id);
-            return;
-        }
-        if self
-            .tasks
-            .get(&id)
-            .is_none_or(|task| (task.leader_epoch, task.is_tiered) != (leader_epoch, is_tiered))
-        {
+        } else if !self.tasks.contains_key(&id) {
             if let Some(remote) = replica.remote_mut() {
                 (remote.loaded_in, remote.copy_status) = Default::default();
             }
             let (barrier, next_run) = (self.consumer.barrier(id), Monotonic::NEVER);
-            let (copy, expiration) = (CopyTask::default(), ExpirationTask::new());
-            let task = LeaderTask { partition, leader_epoch, is_tiered, barrier, next_run, copy, expiration };
+            let (copy, expiration, sweep) = Default::default();
+            let task =
+                LeaderTask { partition, leader_epoch, is_tiered, barrier, next_run, copy, expiration, sweep };
             self.tasks.insert(id, task);
         }
         self.wake(id);
     }
 
-    /// Makes the next [`Self::run`] advance a partition's task or restart, if it has one.
+    /// Lets a follower rely on the remote segments once it has read all deletions that began before its
+    /// leader epoch. Tiered storage may have been disabled meanwhile.
+    fn run_follower(&mut self, replicas: &mut ReplicaManager, id: PartitionId) {
+        if let Some(&(epoch, barrier)) = self.follower_barriers.get(&id)
+            && self.has_passed(barrier, id)
+        {
+            self.follower_barriers.remove(&id);
+            let Some(partition) = replicas.partition_mut(id) else { return };
+            partition.remote_mut().into_iter().for_each(|remote| remote.loaded_in = Some(epoch));
+            expiration::complete_epochs(partition);
+        }
+    }
+
+    /// Makes the next [`Self::run`] advance a partition's task, restart or barrier, if it has one.
     pub fn wake(&mut self, id: PartitionId) {
-        if self.tasks.contains_key(&id) || self.restarts.contains_key(&id) {
+        if self.tasks.contains_key(&id)
+            || self.restarts.contains_key(&id)
+            || self.follower_barriers.contains_key(&id)
+        {
             self.timers.insert((Monotonic(0), id));
         }
     }
@@ -296,9 +316,7 @@ impl RemoteLogManager {
         if self.next_deadline(cx) > now.mono {
             return;
         }
-        if self.next_setup <= now.mono {
-            self.set_up(cx, now);
-        }
+        self.run_claim(cx, now);
         if self.next_eviction <= now.mono {
             self.next_eviction = now.mono + CACHE_IDLE_TIME;
             cx.remote_storage.iter().for_each(|storage| storage.evict_idle());
@@ -346,31 +364,6 @@ impl RemoteLogManager {
         self.slots(kind).try_enter(id, kind.limit(&cx.config.remote_storage), now.mono)
     }
 
-    /// Creates the metadata topic, and claims the prefix.
-    fn set_up(&mut self, cx: &mut ShardContext, now: Now) {
-        self.next_setup = Monotonic::NEVER;
-        let Claim::Missing(reason) = &self.claim else { return };
-        if let Some(topic) = cx.image.topics.by_name(REMOTE_LOG_METADATA) {
-            let owner = owner(&cx.identity.cluster_id, topic.id);
-            self.claim = Claim::InFlight(reason.clone());
-            let awaits_restore = cx.config.remote_storage.is_restore_enabled;
-            return start_write(cx, owner, Write::Claim { awaits_restore });
-        }
-        self.next_setup = now.mono + SETUP_INTERVAL;
-        let is_active = cx.image.cluster.broker(cx.identity.node_id).is_some_and(|broker| broker.is_active());
-        if cx.id.0 == 0 && is_active {
-            cx.create_missing_topic(REMOTE_LOG_METADATA);
-        }
-    }
-
-    /// Returns the owner with which to change the store, unless this broker may have been replaced.
-    fn owner(&self, cx: &ShardContext, now: Now) -> Option<Owner> {
-        match &self.claim {
-            Claim::Held(owner) if !cx.is_session_expired(now) && !cx.is_stopping => Some(owner.clone()),
-            _ => None,
-        }
-    }
-
     /// Returns `true` if `barrier` is passed. Otherwise the partition is run when it is.
     fn has_passed(&mut self, barrier: Barrier, id: PartitionId) -> bool {
         let is_passed = self.consumer.is_passed(barrier, id);
@@ -388,6 +381,7 @@ impl RemoteLogManager {
         now: Now,
     ) {
         self.run_restart(cx, replicas, id, now);
+        self.run_follower(replicas, id);
         let Some(mut task) = self.tasks.remove(&id) else { return };
         self.timers.remove(&(task.next_run, id));
         let periodic = now.mono + cx.config.remote_storage.task_interval;
@@ -405,12 +399,9 @@ impl RemoteLogManager {
         now: Now,
     ) -> Monotonic {
         let id = task.partition.id;
-        let reason = match &self.claim {
-            _ if !self.consumer.is_passed(task.barrier, id) => {
-                Some("__remote_log_metadata is not loaded".into())
-            }
-            Claim::Missing(reason) | Claim::InFlight(reason) => reason.clone(),
-            Claim::Held(_) => None,
+        let reason = match self.consumer.is_passed(task.barrier, id) {
+            true => self.claim.failure(),
+            false => Some("__remote_log_metadata is not loaded".into()),
         };
         let Some(partition) = replicas.partition_mut(id) else { return Monotonic::NEVER };
         // The first run after the barrier clears the reason of the earlier ones.
@@ -420,7 +411,7 @@ impl RemoteLogManager {
         if !self.has_passed(task.barrier, id) {
             return Monotonic::NEVER;
         }
-        if partition.awaits_remote_start() && self.begin_leader_restart(partition) {
+        if self.begin_leader_restart(partition) && partition.awaits_remote_start() {
             return now.mono + SETUP_INTERVAL;
         }
         // Logs are opened in the background, a few at a time. The end of a log's job wakes its task.
@@ -452,19 +443,22 @@ impl RemoteLogManager {
             RemoteRequest::Fetch(leader) => {
                 for event in self.consumer.on_fetched(cx, leader, response, now) {
                     self.writer.on_consumed(&event);
+                    self.lost_records.on_consumed(&event);
                     self.segments.apply(event);
                 }
                 self.on_consumed(cx, replicas, now);
             }
             RemoteRequest::ListOffsets(leader) => {
-                self.consumer.on_listed(leader, response, now);
+                self.consumer
+                    .on_listed(leader, response, now)
+                    .into_iter()
+                    .for_each(|index| self.on_records_lost(index));
                 self.on_consumed(cx, replicas, now);
             }
             RemoteRequest::Produce(index) => self.writer.on_response(index, response, now),
             RemoteRequest::Restart(id, number) => {
                 self.on_restart_response(cx, replicas, (id, number), response, now)
             }
-            RemoteRequest::ProbeTopics => self.on_topics_probed(response, now),
             RemoteRequest::ProbeLeaders => self.on_leaders_probed(response),
         }
     }
@@ -480,7 +474,11 @@ impl RemoteLogManager {
         for index in self.consumer.take_passed() {
             self.barrier_waiters.remove(&index).into_iter().flatten().for_each(|id| self.wake(id));
         }
-        self.consumer.maybe_write_snapshot(cx, &self.segments);
+        self.rewrite_lost_records();
+        // With the old snapshot, a restart begins the repair again.
+        if self.lost_records.is_empty() {
+            self.consumer.maybe_write_snapshot(cx, &self.segments);
+        }
     }
 
     /// Handles the result of a [`Job::Remote`].
@@ -498,11 +496,12 @@ impl RemoteLogManager {
                 self.on_consumed(cx, replicas, now);
             }
             RemoteOutcome::SnapshotWritten => self.consumer.on_snapshot_written(),
+            RemoteOutcome::DeletedTopicsLoaded(ids) => self.deleted_topics.on_loaded(ids, now),
             RemoteOutcome::Start(segment, result) => {
                 self.on_start_downloaded(cx, replicas, &segment, result, now)
             }
             RemoteOutcome::Audited(segment, result) => self.on_audited(segment, result),
-            RemoteOutcome::Claimed(owner, result) => self.on_claimed(cx, owner, result, now),
+            RemoteOutcome::Claimed(owner, result) => self.on_claimed(cx, &owner, result, now),
             RemoteOutcome::Uploaded(id, result) => self.on_uploaded(cx, replicas, id, result, now),
             RemoteOutcome::Cleaned(id, step, result) => self.on_cleaned(cx, id, &step, result, now),
             RemoteOutcome::ClusterBackedUp(result) => self.on_cluster_backed_up(result, now),
@@ -510,40 +509,6 @@ impl RemoteLogManager {
                 self.on_offsets_backed_up(index, end, result, now)
             }
         }
-    }
-
-    fn on_claimed(&mut self, cx: &ShardContext, claimed: Owner, result: Result<(), RemoteError>, now: Now) {
-        let topic = cx.image.topics.by_name(REMOTE_LOG_METADATA);
-        if topic.is_none_or(|topic| owner(&cx.identity.cluster_id, topic.id) != claimed) {
-            return;
-        }
-        match result {
-            Ok(()) => {
-                (self.claim, self.claim_conflict) = (Claim::Held(claimed), None);
-                self.timers.extend(self.tasks.keys().map(|id| (Monotonic(0), *id)));
-            }
-            Err(error) => {
-                (self.claim, self.next_setup) =
-                    (Claim::Missing(Some(error.to_string().into())), now.mono + SETUP_INTERVAL);
-                if error.kind == RemoteErrorKind::Foreign {
-                    self.claim_conflict = Some(error.reason.as_str().into());
-                }
-                let is_expected =
-                    error.kind == RemoteErrorKind::Foreign && cx.config.remote_storage.is_restore_enabled;
-                if cx.id.0 == 0 && !is_expected {
-                    self.log_failure("claim the prefix", &error, now);
-                }
-            }
-        }
-    }
-
-    /// Logs a failed change of the store, and gives up the claim if another cluster has taken the prefix
-    /// over.
-    fn on_write_failed(&mut self, action: &str, error: &RemoteError, now: Now) {
-        if error.kind == RemoteErrorKind::Foreign && matches!(self.claim, Claim::Held(_)) {
-            (self.claim, self.next_setup) = (Claim::Missing(Some(error.to_string().into())), now.mono);
-        }
-        self.log_failure(action, error, now);
     }
 
     fn log_failure(&mut self, action: &str, error: &dyn std::fmt::Display, now: Now) {
@@ -585,12 +550,4 @@ where
     } else {
         cx.send_to_broker(broker, channel, PeerBody::new(request), kind);
     }
-}
-
-/// Sends an AlterPartition to the controller, and returns its sequence number. Returns `None` if there are no
-/// topics, or this broker is not registered.
-fn send_probe(cx: &mut ShardContext, topics: Vec<TopicData>, kind: RemoteRequest) -> Option<u64> {
-    let broker = cx.image.cluster.broker(cx.identity.node_id).filter(|_| !topics.is_empty())?;
-    let request = AlterPartitionRequest { broker_id: broker.id.0, broker_epoch: broker.epoch.0, topics };
-    Some(cx.rpc.send_to_controller(&request, OutboundRequestKind::Remote(kind)))
 }

@@ -586,6 +586,13 @@ impl BrokerHost {
     /// Publishes an image to every shard.
     pub fn publish_image(&mut self, image: &Arc<MetadataImage>, changes: &Arc<MetadataChanges>) {
         self.image = Arc::clone(image);
+        if !changes.is_reloaded
+            && image.topics.by_name(ottla_metadata::topic_name::REMOTE_LOG_METADATA).is_some()
+        {
+            // Like the node.
+            let deleted: Vec<_> = changes.deleted_topics.keys().copied().collect();
+            drop(ottla_storage::deleted_topics::add(&self.disk, Path::new(DIRS[0]), &deleted));
+        }
         self.handle_all(|| ShardInput::Publish { image: Arc::clone(image), changes: Arc::clone(changes) });
     }
 

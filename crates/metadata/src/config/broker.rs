@@ -182,6 +182,8 @@ section! {
         };
         /// The entries of `log_dirs` that get no new replicas; `*` means all.
         cordoned_log_dirs: Vec<String> = key("cordoned.log.dirs", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "log directories that get no new replicas; * = all (KIP-1066)", Implemented);
+        /// `ottla.lost.log.dir.ids`.
+        lost_log_dir_ids: Vec<String> = key("ottla.lost.log.dir.ids", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "ids of log directories that are lost for good; partitions whose only replica was in one of them restart empty, instead of staying offline", Implemented);
         /// `metadata.log.dir`, or the first of `log_dirs`.
         metadata_log_dir: String {
             let dir: Option<String> = key("metadata.log.dir", String, Null, Any, ReadOnly, "directory of __cluster_metadata-0; null = first log directory", Implemented);
@@ -399,6 +401,12 @@ section! {
         task_jitter: f64 = internal("remote.log.manager.task.retry.jitter", Double, Text("0.2"), Between(0.0, 0.5), ReadOnly, "jitter factor of the retry backoff", Implemented);
         upload_delay_max: Duration = key("ottla.remote.upload.delay.max.ms", Long, Text("3600000"), AtLeast(100.0), ClusterWide, "time after which the active segment of a tiered partition is rolled, so that its records are copied; it bounds what a restore loses", Implemented);
         backup_interval: Duration = key("ottla.remote.backup.interval.ms", Long, Text("60000"), AtLeast(100.0), ClusterWide, "interval between the copies of changed topics, configs, ACLs and group offsets to remote storage, for ottla restore", Implemented);
+        /// `ottla.remote.storage.claim.id`; empty until an operator claims the prefix.
+        claim_id: String {
+            let id: Option<String> = key("ottla.remote.storage.claim.id", String, Null, Any, ClusterWide, "set by ottla remote claim; it must equal the id in the remote storage, or the cluster only reads that", Implemented);
+            => id.unwrap_or_default()
+        };
+        probe_id: Option<String> = internal("ottla.remote.storage.probe.id", String, Null, Any, ClusterWide, "set briefly by ottla remote delete; the brokers that may write copy it to the remote storage", Implemented);
         copy_threads: usize = key("remote.log.manager.copier.thread.pool.size", Int, Text("10"), AtLeast(1.0), ClusterWide, "segment copy threads", Implemented);
         expiration_threads: usize = key("remote.log.manager.expiration.thread.pool.size", Int, Text("10"), AtLeast(1.0), ClusterWide, "remote segment expiry threads", Implemented);
         reader_threads: usize = key("remote.log.reader.threads", Int, Text("10"), AtLeast(1.0), ClusterWide, "remote read threads", Implemented);

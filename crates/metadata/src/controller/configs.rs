@@ -190,7 +190,7 @@ impl Controller {
         let values = new_values(&resource, &changes, &existing)?;
         self.check(&resource, &existing, &values, context.is_forwarded, layers)?;
         self.check_exists(&resource)?;
-        Ok(to_records(&resource, values))
+        Ok(self.change_records(&resource, &existing, values))
     }
 
     fn replace_all(
@@ -220,7 +220,39 @@ impl Controller {
         values.extend(requested.into_iter().filter(|(name, value)| !unchanged(name, value)));
         self.check(resource, &existing, &values, context.is_forwarded, layers)?;
         self.check_exists(resource)?;
-        Ok(to_records(resource, values))
+        Ok(self.change_records(resource, &existing, values))
+    }
+
+    /// Returns the records of a validated change. A topic whose remote segments are no longer discarded
+    /// begins new leader epochs, which fence the leaders that still delete them (docs/decisions/0053). Apache
+    /// Kafka does not.
+    fn change_records(
+        &self,
+        resource: &ConfigResource,
+        existing: &ConfigMap,
+        values: NewValues,
+    ) -> Vec<MetadataRecord> {
+        let was_set = |name: &str| existing.get(name).is_some_and(|value| validate::is_true(value));
+        let is_set = |name: &str| {
+            values.get(name).map_or(was_set(name), |it| it.as_deref().is_some_and(validate::is_true))
+        };
+        let discards = |is_set: &dyn Fn(&str) -> bool| {
+            !is_set("remote.storage.enable") && is_set("remote.log.delete.on.disable")
+        };
+        let is_ended = resource.kind == ConfigResourceType::Topic && discards(&was_set) && !discards(&is_set);
+        let mut records = to_records(resource, values);
+        if let Some(topic) = self.latest.topics.by_name(&resource.name).filter(|_| is_ended) {
+            records.extend(topic.partitions.iter().map(|(index, partition)| {
+                let (partition_id, topic_id, leader) = (*index, topic.id.0, partition.leader.0);
+                MetadataRecord::from(PartitionChangeRecord {
+                    partition_id,
+                    topic_id,
+                    leader,
+                    ..Default::default()
+                })
+            }));
+        }
+        records
     }
 
     /// Validates the configs that the resource will have once `values` are applied.

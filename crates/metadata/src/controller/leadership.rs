@@ -233,6 +233,14 @@ impl PartitionChange<'_> {
             self.isr = vec![leader];
             self.elr.retain(|id| *id != leader);
         }
+        debug_assert!(
+            leader == BrokerId::NONE || (self.is_acceptable_leader)(leader),
+            "only an active broker is elected"
+        );
+        debug_assert!(
+            is_unclean || leader == BrokerId::NONE || self.isr.contains(&leader),
+            "a clean leader has all records"
+        );
         record.leader = leader.0;
         if is_unclean {
             record.isr = Some(vec![leader.0]);

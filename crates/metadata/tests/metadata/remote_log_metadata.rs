@@ -81,3 +81,19 @@ fn internal_topics_cannot_be_tiered() {
         assert_eq!(set_config(&mut scenario, name, "min.insync.replicas", "1"), ErrorCode::NONE, "{name}");
     }
 }
+
+#[test]
+fn enabling_tiering_again_fences_the_leaders_that_delete_its_segments() {
+    let mut scenario = cluster(URL);
+    scenario.create_ok(with_configs(topic("orders", 1, 1), &[("remote.storage.enable", Some("true"))]));
+    let epochs = [
+        ("remote.log.delete.on.disable", "true"),
+        ("remote.storage.enable", "false"),
+        ("remote.storage.enable", "true"),
+    ]
+    .map(|(name, value)| {
+        assert_eq!(set_config(&mut scenario, "orders", name, value), ErrorCode::NONE);
+        scenario.image().topics.by_name("orders").unwrap().partition(0).unwrap().leader_epoch.0
+    });
+    assert_eq!(epochs, [0, 0, 1]);
+}

@@ -9,18 +9,18 @@ use std::sync::Arc;
 use anyhow::ensure;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::Offset;
-use ottla_storage::StorageError;
 use ottla_storage::checkpoint::read_offsets;
-use ottla_storage::clean_shutdown;
 use ottla_storage::io::EntryKind;
 use ottla_storage::journal::{self, JournalContents};
 use ottla_storage::layout::{
-    BOOTSTRAP_CHECKPOINT, CLEAN_SHUTDOWN, CLUSTER_METADATA_DIR, INCARNATION, META_PROPERTIES,
-    RECOVERY_POINT_CHECKPOINT, REMOTE_LOG_INDEX_CACHE, REMOTE_METADATA_SNAPSHOT_PREFIX, ReplicaDirName,
+    BOOTSTRAP_CHECKPOINT, CLEAN_SHUTDOWN, CLUSTER_METADATA_DIR, COMMITTED_METADATA, DELETED_TOPICS,
+    INCARNATION, META_PROPERTIES, RECOVERY_POINT_CHECKPOINT, REMOTE_LOG_INDEX_CACHE,
+    REMOTE_METADATA_SNAPSHOT_PREFIX, ReplicaDirName,
 };
 use ottla_storage::log::{Log, OpenContext, ScanDepth};
 use ottla_storage::log_dir::MetaProperties;
 use ottla_storage::recovery::OnCorruption;
+use ottla_storage::{StorageError, clean_shutdown};
 
 use super::checkpoints;
 use super::node::LocalNode;
@@ -135,9 +135,8 @@ pub(super) fn restore(
         let files =
             entries.iter().filter(|entry| entry.kind == EntryKind::File).map(|entry| entry.name.as_str());
         let snapshots = files.filter(|name| name.starts_with(REMOTE_METADATA_SNAPSHOT_PREFIX));
-        for name in
-            snapshots.chain([META_PROPERTIES_COPY, BOOTSTRAP_CHECKPOINT, INCARNATION, NODE_STATE_FILE])
-        {
+        let own = [INCARNATION, COMMITTED_METADATA, DELETED_TOPICS, NODE_STATE_FILE];
+        for name in snapshots.chain([META_PROPERTIES_COPY, BOOTSTRAP_CHECKPOINT]).chain(own) {
             disk.remove_file(&dir.join(name))?;
         }
         disk.sync_all(&dir)?;

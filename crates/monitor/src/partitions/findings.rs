@@ -1,6 +1,7 @@
 //! The findings about partitions: those of the health rules, and the rules for uploads and transactions,
 //! which need this node's samples. Each returns a bounded number of findings.
 
+mod lost_directories;
 mod tiering;
 mod transactions;
 
@@ -41,6 +42,10 @@ impl Partitions {
             + millis(config.transactions.abort_timed_out_interval_ms);
         let now = sources.host.now().mono;
         findings.extend(transactions::hung(&viewer.image, &replicas, aborted_after, now, &is_readable));
+
+        findings.extend(lost_directories::finding(config.node.id, viewer).filter(|_| may_describe_cluster));
+
+        findings.extend(tiering::unknown_segments(viewer, &replicas));
 
         // A foreign prefix is the cause of all failing uploads, and has a remedy of its own.
         match tiering::foreign_prefix(config, &replicas).filter(|_| may_describe_cluster) {

@@ -123,8 +123,19 @@ impl Plan {
         now: Timestamp,
         progress: &dyn Progress,
     ) -> anyhow::Result<Self> {
+        Self::read_topics(storage, selection, None, now, progress)
+    }
+
+    /// Like [`Self::read`]. With `only`, the plan has that topic and nothing else.
+    pub(super) fn read_topics(
+        storage: &RemoteStorage,
+        selection: Selection,
+        only: Option<&str>,
+        now: Timestamp,
+        progress: &dyn Progress,
+    ) -> anyhow::Result<Self> {
         let mut plan = Self::default();
-        let offsets = plan.read_backups(storage).map_err(|error| match error.kind {
+        let mut offsets = plan.read_backups(storage).map_err(|error| match error.kind {
             RemoteErrorKind::Corrupt => anyhow!(
                 "{error}\n  Put it back from the bucket's versions. Or delete it, and the restore uses the \
                  newest backup that is left."
@@ -133,6 +144,11 @@ impl Plan {
         })?;
         if selection.skips_acls {
             plan.backup.acls.clear();
+        }
+        let is_selected = |name: &str| only.is_none_or(|only| only == name);
+        if only.is_some() {
+            plan.backup.topics.retain(|name, _| is_selected(name));
+            (plan.backup.broker_configs, plan.backup.group_configs, offsets) = Default::default();
         }
         for (name, topic) in std::mem::take(&mut plan.backup.topics) {
             let topic = TopicPlan::from_backup(&name, topic)?;
@@ -145,6 +161,7 @@ impl Plan {
             let topic = (partition.topic.to_string(), partition.id.topic_id);
             listing.entry(topic).or_default().push((partition, listed));
         }
+        listing.retain(|(name, _), _| is_selected(name));
         let unlisted = plan.select_topics(&mut listing, selection);
         for (partition, lineage) in read_lineages(storage, &listing, &unlisted, progress)? {
             let topic = plan.topics.get_mut(&*partition.topic).expect("only selected topics are read");
@@ -405,7 +422,7 @@ fn read_lineages<'a>(
 }
 
 /// Maps `items` in order, and reports the progress. Stops at the first error.
-fn map_in_parallel<T: Send, R: Send>(
+pub(crate) fn map_in_parallel<T: Send, R: Send>(
     progress: &dyn Progress,
     noun: &'static str,
     items: Vec<T>,

@@ -8,8 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_broker::config::CONSUMER_OFFSETS;
 use ottla_client::{
     Acl, AclFilter, AclOperation, AclPermission, Admin, ApiError, Client, ConfigChange, ConfigResource,
-    Error, IsolationLevel, NewTopic, OffsetSpec, PatternType, Producer, Record, ResourceType, Topic,
-    TopicPartition,
+    Error, IsolationLevel, NewTopic, OffsetSpec, PatternType, Producer, Record, ResourceType, TopicPartition,
 };
 use ottla_metadata::restore::RestoredTopic;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
@@ -20,7 +19,7 @@ use ottla_protocol::messages::create_topics_request::{
 };
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
-use ottla_storage::remote::backup::{AclBackup, Owner};
+use ottla_storage::remote::backup::{AclBackup, CLAIM_ID_CONFIG, Owner};
 use ottla_storage::remote::record::{SegmentEvent, SegmentState, metadata_partition};
 
 use super::plan::Plan;
@@ -28,8 +27,8 @@ use crate::random_uuid;
 
 /// Maximum number of metadata records that one request generates, unless a single topic has more.
 const REQUEST_RECORDS_MAX: usize = 2000;
-/// Maximum number of segments whose records are in flight.
-const SEGMENTS_IN_FLIGHT_MAX: usize = 10_000;
+/// Maximum number of segment records in flight.
+const EVENTS_IN_FLIGHT_MAX: usize = 20_000;
 /// Maximum number of concurrent admin calls.
 const CALLS_IN_FLIGHT_MAX: usize = 32;
 
@@ -38,7 +37,6 @@ pub struct Target {
     /// The cluster as the owner of a prefix.
     pub owner: Owner,
     admin: Admin,
-    metadata_topic: Arc<Topic>,
     broker_count: i16,
 }
 
@@ -50,12 +48,10 @@ impl Target {
         let admin = client.admin();
         topic_defaults(client).await?;
         let cluster = admin.describe_cluster().await?;
-        let metadata_topic = client.topic(REMOTE_LOG_METADATA).await?;
         Ok(Self {
-            owner: Owner { cluster_id: cluster.cluster_id, metadata_topic_id: metadata_topic.id.to_string() },
+            owner: cluster_as_owner(client).await?,
             broker_count: i16::try_from(cluster.brokers.len()).unwrap_or(i16::MAX),
             admin,
-            metadata_topic,
         })
     }
 
@@ -211,25 +207,11 @@ impl Target {
     ) -> anyhow::Result<()> {
         let partitions = plan.partitions().filter(|(partition, _)| missing.contains(&*partition.topic));
         let segments: Vec<_> = partitions.flat_map(|(_, lineage)| &lineage.segments).collect();
-        let client = self.admin.client();
-        let producer = Producer::builder(client).delivery_timeout(client.options().api_timeout).start();
-        for segments in segments.chunks(SEGMENTS_IN_FLIGHT_MAX) {
-            let mut deliveries = Vec::new();
-            for segment in segments {
-                let partition =
-                    metadata_partition(segment.partition.id, self.metadata_topic.partition_count());
-                for state in [SegmentState::CopyStarted, SegmentState::CopyFinished] {
-                    let value = SegmentEvent::new(segment, state).encode(BrokerId::NONE, now);
-                    let record = Record::new(Arc::clone(&self.metadata_topic.name));
-                    deliveries.push(producer.send(record.partition(partition).value(value)).await?);
-                }
-            }
-            for delivery in deliveries {
-                delivery.await.with_context(|| format!("cannot write to {REMOTE_LOG_METADATA}"))?;
-            }
-        }
-        producer.close().await;
-        Ok(())
+        let events = segments.into_iter().flat_map(|segment| {
+            [SegmentState::CopyStarted, SegmentState::CopyFinished]
+                .map(|state| SegmentEvent::new(segment, state))
+        });
+        produce_events(self.admin.client(), &events.collect::<Vec<_>>(), now).await
     }
 
     /// Waits until the local log of every partition continues after its remote segments.
@@ -306,6 +288,41 @@ impl Target {
         }
         Ok(())
     }
+}
+
+/// Returns the cluster of `client` as the owner of a prefix.
+pub async fn cluster_as_owner(client: &Client) -> anyhow::Result<Owner> {
+    let admin = client.admin();
+    let configs = admin.describe_configs(&ConfigResource::BrokerDefault).await?;
+    Ok(Owner {
+        cluster_id: admin.describe_cluster().await?.cluster_id,
+        metadata_topic_id: client.topic(REMOTE_LOG_METADATA).await?.id.to_string(),
+        claim_id: configs
+            .into_iter()
+            .find(|it| it.name == CLAIM_ID_CONFIG)
+            .and_then(|it| it.value)
+            .unwrap_or_default(),
+        is_contested: false,
+    })
+}
+
+/// Writes `events` to `__remote_log_metadata`, in order, and waits until they are committed.
+pub async fn produce_events(client: &Client, events: &[SegmentEvent], now: Timestamp) -> anyhow::Result<()> {
+    let topic = client.topic(REMOTE_LOG_METADATA).await?;
+    let producer = Producer::builder(client).delivery_timeout(client.options().api_timeout).start();
+    for events in events.chunks(EVENTS_IN_FLIGHT_MAX) {
+        let mut deliveries = Vec::new();
+        for event in events {
+            let partition = metadata_partition(event.target().0.id, topic.partition_count());
+            let record = Record::new(Arc::clone(&topic.name)).partition(partition);
+            deliveries.push(producer.send(record.value(event.encode(BrokerId::NONE, now))).await?);
+        }
+        for delivery in deliveries {
+            delivery.await.with_context(|| format!("cannot write to {REMOTE_LOG_METADATA}"))?;
+        }
+    }
+    producer.close().await;
+    Ok(())
 }
 
 /// Returns the effective defaults of the topic configs, by validating the restore of a topic without any.

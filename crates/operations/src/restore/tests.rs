@@ -124,7 +124,7 @@ struct Bucket {
 }
 
 fn owner(name: &str) -> Owner {
-    Owner { cluster_id: name.to_owned(), metadata_topic_id: name.to_owned() }
+    Owner { cluster_id: name.to_owned(), metadata_topic_id: name.to_owned(), ..Owner::default() }
 }
 
 impl Bucket {
@@ -287,7 +287,7 @@ fn unlisted_topic_is_restored_unless_another_with_its_name_has_segments() {
     let (selection, deleted) =
         (Selection { includes_unlisted: true, ..Selection::default() }, partition("again", 103, 0));
     bucket.put(&partition("again", 104, 0), 0, 10);
-    bucket.storage.put_log_start(&deleted, Offset(5), None).unwrap();
+    bucket.storage.put_log_start(&deleted, (LeaderEpoch(0), Offset(5)), None).unwrap();
     assert_eq!(bucket.plan(selection).topics["again"].id, TopicId(Uuid::from_u128(104)));
     bucket.put(&deleted, 0, 10);
     let plan = bucket.plan(selection);

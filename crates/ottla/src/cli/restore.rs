@@ -37,8 +37,8 @@ pub struct RestoreOptions {
     /// Disable the retention of all tiered topics, so that the new cluster deletes no old records
     #[arg(long)]
     pub keep_expired: bool,
-    /// Restore a partition with missing or corrupt objects as far as possible; the new cluster deletes its
-    /// segments before the last gap
+    /// Restore a partition with missing or corrupt objects as far as possible; its segments before the last
+    /// gap stay in the remote storage, and `ottla remote list` shows them
     #[arg(long)]
     pub accept_data_loss: bool,
     /// Restore no ACLs; a later restore from this storage then lacks them too

@@ -2,6 +2,7 @@
 
 mod report;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,7 +23,11 @@ use crate::cli::{Mode, RestoreOptions};
 /// Runs `ottla restore`.
 pub fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
     let cancellation = Cancellation::default();
-    let storage = open_storage(options, &cancellation)?;
+    let storage = open_storage(
+        (options.url.as_deref(), options.config.as_deref()),
+        options.cluster.timeout.0,
+        &cancellation,
+    )?;
     if options.confirmation.mode.is_dry_run {
         let plan = read_plan(&storage, options)?;
         report::print(&plan, options.confirmation.mode, options.output)?;
@@ -39,13 +44,18 @@ pub fn run(options: &RestoreOptions) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn open_storage(options: &RestoreOptions, cancellation: &Cancellation) -> anyhow::Result<Arc<RemoteStorage>> {
+/// Opens the store at `url`, or else that of the node with the file `config`.
+pub(super) fn open_storage(
+    (url, config): (Option<&str>, Option<&Path>),
+    call_timeout: Duration,
+    cancellation: &Cancellation,
+) -> anyhow::Result<Arc<RemoteStorage>> {
     let environment = Environment::of_process();
-    if let Some(url) = &options.url {
+    if let Some(url) = url {
         remote_storage::check_url_readable(url, &environment)?;
-        return remote_storage::open_url(url, &environment, options.cluster.timeout.0);
+        return remote_storage::open_url(url, &environment, call_timeout);
     }
-    let node = Options { config: options.config.clone(), environment, ..Options::default() };
+    let node = Options { config: config.map(Path::to_path_buf), environment, ..Options::default() };
     let configuration = Configuration::load(&node)?;
     remote_storage::check_readable(&configuration)?;
     let storage = remote_storage::open(&configuration, cancellation)?;
@@ -91,7 +101,7 @@ fn restore(
     let age = plan.backed_up_at.map(|at| duration((now().0 - at.0).max(0) as f64 / 1000.0));
     eprintln!(
         "warning: the old cluster must be stopped for good. It loses the remote storage, and this cluster \
-         deletes the segments that it copies from now on.{}",
+         serves none of the records that it writes from now on.{}",
         age.map(|age| format!(" It wrote its last backup {age} ago.")).unwrap_or_default()
     );
     options.confirmation.confirm(&format!("Restore {}?", counted(plan.topics.len(), "topic")))?;
@@ -103,7 +113,14 @@ fn restore(
 
 /// A bar or a spinner for the current step, on a terminal. Dropping it clears the line.
 #[derive(Default)]
-struct ProgressBars(Mutex<Option<ProgressBar>>);
+pub(super) struct ProgressBars(Mutex<Option<ProgressBar>>);
+
+impl ProgressBars {
+    /// Clears the line, before other output.
+    pub(super) fn clear(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+}
 
 impl Progress for ProgressBars {
     fn begin(&self, step: &'static str, item_count: Option<usize>) {
@@ -121,7 +138,7 @@ impl Progress for ProgressBars {
     }
 }
 
-fn now() -> Timestamp {
+pub(super) fn now() -> Timestamp {
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
 }

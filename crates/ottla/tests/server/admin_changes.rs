@@ -4,7 +4,10 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use ottla_client::{Producer, Record};
+
 use crate::admin::{Cluster, node};
+use crate::harness::TIMEOUT;
 
 /// Runs a command on a pseudo-terminal, types `input`, and returns everything on the screen.
 fn on_terminal(cluster: &Cluster, line: &str, input: &str) -> String {
@@ -61,9 +64,19 @@ async fn dry_runs_and_declined_confirmations_change_nothing() {
         cluster.shell.fails(&format!("{line} --dry-run"), expected);
     }
     let reset = "group reset billing --all-topics --to-latest";
-    for line in [reset, "acl remove alice --all", "topic delete-records orders --all"] {
+    for (line, subject) in [
+        (reset, "orders"),
+        ("acl remove alice --all", "orders"),
+        ("topic delete-records orders --all", "orders"),
+        ("topic delete orders", "orders"),
+        ("topic alter orders --set retention.ms=1", "retention.ms"),
+        ("broker alter 1 --set ottla.lost.log.dir.ids=AAAAAAAAAAAAAAAAAAAABw", "ottla.lost.log.dir.ids"),
+        ("group delete billing", "billing"),
+        ("group delete-offsets billing --topic orders", "billing"),
+        ("user delete alice", "alice"),
+    ] {
         let screen = on_terminal(&cluster, line, "\n");
-        assert!(screen.contains("orders") && screen.contains("canceled: nothing was changed"), "{screen}");
+        assert!(screen.contains(subject) && screen.contains("canceled: nothing was changed"), "{screen}");
     }
     assert_eq!(state(), before);
 
@@ -72,4 +85,27 @@ async fn dry_runs_and_declined_confirmations_change_nothing() {
     assert_eq!(offset(), 2);
     on_terminal(&cluster, "group reset billing --all-topics --to-earliest --execute", "");
     assert_eq!(offset(), 0);
+}
+
+#[tokio::test]
+async fn live_transaction_is_only_ended_as_a_whole() {
+    let cluster = Cluster::start([node().set("transaction.state.log.num.partitions", "2")]).await;
+    cluster.create("orders", "--partitions 2").await;
+    let mut producer =
+        Producer::builder(cluster.admin.client()).start_transactional("etl", TIMEOUT * 10).await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    for partition in 0..2 {
+        transaction.send(Record::new("orders").partition(partition).value("a")).await.unwrap().await.unwrap();
+    }
+    cluster.shell.fails("txn abort orders --partition 0 --start-offset 0", "ottla txn terminate etl");
+    assert!(on_terminal(&cluster, "txn terminate etl", "\n").contains("canceled"));
+    cluster.prints("txn terminate etl --dry-run", "Ongoing in 2 partitions");
+    cluster.prints("txn terminate etl", "fenced the producer of etl");
+    assert!(transaction.commit().await.is_err());
+    for partition in 0..2 {
+        cluster.shell.fails(
+            &format!("txn abort orders --partition {partition} --start-offset 0"),
+            "no open transaction",
+        );
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
@@ -73,6 +73,13 @@ impl Server {
             .stderr(output)
             .spawn();
         self.process = Some(process.unwrap());
+    }
+
+    /// Starts the process, which must exit with an error that contains `expected`.
+    pub async fn fails_to_start(&mut self, expected: &str) {
+        self.spawn();
+        assert!(!self.wait_for_exit().await.success());
+        assert!(self.output().contains(expected), "the output lacks `{expected}`");
     }
 
     /// Waits for the `ready` line. Panics if the process exits first.
@@ -169,6 +176,12 @@ pub async fn eventually<T>(condition: &str, mut probe: impl AsyncFnMut() -> Opti
         assert!(Instant::now() < deadline, "timed out waiting until {condition}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+}
+
+/// Copies the directory `from` with the times of its files, and replaces `to`.
+pub fn copy_dir(from: &Path, to: &Path) {
+    drop(fs::remove_dir_all(to));
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
 /// Returns the first of two consecutive free ports.

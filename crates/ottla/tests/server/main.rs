@@ -9,6 +9,7 @@ mod admin;
 mod admin_changes;
 mod admin_nodes;
 mod admin_status;
+mod backups;
 mod command_line;
 mod command_line_mistakes;
 mod command_line_outages;

@@ -3,6 +3,7 @@
 //! The name of a test that needs the server starts with `s3_`, so that `cargo xtask test` leaves it to
 //! `cargo xtask check`.
 
+mod backups;
 mod contract;
 mod faults;
 mod fixture;

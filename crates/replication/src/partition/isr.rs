@@ -55,6 +55,8 @@ impl InSyncReplicas {
     /// Proposes a new ISR. Panics if a change is pending.
     pub fn propose(&mut self, members: Vec<(BrokerId, BrokerEpoch)>) {
         assert!(self.proposal.is_none(), "an ISR change is already pending");
+        let is_new = |(member, _): &&(BrokerId, BrokerEpoch)| !self.committed.contains(member);
+        debug_assert!(members.len() > members.iter().filter(is_new).count(), "a proposal keeps the leader");
         if !members.iter().map(|(member, _)| member).eq(&self.committed) {
             self.proposal = Some(Proposal { members, phase: Phase::Unsent });
         }

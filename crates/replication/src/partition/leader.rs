@@ -435,5 +435,6 @@ impl Leader {
         }
         planted_bug_hook!(self.faulty_commit(committed));
         self.high_watermark = self.high_watermark.max(committed);
+        debug_assert!(self.high_watermark <= self.log_end, "the leader has every committed record");
     }
 }

@@ -152,7 +152,10 @@ pub enum Effect {
 pub enum Fault {
     /// The leader's log diverges from the local log below the high watermark.
     #[error(
-        "truncation to {offset} for the leader of epoch {epoch} is below the high watermark {high_watermark}"
+        "the leader of epoch {epoch} lacks committed metadata: this node has it up to offset {high_watermark}, and \
+         the two logs differ from offset {offset} on. The other controllers were restored, emptied or added by \
+         editing the voters. Nothing was truncated. To keep this node's metadata, stop all nodes and run `ottla \
+         storage recover-quorum` on it; to give it up, see docs/guide/backups.md"
     )]
     TruncationBelowHighWatermark {
         /// The leader's epoch.
@@ -161,6 +164,15 @@ pub enum Fault {
         offset: Offset,
         /// The local high watermark.
         high_watermark: Offset,
+    },
+    /// Another process with this replica's id has won an election.
+    #[error(
+        "another process has registered with this node's id, and leads the quorum in epoch {epoch}, so this one \
+         stops (docs/guide/backups.md)"
+    )]
+    Replaced {
+        /// That epoch.
+        epoch: LeaderEpoch,
     },
     /// As leader, this replica computed a high watermark below one that it already knew.
     #[error("high watermark would decrease from {high_watermark} to {offset} on the leader of epoch {epoch}")]

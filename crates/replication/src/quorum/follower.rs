@@ -249,6 +249,10 @@ impl Quorum {
             if partition.high_watermark >= 0 {
                 self.advance_high_watermark(Offset(partition.high_watermark).min(self.log.end_offset()));
                 self.is_caught_up |= Offset(partition.high_watermark) <= self.log.end_offset();
+                if self.is_caught_up && self.log.end_offset() < self.committed_at_start.offset {
+                    // The lost records are gone from the whole quorum, and others will take their offsets.
+                    self.committed_at_start = OffsetAndEpoch::ZERO;
+                }
             }
         }
         let fetch_timeout = self.config.limits.fetch_timeout;
@@ -269,8 +273,7 @@ impl Quorum {
     /// Truncates the log and the voter history to `offset`. Halts instead if that would remove committed
     /// records.
     pub(super) fn truncate(&mut self, offset: Offset) {
-        // Offsets below the log start are in a snapshot, which holds only committed records.
-        let committed = self.high_watermark.unwrap_or(Offset::ZERO).max(self.log.start_offset());
+        let committed = self.committed_end();
         if offset < committed {
             return self.outbox.push(Effect::Halt(Fault::TruncationBelowHighWatermark {
                 epoch: self.election.epoch,

@@ -118,9 +118,13 @@ impl Quorum {
 
     /// Starts fetching a snapshot, because the leader's log starts after the end of the local log.
     pub(super) fn begin_fetching_snapshot(&mut self, name: OffsetAndEpoch) {
-        let is_stale = self.high_watermark.is_some_and(|committed| name.offset < committed);
-        if is_stale || name == OffsetAndEpoch::ZERO {
+        if name == OffsetAndEpoch::ZERO {
             return;
+        }
+        // A leader with all committed records has no snapshot that ends before them, and that this log
+        // diverges from.
+        if name.offset < self.committed_end() {
+            return self.truncate(name.offset);
         }
         if let State::Follower(follower) = &mut self.state {
             follower.fetching = Some(FetchingSnapshot { name, position: 0, is_complete: false });

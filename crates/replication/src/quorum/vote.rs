@@ -74,7 +74,7 @@ impl Quorum {
     /// Returns `true` if a log that ends at `last` is at least as up to date as the local one.
     fn is_up_to_date(&self, last: OffsetAndEpoch) -> bool {
         planted_bug_hook!(self.faulty_is_up_to_date());
-        last >= self.log.end()
+        last >= self.log.end() && self.lost_end().is_none_or(|end| last >= end)
     }
 
     fn may_vote(&self, candidate: ReplicaKey, is_up_to_date: bool) -> bool {

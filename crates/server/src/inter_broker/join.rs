@@ -27,11 +27,14 @@ use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::node::format::{self, FormatOptions, Formatted, InitialQuorum, StoredIdentity};
 use ottla_broker::node::{JoiningNode, claim};
 use ottla_client::{Address, Connection, ConnectionOptions, Timestamp};
+use ottla_config::Configuration;
 use ottla_config::hosts::host_name;
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::SecurityProtocol;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use ottla_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 use ottla_storage::io::Disk;
@@ -56,6 +59,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Target number of voters. New nodes join as voters until it is reached, so that a majority survives one
 /// failure.
 const TARGET_VOTER_COUNT: usize = 3;
+/// The `endpoint_type` with which a controller describes its cluster.
+const CONTROLLER_ENDPOINTS: i8 = 2;
 pub(super) const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
 /// The node that is started with `--join`, or with `zookeeper.connect`.
@@ -127,6 +132,36 @@ pub(crate) fn join(
     })
 }
 
+/// Returns the address at which the other voters reach this controller, if a node of its cluster responds
+/// there. Call it before the listeners are bound. A copy of a running voter would vote, and acknowledge
+/// records, in its name.
+pub(crate) fn find_running_original(
+    config: &BrokerConfig,
+    security: &NodeSecurity,
+    disk: &dyn Disk,
+) -> Option<Address> {
+    let endpoint = Configuration::controller_endpoint(config).filter(|_| config.node.roles.controller)?;
+    let address = match config.quorum.voters.iter().find(|voter| voter.id == config.node.id) {
+        Some(voter) => Address::new(&*voter.host, voter.port),
+        None if config.quorum.bootstrap_servers.is_empty() => return None,
+        None => Address::new(&*endpoint.host, endpoint.port),
+    };
+    let stored = format::stored_identity(disk, Path::new(&config.node.metadata_log_dir)).ok()??;
+    let describe = async {
+        let connection =
+            Connection::connect(&address, security.connection_options(&endpoint.listener)).await.ok()?;
+        connection
+            .send(&DescribeClusterRequest { endpoint_type: CONTROLLER_ENDPOINTS, ..Default::default() })
+            .await
+            .ok()
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    let response = runtime.block_on(async { tokio::time::timeout(OPTIONAL_PROBE_TIMEOUT, describe).await });
+    // A name lookup may still be running.
+    runtime.shutdown_background();
+    (response.ok()??.cluster_id == stored.cluster_id).then_some(address)
+}
+
 struct Joiner<'a> {
     seeds: &'a [Address],
     local: &'a LocalNode<'a>,
@@ -179,7 +214,36 @@ impl Joiner<'_> {
             prober.update(Instant::now() + RETRY_INTERVAL).await;
         }
         if let Some(running) = own_cluster(&prober) {
+            self.check_id_is_free(&running, node_id).await?;
             self.configure(config, &running, node_id);
+        }
+        Ok(())
+    }
+
+    /// Errors: another process runs with this node's id, so that the directory is a copy or was replaced.
+    async fn check_id_is_free(&self, running: &RunningCluster, node_id: BrokerId) -> anyhow::Result<()> {
+        let address_of = |broker: &DescribeClusterBroker| {
+            Address::new(&*broker.host, u16::try_from(broker.port).unwrap_or(0))
+        };
+        let (own, others): (Vec<_>, Vec<_>) =
+            running.brokers.iter().filter(|it| !it.is_fenced).partition(|it| it.broker_id == node_id.0);
+        // The registration of a killed process outlives it, and another broker may have got its address.
+        let registered = own.first().map(|broker| address_of(broker));
+        let Some(address) = registered.filter(|it| others.iter().all(|other| address_of(other) != *it))
+        else {
+            return Ok(());
+        };
+        let (addresses, token) = ([address.clone()], self.responder.identity.token);
+        let mut prober = Prober::start(&addresses, &self.to_brokers, token, OPTIONAL_PROBE_TIMEOUT);
+        prober.update(Instant::now() + PROBE_TIMEOUT).await;
+        if let Some(Some(SeedState::Running(other))) = prober.states.get(&address)
+            && other.cluster_id == running.cluster_id
+        {
+            let dir = &self.config.node.metadata_log_dir;
+            bail!(
+                "{dir} belongs to node {node_id}, which is running at {address}: the directory is a copy, or its \
+                 node was replaced. To add a node, start it with an empty --data-dir (docs/guide/backups.md)"
+            );
         }
         Ok(())
     }

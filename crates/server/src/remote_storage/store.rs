@@ -186,6 +186,8 @@ impl ObjectStore for Store {
     }
 
     fn upload(&self, key: &str, size: u64, read: Read<'_>) -> Result<(), RemoteError> {
+        // `read` may call this store, which cannot enter the runtime twice.
+        let read: Read<'_> = &|range| tokio::task::block_in_place(|| read(range));
         self.calls.run(key, async {
             if size > self.part_size {
                 return self.upload_in_parts(key, size, read).await;

@@ -95,7 +95,7 @@ impl Supervisor {
         }
         let security = NodeSecurity::new(&config, &layers, &configuration.jvm_properties)
             .map_err(|error| configuration.explain_security_error(error))?;
-        let listeners = Listeners::bind(&config)?;
+        let listeners = bind_unless_running(&config, &security, &*disk)?;
         listeners.warn_if_exposed(&security.tls);
         let http_listener = match default_http {
             DefaultHttp::Disabled if config.monitor.is_default_listener => None,
@@ -329,4 +329,22 @@ fn begin_shutdown(threads: &Threads, acceptors: &mut Acceptors, broker_listeners
     }
     // If the control plane has exited, it has already sent its final event.
     let _ = threads.to_node.send(NodeInput::Stop);
+}
+
+/// Binds the listeners.
+///
+/// Errors: an address is in use, or this node is a copy of a running controller.
+fn bind_unless_running(
+    config: &BrokerConfig,
+    security: &NodeSecurity,
+    disk: &dyn Disk,
+) -> anyhow::Result<Listeners> {
+    let original = join::find_running_original(config, security, disk);
+    let listeners = Listeners::bind(config)?;
+    let Some(address) = original else { return Ok(listeners) };
+    anyhow::bail!(
+        "node {} is already running at {address}, so this process would be a second voter with its id. If this is \
+         a clone, empty its data directory and give it another node.id (docs/guide/backups.md)",
+        config.node.id
+    )
 }

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use ottla_protocol::time::Timestamp;
 use ottla_storage::StorageError;
 use ottla_storage::io::posix::PosixDisk;
-use ottla_storage::io::{Disk, DiskFile, DiskLock, DiskSpace, Entry, FileStat, OpenFiles, OpenMode};
+use ottla_storage::io::{
+    Disk, DiskFile, DiskLock, DiskSpace, Entry, FileOrigin, FileStat, OpenFiles, OpenMode,
+};
 
 /// A [`PosixDisk`] whose syncs succeed without a system call.
 #[derive(Debug)]
@@ -68,6 +70,10 @@ impl Disk for UnsyncedDisk {
 
     fn lifetime(&self, dir: &Path) -> Option<String> {
         self.0.lifetime(dir)
+    }
+
+    fn origin(&self, path: &Path) -> Option<FileOrigin> {
+        self.0.origin(path)
     }
 
     fn files(&self) -> &OpenFiles {

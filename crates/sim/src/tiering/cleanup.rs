@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_metadata::image::ConfigResource;
 use ottla_protocol::record::{batches, records};
 use ottla_protocol::types::{Offset, Uuid};
 use ottla_storage::checkpoint::read_epochs;
@@ -14,7 +15,7 @@ use super::view::{Replica, View};
 use crate::workload::is_tiered;
 
 /// The remote segments and their states, by id.
-type Segments = BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>;
+pub(super) type Segments = BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>;
 
 impl TieringChecker {
     /// Describes an upload or a deletion that is still missing, if there is one.
@@ -49,7 +50,25 @@ impl TieringChecker {
             Some((stem, _)) => stems.binary_search_by(|it| it.as_str().cmp(stem)).is_ok(),
             None => false,
         };
-        let orphan = objects.keys().find(|key| !is_used(key)).map(|key| format!("{key} is orphaned"));
+        // Segments with a manifest and another object are left to the operator, unless they are redundant.
+        let is_reported = |key: &str| {
+            let stem = key.rsplit_once('.').map_or(key, |(stem, _)| stem);
+            let has = |suffix: &str| objects.contains_key(&format!("{stem}{suffix}"));
+            let leader =
+                replicas.iter().find(|it| it.status.is_leader && key.starts_with(&it.partition.dir("")));
+            let is_redundant = leader.zip(self.offsets.get(stem)).is_some_and(|(leader, offsets)| {
+                offsets.start >= leader.status.log_start_offset
+                    && offsets.end <= copied_end(leader, &segments)
+            });
+            leader.is_some()
+                && has(".rsm-manifest")
+                && (has(".log") || has(".indexes"))
+                && !(is_redundant && is_complete(&objects, stem))
+        };
+        let orphan = objects
+            .keys()
+            .find(|key| !is_used(key) && !is_reported(key))
+            .map(|key| format!("{key} is orphaned"));
         let upload = view.tiering.store.unfinished_uploads().into_iter().find(|key| !is_used(key));
         self.has_only_orphans = true;
         orphan.or(upload.map(|key| format!("the upload of {key} is unfinished")))
@@ -68,7 +87,9 @@ impl TieringChecker {
         }
         let later_size: usize = replica.segments.values().skip(1).map(Vec::len).sum();
         let is_copied = replica.segments.keys().nth(1).is_some_and(|end| *end <= copied_end);
-        if is_copied && later_size as u64 > view.tiering.config.local_retention_bytes {
+        let configs = process.image().configs.get_or_empty(&ConfigResource::topic(&replica.partition.topic));
+        let limit = configs.get("local.retention.bytes").and_then(|text| text.parse::<usize>().ok());
+        if is_copied && limit.is_some_and(|limit| later_size > limit) {
             return Some(format!("{replica} keeps its copied segment at {local_start}"));
         }
         let path = replica.dir.join("leader-epoch-checkpoint");
@@ -93,7 +114,7 @@ fn copied_end(replica: &Replica, segments: &Segments) -> Offset {
 }
 
 /// Replays `__remote_log_metadata` from the logs of its leaders.
-fn recorded_segments(view: &View<'_>) -> Segments {
+pub(super) fn recorded_segments(view: &View<'_>) -> Segments {
     let mut segments = Segments::new();
     let replicas = view.replicas(|topic| topic == "__remote_log_metadata");
     let logs = replicas.iter().filter(|it| it.status.is_leader).flat_map(|it| it.segments.values());

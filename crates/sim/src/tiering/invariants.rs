@@ -12,6 +12,7 @@ use ottla_storage::remote::RemotePartition;
 use super::Retention;
 use super::view::{Batch, Replica, View, parse};
 use crate::history::History;
+use crate::invariants::local_start;
 use crate::kernel::MS;
 use crate::machine::EPOCH;
 use crate::process::Process;
@@ -28,8 +29,13 @@ pub(crate) struct TieringChecker {
     log_starts: BTreeMap<PartitionId, Offset>,
     /// The log start offsets that have been found to be allowed.
     allowed_starts: BTreeMap<PartitionId, Offset>,
-    /// The end of the records that were remote while tiered storage was disabled, and so may be gone.
+    /// The end of the records that a replica had only remotely when it learned that tiered storage is
+    /// disabled.
     discarded_ends: BTreeMap<PartitionId, Offset>,
+    /// The offset of the newest metadata in which tiered storage may be disabled.
+    disabled_at: Option<Offset>,
+    /// The nodes that may have yet to apply that metadata.
+    unaware: BTreeSet<usize>,
     /// Every batch that a replica of the topic `archive` has had, committed or not, by offset and checksum.
     written: BTreeMap<PartitionId, BTreeMap<(Offset, u32), Batch>>,
     /// The node, partition and offset of each producer snapshot that has been checked.
@@ -129,8 +135,23 @@ impl TieringChecker {
             }
             let Some(copied) = self.copied.get(&dir) else { continue };
             written.extend(copied.iter().map(|(offset, batch)| ((*offset, batch.checksum), *batch)));
-            if let Some(last) = copied.values().next_back().filter(|_| is_disabled) {
-                self.discarded_ends.insert(*id, last.header.next_offset());
+        }
+        if is_disabled {
+            self.disabled_at = self.disabled_at.max(Some(view.image.provenance.last_contained_offset));
+            self.unaware.extend(0..view.machines.len());
+        }
+        for index in self.unaware.clone() {
+            let machine = &view.machines[index];
+            for id in self.written.keys() {
+                let end = self.discarded_ends.entry(*id).or_default();
+                *end = local_start(machine, &machine.replica_dir(ARCHIVE, id.partition))
+                    .unwrap_or_default()
+                    .max(*end);
+            }
+            let applied =
+                machine.process.as_ref().map(|process| process.image().provenance.last_contained_offset);
+            if !is_disabled && applied >= self.disabled_at {
+                self.unaware.remove(&index);
             }
         }
     }
@@ -266,7 +287,7 @@ impl TieringChecker {
 }
 
 /// Returns `true` if the store has all three objects of a segment.
-pub(super) fn is_complete(objects: &BTreeMap<String, Bytes>, stem: &str) -> bool {
+pub(crate) fn is_complete(objects: &BTreeMap<String, Bytes>, stem: &str) -> bool {
     [".log", ".indexes", ".rsm-manifest"]
         .iter()
         .all(|suffix| objects.contains_key(&format!("{stem}{suffix}")))

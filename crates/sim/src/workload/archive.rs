@@ -14,7 +14,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 use super::{ARCHIVE, ARCHIVE_PARTITIONS, admin, audited_topics, operator, producer, transactions};
 use crate::client::Client;
 use crate::history::{ClientContext, Guarantee};
-use crate::kernel::SECOND;
+use crate::kernel::{MS, SECOND};
 use crate::machine::LOG_DIRS;
 use crate::tiering::TieringConfig;
 
@@ -30,7 +30,7 @@ pub fn start(context: &ClientContext, config: TieringConfig) {
         sim.spawn("record deleter", delete_records(context.clone()));
     }
     if config.disables {
-        sim.spawn("tiering switch", switch_tiering(context.clone()));
+        sim.spawn("tiering switch", switch_tiering(context.clone(), config));
     }
     if config.has_second_log_dir {
         sim.spawn("replica mover", move_replicas(context.clone()));
@@ -62,32 +62,51 @@ async fn delete_records(context: ClientContext) {
 }
 
 /// Disables tiered storage, which deletes the remote segments, and enables it again (KIP-950).
-async fn switch_tiering(context: ClientContext) {
+async fn switch_tiering(context: ClientContext, config: TieringConfig) {
     let sim = context.sim.clone();
     let mut client = Client::new(&context, "tiering-switch");
+    let switch = |is_enabled: bool| {
+        [
+            ("remote.storage.enable", is_enabled.to_string()),
+            ("remote.log.delete.on.disable", (!is_enabled).to_string()),
+        ]
+    };
+    let local_retention = |bytes: i64, ms: i64| {
+        [("local.retention.bytes", bytes.to_string()), ("local.retention.ms", ms.to_string())]
+    };
     while sim.is_working() {
-        sim.sleep(sim.range(5 * SECOND, 30 * SECOND)).await;
+        // Records that are in both tiers must survive.
+        if sim.chance(700) {
+            set_configs(&mut client, &local_retention(-2, -2)).await;
+        }
+        sim.sleep(sim.range(3 * SECOND, 20 * SECOND)).await;
         context.history().set_tiering_disabled(true);
-        set_tiering(&mut client, false).await;
+        set_configs(&mut client, &switch(false)).await;
         context.history().count("tiering disabled", 1);
-        sim.sleep([0, SECOND, 10 * SECOND][sim.index(3)]).await;
-        set_tiering(&mut client, true).await;
+        sim.sleep([0, 20 * MS, SECOND, 10 * SECOND][sim.index(4)]).await;
+        set_configs(&mut client, &switch(true)).await;
         context.history().set_tiering_disabled(false);
+        sim.sleep(2 * SECOND).await;
+        set_configs(
+            &mut client,
+            &local_retention(config.local_retention_bytes as i64, config.local_retention_ms),
+        )
+        .await;
+        sim.sleep(sim.range(SECOND, 10 * SECOND)).await;
     }
     client.disconnect_all();
 }
 
-async fn set_tiering(client: &mut Client, is_enabled: bool) {
-    let config = |(name, value): (&str, bool)| AlterableConfig {
-        name: name.to_owned(),
-        value: Some(value.to_string()),
+async fn set_configs(client: &mut Client, configs: &[(&str, String)]) {
+    let config = |(name, value): &(&str, String)| AlterableConfig {
+        name: (*name).to_owned(),
+        value: Some(value.clone()),
         ..Default::default()
     };
-    let configs = [("remote.storage.enable", is_enabled), ("remote.log.delete.on.disable", !is_enabled)];
     let resource = AlterConfigsResource {
         resource_type: operator::TOPIC,
         resource_name: ARCHIVE.to_owned(),
-        configs: configs.map(config).into(),
+        configs: configs.iter().map(config).collect(),
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
     loop {

@@ -13,13 +13,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use file::{Content, OverlayFile};
 use ottla_protocol::time::Timestamp;
 
 use super::{
-    Disk, DiskFile, DiskLock, DiskSpace, Entry, EntryKind, FileStat, OpenFiles, OpenMode, Operation,
-    StorageError,
+    Disk, DiskFile, DiskLock, DiskSpace, Entry, EntryKind, FileOrigin, FileStat, OpenFiles, OpenMode,
+    Operation, StorageError,
 };
-use file::{Content, OverlayFile};
 
 /// Differences from the underlying disk, by path.
 type Differences = BTreeMap<PathBuf, Node>;
@@ -252,6 +252,10 @@ impl Disk for OverlayDisk {
 
     fn lifetime(&self, dir: &Path) -> Option<String> {
         self.below.lifetime(dir)
+    }
+
+    fn origin(&self, path: &Path) -> Option<FileOrigin> {
+        self.below.origin(path)
     }
 }
 

@@ -14,8 +14,8 @@ use rustix::fs::{
 use rustix::io::{Errno, ReadWriteFlags};
 
 use super::{
-    Disk, DiskFile, DiskLock, DiskSpace, Entry, EntryKind, FileStat, OpenFiles, OpenMode, Operation,
-    StorageError,
+    Disk, DiskFile, DiskLock, DiskSpace, Entry, EntryKind, FileOrigin, FileStat, OpenFiles, OpenMode,
+    Operation, StorageError,
 };
 pub use progress::DiskProgress;
 
@@ -183,6 +183,21 @@ impl Disk for PosixDisk {
         let stat = fs::statx(fs::CWD, dir, AtFlags::empty(), MOUNT).ok()?;
         let has_mount = stat.stx_mask & MOUNT.bits() != 0;
         has_mount.then(|| format!("{} {}", boot.trim(), stat.stx_mnt_id))
+    }
+
+    fn origin(&self, path: &Path) -> Option<FileOrigin> {
+        let wanted = StatxFlags::BASIC_STATS | StatxFlags::BTIME;
+        let stat = fs::statx(fs::CWD, path, AtFlags::empty(), wanted).ok()?;
+        let nanos = |time: fs::StatxTimestamp| {
+            time.tv_sec.saturating_mul(1_000_000_000).saturating_add(time.tv_nsec.into())
+        };
+        let created_ns = (stat.stx_mask & StatxFlags::BTIME.bits() != 0).then(|| nanos(stat.stx_btime));
+        Some(FileOrigin {
+            inode: stat.stx_ino,
+            created_ns,
+            changed_ns: nanos(stat.stx_ctime),
+            is_copy: created_ns.is_some_and(|created| nanos(stat.stx_mtime) < created),
+        })
     }
 }
 

@@ -25,7 +25,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ottla_protocol::time::Timestamp;
 
 use super::{
-    Disk, DiskFile, DiskLock, DiskSpace, Entry, FileStat, OpenFiles, OpenMode, Operation, StorageError,
+    Disk, DiskFile, DiskLock, DiskSpace, Entry, FileOrigin, FileStat, OpenFiles, OpenMode, Operation,
+    StorageError,
 };
 pub use faults::{CrashMode, Fault, FaultKind};
 use state::{InodeId, State};
@@ -55,6 +56,19 @@ impl SimulatedDisk {
 
     fn of(state: State) -> Self {
         Self { state: Arc::new(Mutex::new(state)), files: Arc::default(), sync_guard_count: Arc::default() }
+    }
+
+    /// Returns a synced copy of all files as a reader sees them, without faults. With `created_ns`, the files
+    /// are copied one by one at that time. Without, the copy is a snapshot of the device, which is mounted
+    /// again.
+    #[must_use]
+    pub fn copy(&self, created_ns: Option<i64>) -> Self {
+        let mut state = self.state().clone();
+        state.sync_all();
+        state.crash(if created_ns.is_some() { CrashMode::ProcessKill } else { CrashMode::LoseUnsynced });
+        state.set_capacity(u64::MAX);
+        state.created_ns = created_ns.unwrap_or(state.created_ns);
+        Self::of(state)
     }
 
     /// Returns this disk as a trait object.
@@ -297,6 +311,10 @@ impl Disk for SimulatedDisk {
 
     fn lifetime(&self, _dir: &Path) -> Option<String> {
         Some(self.state().losses.to_string())
+    }
+
+    fn origin(&self, path: &Path) -> Option<FileOrigin> {
+        self.state().origin(path)
     }
 }
 

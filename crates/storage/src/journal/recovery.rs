@@ -7,14 +7,17 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::IoSlice;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use ottla_protocol::record::batches;
 use ottla_protocol::types::{Offset, TopicId};
 
 use super::format::{BLOCK_SIZE, Entry, Predecessor, commit_header, commit_size, parse_commit};
 use crate::error::StorageError;
 use crate::io::{Disk, OpenMode, read_file};
 use crate::layout::JournalFileName;
+use crate::leader_epochs::EpochEntry;
 use crate::repair::{back_up, backup_path};
 
 /// The contents of a log directory's journal files.
@@ -150,6 +153,22 @@ impl JournaledBatches {
     pub(crate) fn last_run(&self) -> Option<(Offset, usize)> {
         let run = self.entries.chunk_by(|(earlier, _), (later, _)| earlier.end == later.from).next_back()?;
         Some((run[0].0.from, run.iter().map(|(_, batches)| batches.len()).sum()))
+    }
+
+    /// Returns the valid batches within `offsets`, in order. A batch whose leader epoch is below that of its
+    /// offset in `epochs` was truncated, and is left out.
+    #[must_use]
+    pub fn batches_in(&self, offsets: &Range<Offset>, epochs: &[EpochEntry]) -> Vec<Vec<u8>> {
+        let all = self.entries.iter().flat_map(|(_, bytes)| batches(bytes).map_while(Result::ok));
+        let found = all.filter(|batch| {
+            let header = batch.header();
+            let logged = epochs.iter().rfind(|entry| entry.start_offset <= header.base_offset);
+            offsets.contains(&header.base_offset)
+                && header.next_offset() <= offsets.end
+                && logged.is_none_or(|entry| entry.epoch <= header.leader_epoch)
+                && batch.verify_crc().is_ok()
+        });
+        found.map(|batch| batch.bytes().to_vec()).collect()
     }
 
     /// Returns the entries in offset order, each with its batches.

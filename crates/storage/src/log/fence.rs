@@ -11,7 +11,7 @@ use ottla_protocol::time::Timestamp;
 
 use super::Log;
 use crate::error::{Operation, StorageError};
-use crate::io::{Disk, DiskFile, DiskLock, DiskSpace, Entry, FileStat, OpenFiles, OpenMode};
+use crate::io::{Disk, DiskFile, DiskLock, DiskSpace, Entry, FileOrigin, FileStat, OpenFiles, OpenMode};
 
 /// A handle with which the owner of a log fences it while another thread has the log, or is opening it.
 /// Handles are equal if they fence the same log.
@@ -147,5 +147,9 @@ impl Disk for FencedDisk {
 
     fn lifetime(&self, dir: &Path) -> Option<String> {
         self.disk.lifetime(dir)
+    }
+
+    fn origin(&self, path: &Path) -> Option<FileOrigin> {
+        self.disk.origin(path)
     }
 }

@@ -6,7 +6,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_protocol::record::BatchError;
+use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
+use ottla_protocol::record::{BatchError, BatchHeader};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
@@ -50,6 +51,8 @@ pub struct CorruptRange {
     pub is_epoch_only: bool,
     /// Description of the first invalid batch.
     pub reason: String,
+    /// The batches of the range that the journal has, in order. A repair puts them back.
+    pub journaled: Vec<Vec<u8>>,
 }
 
 /// A derived file that disagrees with the batches.
@@ -128,6 +131,7 @@ impl Log {
                         && !is_corrupt
                     {
                         found.stale = log.stale_files(&mut whole)?;
+                        found.corruption = log.raised_last_epochs(&mut whole)?;
                     }
                 }
                 Err(_) => is_corrupt = true,
@@ -139,6 +143,39 @@ impl Log {
         Ok(found)
     }
 
+    /// Returns the last batches of closed segments whose leader epochs are above both the checkpointed one
+    /// and that of the next batch in `whole`. A scan compares epochs only within a segment.
+    fn raised_last_epochs(&self, whole: &mut Self) -> Result<Vec<CorruptRange>, StorageError> {
+        let (disk, dir, mut ranges) = (Arc::clone(&whole.disk), Arc::clone(&whole.dir), Vec::new());
+        for index in 0..whole.segments.len() - 1 {
+            let end = whole.segment_end(index);
+            let Ok(Some(last)) = whole.find_batch(index, end.plus(-1), Access::Wait) else { continue };
+            let (Some(epoch), Some(next)) = (self.epoch_at(last.base_offset), whole.epoch_at(end)) else {
+                continue;
+            };
+            let (segment, mut header) = (&mut whole.segments[index], [0; RECORD_BATCH_OVERHEAD]);
+            segment.file(&*disk, &dir)?.read_at(&mut header, last.position.into())?;
+            let Ok(header) = BatchHeader::parse(&header) else { continue };
+            if header.leader_epoch > epoch.max(next) {
+                ranges.push(CorruptRange {
+                    path: segment.path(&dir, FileKind::Log),
+                    from: last.position.into(),
+                    to: segment.size.into(),
+                    offset: last.base_offset,
+                    resumes_at: Some(end),
+                    epoch,
+                    is_epoch_only: true,
+                    reason: format!(
+                        "its leader epoch {} is beyond that of the next segment",
+                        header.leader_epoch
+                    ),
+                    journaled: Vec::new(),
+                });
+            }
+        }
+        Ok(ranges)
+    }
+
     /// Returns the derived files of this log that lack entries found in `whole`, a fully scanned copy.
     fn stale_files(&mut self, whole: &mut Self) -> Result<Vec<StaleFile>, StorageError> {
         let mut stale = Vec::new();
@@ -146,8 +183,21 @@ impl Log {
             entry.start_offset < self.local_log_start_offset()
                 || self.epoch_at(entry.start_offset) == Some(entry.epoch)
         };
-        if let Some(entry) = whole.leader_epochs().iter().find(|entry| !is_known(entry)) {
-            let reason = format!("epoch {} begins at offset {}", entry.epoch, entry.start_offset);
+        let unknown = whole.leader_epochs().iter().find(|entry| !is_known(entry));
+        let mut reason =
+            unknown.map(|entry| format!("epoch {} begins at offset {}", entry.epoch, entry.start_offset));
+        let local = whole.local_log_start_offset()..whole.log_end_offset;
+        for entry in self.leader_epochs().iter().filter(|entry| local.contains(&entry.start_offset)) {
+            // Compaction may have removed the epoch's first batch.
+            let first =
+                whole.find_batch(whole.segment_of(entry.start_offset), entry.start_offset, Access::Wait);
+            if let Some(offset) = first.ok().flatten().map(|batch| batch.base_offset.max(entry.start_offset))
+                && whole.epoch_at(offset).is_some_and(|epoch| epoch < entry.epoch)
+            {
+                reason.get_or_insert(format!("epoch {} begins after offset {offset}", entry.epoch));
+            }
+        }
+        if let Some(reason) = reason {
             stale.push(StaleFile { path: self.dir.join(LEADER_EPOCH_CHECKPOINT), reason });
         }
         for index in 0..whole.segments.len().min(self.segments.len()) {
@@ -219,7 +269,7 @@ fn find_corrupt_ranges(
             // Recovery truncates the log at such a hole, and replays the journal. A repair would fill the
             // hole with an empty batch instead.
             let is_unsynced = journaled.is_some() && range.offset >= recovery_point;
-            if is_unsynced && is_lost_write(&file, range.from as u32, range.to as u32)? {
+            if is_unsynced && is_lost_write(&file, (range.from as u32, range.to as u32), range.offset)? {
                 return Ok(corruption);
             }
             corruption.push(range);
@@ -287,6 +337,7 @@ fn find_corrupt_ranges_in_segment(
             epoch: bad.epoch_before.unwrap_or(next_epoch),
             is_epoch_only: matches!(bad.fault, BatchFault::EpochAhead { .. }),
             reason: bad.fault.to_string(),
+            journaled: Vec::new(),
         });
         *epoch = bad.epoch_before;
         let Some((next_position, offset)) = next_valid else { break };

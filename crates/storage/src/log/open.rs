@@ -20,9 +20,11 @@ use super::{Log, log_start};
 use crate::checkpoint::{CheckpointError, read_epochs};
 use crate::config::LogConfig;
 use crate::error::{Operation, StorageError};
-use crate::io::{Disk, OpenMode};
+use crate::io::{Disk, Entry, OpenMode};
 use crate::journal::JournaledBatches;
-use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, parse_roll_marker};
+use crate::layout::{
+    DELETED_SUFFIX, FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, parse_roll_marker,
+};
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_metadata::{self, PartitionMetadata};
 use crate::producer_state::ProducerStates;
@@ -148,8 +150,16 @@ impl Log {
         let mut log = Self::empty(disk, dir, config, SyncState::new(Offset::ZERO, false), context.seed);
         log.gapless_from = entries.iter().find_map(|entry| parse_roll_marker(&entry.name));
         log.load_topic_id(context.topic_id)?;
-        log.load_segments(files, context.now.wall)?;
+        let has_lost_indexes = log.load_segments(files, context.now.wall)?;
         let epochs_are_known = log.load_epochs()?;
+        report.lacks_oldest_segments = log.lacks_oldest_segments(&entries, context);
+        while report.lacks_oldest_segments
+            && context.on_corruption == OnCorruption::Truncate
+            && let Some(last) = log.segments.pop_back()
+        {
+            report.files_removed += log.remove_segment_files(last.base_offset)?;
+            report.started_over = true;
+        }
         if log.segments.is_empty() {
             log.begin_at(context.log_start_offset, context.now.wall)?;
         }
@@ -204,6 +214,14 @@ impl Log {
         if report.segments_scanned == 0 {
             log.rebuild_producers(context.now.wall)?;
         }
+        // The missing files are the only sign of lost transaction indexes, and the first lookup replaces
+        // them.
+        if has_lost_indexes
+            && let Err(error) = log.restore_transaction_indexes()
+            && !error.is_corruption()
+        {
+            return Err(error.into());
+        }
         log.producers.forget_replicated(log.log_start_offset);
         if let Some(journaled) = journaled.filter(|_| !has_bug(Bug::SkipJournalReplay)) {
             report.bytes_replayed = log.replay(journaled, context.now)?;
@@ -226,6 +244,11 @@ impl Log {
         if extent != Extent::Whole && report == RecoveryReport::default() {
             log.opened_clean_at = Some(log.log_end_offset);
         }
+        debug_assert!(
+            log.log_start_offset <= log.log_end_offset,
+            "a recovered log ends at or after its start"
+        );
+        debug_assert!(log.recovery_point() <= log.log_end_offset, "only existing records are synced");
         log.maybe_unmark_gapless();
         log.release_files();
         Ok((log, report))
@@ -295,11 +318,13 @@ impl Log {
         Ok(())
     }
 
-    fn load_segments(&mut self, files: SegmentFiles, now: Timestamp) -> Result<(), StorageError> {
+    /// Returns `true` if a segment with batches lacks an index.
+    fn load_segments(&mut self, files: SegmentFiles, now: Timestamp) -> Result<bool, StorageError> {
         self.snapshots = files.snapshots;
+        let mut has_lost_indexes = false;
         for (base_offset, kinds) in files.segments {
             // Every closed segment has an offset index and a time index. If one is missing, index files were
-            // removed externally, so a missing transaction index proves nothing and is rebuilt on demand.
+            // removed externally, so a missing transaction index proves nothing and is rebuilt.
             let has_lost_some =
                 !kinds.contains(&FileKind::OffsetIndex) || !kinds.contains(&FileKind::TimeIndex);
             let has_transactions = kinds.contains(&FileKind::TransactionIndex) || has_lost_some;
@@ -315,8 +340,9 @@ impl Log {
             (segment.size, segment.written_from) = (size as u32, size as u32);
             segment.roll_jitter_ms = self.draw_jitter_ms();
             self.segments.push_back(segment);
+            has_lost_indexes |= has_lost_some && size > 0;
         }
-        Ok(())
+        Ok(has_lost_indexes)
     }
 
     /// Loads the leader epochs. Returns `false` if the file is missing or malformed.
@@ -336,6 +362,19 @@ impl Log {
             }
         }
         Ok(false)
+    }
+
+    /// Returns `true` if the first segment begins after the log start offset that the other files show.
+    /// Retention renames a segment long before it unlinks it, and makes the new offset durable in between.
+    fn lacks_oldest_segments(&self, entries: &[Entry], context: &OpenContext) -> bool {
+        let Some(first) = self.epochs.entries().first().filter(|_| !self.segments.is_empty()) else {
+            return false;
+        };
+        let is_deleted =
+            |entry: &Entry| entry.name.strip_suffix(DELETED_SUFFIX).is_some_and(|it| it.ends_with(".log"));
+        first.start_offset.max(context.log_start_offset) < self.implied_log_start()
+            && !(self.config.cleanup_policy.compact || context.was_compacted)
+            && !entries.iter().any(is_deleted)
     }
 
     /// Validates the checkpointed log start offset. The checkpoint has no checksum, and a value that is too

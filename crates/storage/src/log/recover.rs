@@ -360,7 +360,7 @@ impl Log {
                 );
             let is_lost = !below_recovery_point
                 && !bad.has_valid_crc()
-                && (is_short || is_lost_write(&file, bad.position, end)?);
+                && (is_short || is_lost_write(&file, (bad.position, end), bad.expected)?);
             if !is_lost {
                 let corruption = Corruption {
                     path,
@@ -413,7 +413,7 @@ impl Log {
         Ok(())
     }
 
-    fn remove_segment_files(&mut self, base_offset: Offset) -> Result<usize, StorageError> {
+    pub(super) fn remove_segment_files(&mut self, base_offset: Offset) -> Result<usize, StorageError> {
         let mut removed = 0;
         for kind in FileKind::OF_SEGMENT {
             removed +=

@@ -116,8 +116,12 @@ impl Log {
             // Advance the log start offset first, so that it never points into a deleted segment.
             let next = self.segments[1].base_offset;
             if tiering.is_none() {
-                self.advance_log_start_offset(next);
+                self.delete_records_before(next);
             }
+            assert!(
+                next <= self.log_start_offset.max(copied_end),
+                "a deleted segment has expired, or has a remote copy"
+            );
             self.drop_segment(0, &mut unlink)?;
             dropped.push((base_offset, reason));
         }

@@ -36,6 +36,15 @@ pub struct LocalStart {
     pub producer_snapshot: Vec<u8>,
 }
 
+impl LocalStart {
+    /// Returns the state of a log whose records below `offset` are all deleted.
+    #[must_use]
+    pub fn empty_at(offset: Offset) -> Self {
+        let producer_snapshot = snapshot::encode(&ProducerStates::default());
+        Self { offset, log_start_offset: offset, epochs: Vec::new(), producer_snapshot }
+    }
+}
+
 impl Log {
     /// Returns `true` if the log's topic uses tiered storage.
     #[must_use]

@@ -36,6 +36,7 @@ impl Log {
             return self.truncate_fully_and_start_at(start, None, now);
         }
         let offset = self.batch_boundary_at(offset)?;
+        debug_assert!(offset < self.log_end_offset, "a batch boundary is within the log");
         self.begin_truncation(offset)?;
         let mut unlink = Unlink::default();
         while self.active().base_offset > offset {
@@ -53,9 +54,16 @@ impl Log {
             self.drop_snapshot(snapshot, &mut unlink)?;
         }
         self.log_end_offset = offset;
+        let is_start_lowered = offset < self.log_start_offset;
         self.log_start_offset = self.log_start_offset.min(offset);
         self.epochs.truncate_from_end(offset);
         self.lacks_producers = true;
+        if is_start_lowered {
+            // The stored epochs would confirm the marker of the old log start offset, which would hide new
+            // records.
+            let entries = self.epochs.entries().to_vec();
+            self.write_epochs(&entries)?;
+        }
         self.complete_producers(now)?;
         Ok(unlink)
     }

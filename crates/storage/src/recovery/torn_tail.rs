@@ -22,10 +22,6 @@ use crate::segment::is_in_range;
 /// Size in bytes of the unit that a disk writes atomically.
 const SECTOR: u64 = 512;
 
-/// Minimum number of zeros that count as a hole at the start of a batch. This is the size of the base offset,
-/// which is zero only in a log's first batch.
-const HOLE_MIN: usize = 8;
-
 /// Minimum number of zeros that count as a hole at the end of a file. A record without headers ends with a
 /// single zero.
 const HOLE_AT_END_MIN: usize = 2;
@@ -132,16 +128,23 @@ impl Search<'_> {
 }
 
 /// Returns `true` if the bytes `from..to` contain a hole: a sector, or its part after `from`, that reads as
-/// zeros. The hole may extend slightly past `to`, because a batch still looks valid if only its base offset,
-/// which the CRC does not cover, was zeroed.
-pub(crate) fn is_lost_write(file: &Arc<dyn DiskFile>, from: u32, to: u32) -> Result<bool, StorageError> {
+/// zeros. `from` is the position of a batch that should have the base offset `expected`. The hole may extend
+/// slightly past `to`, because a batch still looks valid if only its base offset, which the CRC does not
+/// cover, was zeroed.
+pub(crate) fn is_lost_write(
+    file: &Arc<dyn DiskFile>,
+    (from, to): (u32, u32),
+    expected: Offset,
+) -> Result<bool, StorageError> {
+    // A batch begins with the leading zeros of its base offset, so only a longer run is a hole.
+    let hole_at_start_min = (expected.0.leading_zeros() as usize / 8 + 1).min(size_of::<Offset>());
     let (mut start, to) = (u64::from(from), u64::from(to));
     let mut sector = [0; SECTOR as usize];
     while start < to {
         let end = (start / SECTOR + 1) * SECTOR;
         let part = &mut sector[..(end - start) as usize];
         let held = file.read_at(part, start)?;
-        let least = if start % SECTOR == 0 { HOLE_AT_END_MIN } else { HOLE_MIN };
+        let least = if start % SECTOR == 0 { HOLE_AT_END_MIN } else { hole_at_start_min };
         if held >= least && part[..held].iter().all(|byte| *byte == 0) {
             return Ok(true);
         }

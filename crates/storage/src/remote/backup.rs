@@ -1,14 +1,17 @@
 //! Ottla's own objects: the owner of the prefix, and the state that a restore needs besides the segments.
 //!
 //! ```text
-//! _ottla/owner.json                                              [`Owner`]
-//! _ottla/probe-<metadata topic id>                               [`RemoteStorage::put_probe`]
-//! _ottla/<metadata topic id>/cluster/<metadata offset>.json      [`ClusterBackup`]
-//! _ottla/<metadata topic id>/offsets/<partition>/<offset>.json   [`OffsetsBackup`]
+//! _ottla/owner.json                                  [`Owner`]
+//! _ottla/probe-<owner>                               [`RemoteStorage::put_probe`]
+//! _ottla/<owner>/cluster/<metadata offset>.json      [`ClusterBackup`]
+//! _ottla/<owner>/offsets/<partition>/<offset>.json   [`OffsetsBackup`]
 //! ```
 //!
+//! `<owner>` is the id of the metadata topic, followed by that of the operator's claim if there is one.
+//!
 //! A backup is named after the end of the log that it reflects, so a deposed writer never replaces a newer
-//! one. Each partition's directory also has an empty object that is named after its log start offset.
+//! one. Each partition's directory also has an object that is named after its log start offset, and holds
+//! the leader epoch of its writer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,17 +29,35 @@ use crate::checkpoint::format_epochs;
 use crate::leader_epochs::EpochEntry;
 use crate::producer_state::{ProducerStates, snapshot};
 
+/// The cluster-wide config that holds [`Owner::claim_id`].
+pub const CLAIM_ID_CONFIG: &str = "ottla.remote.storage.claim.id";
 /// Number of backups of each series that are kept.
 const BACKUPS_KEPT: usize = 3;
 
 /// The cluster that may write below a prefix.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
     /// `cluster.id`.
     pub cluster_id: String,
     /// The id of `__remote_log_metadata`. It distinguishes clusters that were given the same id, and a
     /// cluster that has lost that topic, and with it the knowledge of which objects are in use.
     pub metadata_topic_id: String,
+    /// `ottla.remote.storage.claim.id`. It distinguishes a cluster that an operator has confirmed from its
+    /// copies.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub claim_id: String,
+    /// `true` once two copies of the cluster have written. No cluster equals such an owner.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_contested: bool,
+}
+
+impl Owner {
+    /// Returns the owner's name in keys. A claim begins new backups, because those of a cluster that was
+    /// restored from its disks have lower numbers than the existing ones.
+    fn name(&self) -> String {
+        let separator = if self.claim_id.is_empty() { "" } else { "." };
+        format!("{}{separator}{}", self.metadata_topic_id, self.claim_id)
+    }
 }
 
 /// A sequence of backups, of which the newest counts.
@@ -127,7 +148,7 @@ impl RemoteStorage {
         self.check_same(owner, cluster)
     }
 
-    /// Checks that the prefix still belongs to `cluster`, which has claimed it. Call it before writing.
+    /// Checks that the prefix still belongs to `cluster`, which has claimed it.
     ///
     /// Errors: as [`Self::claim`], and [`RemoteErrorKind::Missing`] without an owner. A directory may have
     /// lost its mount, so that new objects would go to the local disk.
@@ -138,28 +159,40 @@ impl RemoteStorage {
         self.check_same(self.owner()?.ok_or_else(missing)?, cluster)
     }
 
+    /// Checks that `cluster` owns the prefix, and that this broker is [confirmed](Self::renew). Call it
+    /// before every change.
+    pub fn check_may_write(&self, cluster: &Owner) -> Result<(), RemoteError> {
+        self.check_claimed(cluster).and_then(|()| self.check_confirmed(cluster))
+    }
+
+    /// Stops the writes of all copies of `cluster`, if it still owns the prefix.
+    pub fn contest(&self, cluster: &Owner) -> Result<(), RemoteError> {
+        self.check_claimed(cluster)?;
+        self.take_over(&Owner { is_contested: true, ..cluster.clone() })
+    }
+
     fn check_same(&self, owner: Owner, cluster: &Owner) -> Result<(), RemoteError> {
         let reason = match owner {
             owner if owner == *cluster => return Ok(()),
             Owner { cluster_id, .. } if cluster_id != cluster.cluster_id => {
                 format!("the prefix belongs to cluster {cluster_id}")
             }
-            _ => {
+            owner if owner.metadata_topic_id != cluster.metadata_topic_id => {
                 "the prefix belongs to another cluster with the same id, or __remote_log_metadata was deleted"
                     .to_owned()
             }
+            Owner { is_contested: true, .. } => {
+                "two copies of this cluster have written to the prefix".to_owned()
+            }
+            _ => "an operator has given the prefix to another copy of this cluster".to_owned(),
         };
-        let reason = format!("{reason}; use another prefix, or take this one over with `ottla restore`");
+        let reason = format!("{reason}; use another prefix, or take this one with `ottla remote claim`");
         Err(RemoteError::new(RemoteErrorKind::Foreign, &self.owner_key(), reason))
     }
 
     /// Like [`Self::claim`], but leaves a prefix without an owner unclaimed. It may hold the segments of
-    /// Apache Kafka, and an owner deletes those whose topics a restore has yet to create. Deletes the
-    /// cluster's [probe](Self::put_probe).
+    /// Apache Kafka, which a restore has yet to read.
     pub fn check_restored(&self, cluster: &Owner) -> Result<(), RemoteError> {
-        if self.has_probe(cluster)? {
-            self.delete_probe(cluster)?;
-        }
         if let Some(owner) = self.owner()? {
             return self.check_same(owner, cluster);
         }
@@ -168,8 +201,9 @@ impl RemoteStorage {
         Err(RemoteError::new(RemoteErrorKind::Foreign, &self.owner_key(), reason))
     }
 
-    /// Writes a probe: an empty object that `cluster` deletes if it awaits a restore from this store. Equal
-    /// URLs do not prove that, and different ones do not exclude it: mounts and endpoints vary by machine.
+    /// Writes a probe: an empty object that `cluster` deletes while it cannot write to this store. Equal
+    /// URLs do not prove that it uses the store, and different ones do not exclude it: mounts and endpoints
+    /// vary by machine.
     pub fn put_probe(&self, cluster: &Owner) -> Result<(), RemoteError> {
         self.store.put(&self.probe_key(cluster), Bytes::new())
     }
@@ -223,7 +257,7 @@ impl RemoteStorage {
         });
         let mut writers = BTreeMap::new();
         for id in ids.collect::<BTreeSet<_>>() {
-            let writer = Owner { cluster_id: String::new(), metadata_topic_id: id.to_owned() };
+            let writer = Owner { metadata_topic_id: id.to_owned(), ..Owner::default() };
             writers.insert(self.cluster_backup(&writer)?.map(|backup| backup.timestamp_ms), writer);
         }
         Ok(writers.into_values().next_back())
@@ -276,7 +310,7 @@ impl RemoteStorage {
         self.put_indexes(&segment, &files, BrokerId(-1), now).map(|()| segment)
     }
 
-    fn get_json<T: DeserializeOwned>(&self, key: &str) -> Result<T, RemoteError> {
+    pub(super) fn get_json<T: DeserializeOwned>(&self, key: &str) -> Result<T, RemoteError> {
         serde_json::from_slice(&self.store.get(key, None)?).map_err(|error| RemoteError::corrupt(key, error))
     }
 
@@ -285,11 +319,11 @@ impl RemoteStorage {
     }
 
     fn probe_key(&self, cluster: &Owner) -> String {
-        format!("{}_ottla/probe-{}", self.prefix, cluster.metadata_topic_id)
+        format!("{}_ottla/probe-{}", self.prefix, cluster.name())
     }
 
-    fn owner_dir(&self, owner: &Owner) -> String {
-        format!("{}_ottla/{}/", self.prefix, owner.metadata_topic_id)
+    pub(super) fn owner_dir(&self, owner: &Owner) -> String {
+        format!("{}_ottla/{}/", self.prefix, owner.name())
     }
 
     fn series_dir(&self, owner: &Owner, series: Series) -> String {
@@ -300,6 +334,6 @@ impl RemoteStorage {
     }
 }
 
-fn to_json(value: &impl Serialize) -> Bytes {
+pub(super) fn to_json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("all keys are strings or numbers").into()
 }

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_protocol::types::{Offset, PartitionId, TopicId, Uuid};
+use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
 
 use super::segment::{INDEXES, LOG, MANIFEST};
 use super::{ObjectInfo, RemoteError, RemotePartition, RemoteSegment, RemoteStorage};
+use crate::leader_epochs::EpochEntry;
 
-/// Key suffix of the empty object that records a log start offset.
+/// Key suffix of the object that records a log start offset.
 const LOG_START: &str = ".log-start";
 
 /// The objects in the directory of a partition. Those with other names are left out, and never deleted.
@@ -34,7 +35,33 @@ pub struct ListedSegment {
     pub suffixes: Vec<String>,
 }
 
+/// A log start offset that a leader has recorded in the store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MarkedStart {
+    /// The offset.
+    pub offset: Offset,
+    /// That leader's epoch; `None` if an older version has written the object.
+    pub epoch: Option<LeaderEpoch>,
+}
+
+impl MarkedStart {
+    /// Returns the offset below which it deletes the records of a log with these `epochs`. A later leader may
+    /// have used the same offsets for other records, after an unclean election.
+    #[must_use]
+    pub fn applied_to(&self, epochs: &[EpochEntry]) -> Offset {
+        let later = epochs.iter().find(|entry| self.epoch.is_some_and(|epoch| entry.epoch > epoch));
+        later.map_or(self.offset, |entry| entry.start_offset.min(self.offset))
+    }
+}
+
 impl ListedSegment {
+    /// Returns `true` if the objects are the rest of an upload or of a deletion, and not of a complete
+    /// segment.
+    #[must_use]
+    pub fn is_leftover(&self) -> bool {
+        !self.has_manifest() || !self.suffixes.iter().any(|it| it == LOG || it == INDEXES)
+    }
+
     /// Returns `true` if the segment has all three objects.
     #[must_use]
     pub fn is_complete(&self) -> bool {
@@ -134,16 +161,28 @@ impl RemoteStorage {
         self.store.delete(&markers.collect::<Vec<_>>())
     }
 
-    /// Records a partition's log start offset for a restore, and removes the record of the `previous` one.
+    /// Records a partition's log start offset for a restore and for later leaders, and removes the record of
+    /// the `previous` one. `epoch` is the leader's.
     pub fn put_log_start(
         &self,
         partition: &RemotePartition,
-        offset: Offset,
+        (epoch, offset): (LeaderEpoch, Offset),
         previous: Option<Offset>,
     ) -> Result<(), RemoteError> {
-        self.store.put(&self.log_start_key(partition, offset), Bytes::new())?;
+        self.store.put(&self.log_start_key(partition, offset), Bytes::from(epoch.0.to_string()))?;
         let previous = previous.filter(|previous| *previous < offset);
         previous.map_or(Ok(()), |previous| self.store.delete(&[self.log_start_key(partition, previous)]))
+    }
+
+    /// Returns the highest log start offset of a listing, or the default if it has none.
+    pub fn marked_start(
+        &self,
+        partition: &RemotePartition,
+        listed: &ListedPartition,
+    ) -> Result<MarkedStart, RemoteError> {
+        let Some(&offset) = listed.log_start_offsets.last() else { return Ok(MarkedStart::default()) };
+        let bytes = self.store.get(&self.log_start_key(partition, offset), None)?;
+        Ok(MarkedStart { offset, epoch: String::from_utf8_lossy(&bytes).parse().ok().map(LeaderEpoch) })
     }
 
     /// The manifests go first, so that a restore never finds one whose segment is partly deleted.

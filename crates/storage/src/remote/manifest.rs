@@ -311,6 +311,29 @@ impl RemoteStorage {
         })
     }
 
+    /// Copies the objects of `source` to those of `copy`, which differs only in its id.
+    pub fn copy_segment(&self, source: &RemoteSegment, copy: &RemoteSegment) -> Result<(), RemoteError> {
+        let (from, to) = (|suffix| source.key(&self.prefix, suffix), |suffix| copy.key(&self.prefix, suffix));
+        let mut manifest = Manifest::read(self, &from(MANIFEST))?;
+        let chunks =
+            manifest.compressed_chunks().map_err(|reason| RemoteError::corrupt(&from(MANIFEST), reason))?;
+        let size = chunks.and_then(|(_, positions)| positions.last().copied()).unwrap_or(source.size.into());
+        self.store.upload(&to(LOG), size, &|range| {
+            let bytes = self.store.get(&from(LOG), Some(range.clone()))?;
+            let is_complete = bytes.len() as u64 == range.end - range.start;
+            is_complete.then_some(bytes).ok_or_else(|| RemoteError::corrupt(&from(LOG), "it is truncated"))
+        })?;
+        self.store.put(&to(INDEXES), self.store.get(&from(INDEXES), None)?)?;
+        if let Some(id) = manifest
+            .remote_log_segment_metadata
+            .as_mut()
+            .and_then(|it| it.remote_log_segment_id.get_mut("id"))
+        {
+            *id = copy.id.to_string().into();
+        }
+        self.store.put(&to(MANIFEST), serde_json::to_vec(&manifest).expect("a manifest is valid JSON").into())
+    }
+
     fn download_indexes(&self, segment: &RemoteSegment) -> Result<SegmentIndexes, RemoteError> {
         let key = segment.key(&self.prefix, MANIFEST);
         let manifest = Manifest::read(self, &key)?;

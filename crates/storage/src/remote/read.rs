@@ -301,6 +301,32 @@ fn floor<E: IndexEntry>(index: &[u8], is_below: impl Fn(&E) -> bool) -> Option<E
 }
 
 impl RemoteStorage {
+    /// Returns `true` if `log` has every batch of `segment`, byte for byte. Downloads both up to the first
+    /// difference. Equal offsets and leader epochs prove nothing after a restore.
+    pub fn is_redundant(&self, segment: &RemoteSegment, log: &RemoteLog) -> Result<bool, RemoteError> {
+        if log.first_gap(segment.start_offset..segment.end_offset).is_some() {
+            return Ok(false);
+        }
+        let mut own = Cursor::at(self, segment, segment.start_offset)?;
+        while let Some(header) = own.next {
+            let Some(index) = log.index_of(header.last_offset()) else { return Ok(false) };
+            let range = &log.ranges()[index];
+            let mut other = Cursor::before(self, &range.segment, header.last_offset())?;
+            while own.next.is_some_and(|next| range.offsets.contains(&next.last_offset())) {
+                if other.next.is_none() || own.take()? != other.take()? {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the first batch of `segment` that ends at or after `offset`, if there is one.
+    pub fn batch_at(&self, segment: &RemoteSegment, offset: Offset) -> Result<Option<Bytes>, RemoteError> {
+        let mut cursor = Cursor::before(self, segment, offset)?;
+        cursor.next.map(|_| cursor.take()).transpose()
+    }
+
     /// Returns a block of a segment through the cache, and `true` if it had been requested before.
     fn block(
         &self,
@@ -364,6 +390,19 @@ impl<'a> Cursor<'a> {
         cursor.next = cursor.header_at(position)?;
         if entry.is_some() && cursor.next.is_none() {
             return Err(cursor.corrupt(position, "the offset index does not match it"));
+        }
+        Ok(cursor)
+    }
+
+    /// Creates a cursor at the first batch that ends at or after `offset`.
+    fn before(
+        storage: &'a RemoteStorage,
+        segment: &'a RemoteSegment,
+        offset: Offset,
+    ) -> Result<Self, RemoteError> {
+        let mut cursor = Self::at(storage, segment, offset)?;
+        while cursor.next.is_some_and(|next| next.last_offset() < offset) {
+            cursor.take()?;
         }
         Ok(cursor)
     }

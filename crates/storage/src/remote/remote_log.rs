@@ -83,6 +83,11 @@ impl RemoteLog {
                 log.ranges.push(range);
             }
         }
+        debug_assert!(
+            log.ranges.is_sorted_by(|a, b| a.offsets.end <= b.offsets.start),
+            "the ranges do not overlap"
+        );
+        debug_assert!(log.end_offset().is_none_or(|last| last <= end), "the remote part is within the log");
         log
     }
 
@@ -123,6 +128,15 @@ impl RemoteLog {
             next = range.offsets.end;
         }
         (next < offsets.end).then_some(next)
+    }
+
+    /// Returns the lowest offset from which the segments provide all records up to `end`.
+    #[must_use]
+    pub fn contiguous_start(&self, end: Offset) -> Offset {
+        let extend = |from: Offset, RemoteRange { offsets, .. }: &RemoteRange| {
+            if offsets.start < from && from <= offsets.end { offsets.start } else { from }
+        };
+        self.ranges.iter().rev().fold(end, extend)
     }
 
     /// Returns the size in bytes, in which each offset counts once.

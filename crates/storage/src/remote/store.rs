@@ -18,7 +18,7 @@ pub trait ObjectStore: Send + Sync + fmt::Debug {
     /// Like [`Self::put`], but returns `false` and changes nothing if the object exists.
     fn create(&self, key: &str, bytes: Bytes) -> Result<bool, RemoteError>;
     /// Like [`Self::put`], for an object of `size` bytes that need not fit into memory. `read` returns the
-    /// bytes of a range of it; its error ends the upload.
+    /// bytes of a range of it, and may get them from this store; its error ends the upload.
     fn upload(
         &self,
         key: &str,
@@ -65,7 +65,7 @@ pub enum RemoteErrorKind {
     Denied,
     /// The store is unreachable, slow or overloaded. A retry may succeed.
     Unavailable,
-    /// The prefix belongs to another cluster.
+    /// The prefix belongs to another cluster, or to another copy of this one.
     Foreign,
 }
 
@@ -76,7 +76,7 @@ impl fmt::Display for RemoteErrorKind {
             Self::Corrupt => "is corrupt",
             Self::Denied => "is not accessible",
             Self::Unavailable => "is unavailable",
-            Self::Foreign => "names another cluster",
+            Self::Foreign => "shows another writer",
         })
     }
 }

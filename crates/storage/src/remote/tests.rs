@@ -8,6 +8,7 @@ mod local_log;
 mod objects;
 mod read;
 mod restart;
+mod writers;
 
 use std::ops::Range;
 use std::sync::Arc;

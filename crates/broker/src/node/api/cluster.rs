@@ -19,7 +19,7 @@ use crate::node::{Node, NodeFailure};
 impl Node {
     pub(super) fn register_broker(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
         let now = self.now.mono;
-        let mut registered = None;
+        let (mut registered, mut duplicate) = (None, None);
         let (origin, mut cluster_id) = (request.context.clone(), None);
         // In single-node mode the local broker sends no heartbeats, and is alive as long as this process.
         let local_broker = self.controller_channel.is_none().then_some(self.identity.node_id);
@@ -38,11 +38,20 @@ impl Node {
                 }
                 let outcome = controller.register_broker(body, next_offset, context);
                 registered = (outcome.response.error_code == 0).then_some(id);
+                let code = ErrorCode::from(outcome.response.error_code);
+                duplicate =
+                    (code == ErrorCode::DUPLICATE_BROKER_REGISTRATION).then_some((id, body.incarnation_id));
                 outcome
             });
         self.failure_detector = failure_detector;
         changed?;
         self.control().metadata_log.mismatches.check_request(&origin, cluster_id.as_deref(), now);
+        if let Some((id, incarnation)) = duplicate {
+            if local_broker == Some(id) {
+                self.duplicate_nodes.on_heartbeat(id, now);
+            }
+            self.duplicate_nodes.on_rejected(id, incarnation, origin.client_address, now);
+        }
         if let Some(id) = registered {
             self.control().controller.broker_registered(id, now);
         }
@@ -59,6 +68,7 @@ impl Node {
         })?;
         if let Some(broker) = sender {
             self.on_heartbeat(broker, connection);
+            self.duplicate_nodes.on_heartbeat(broker, self.now.mono);
         }
         Ok(())
     }

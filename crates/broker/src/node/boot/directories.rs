@@ -3,17 +3,19 @@
 //! Source for the checks: Kafka `MetaPropertiesEnsemble.verify`, `KafkaRaftServer.initializeLogDirs`,
 //! `LogManager.loadLogs`.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::config::{BrokerConfig, ConfigLayers};
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::random::Random;
-use ottla_protocol::time::Timestamp;
+use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, TopicId};
 use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
+use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::journal::Journal;
 use ottla_storage::layout::{
     CLUSTER_METADATA_DIR, FileKind, FileName, ReplicaDirKind, ReplicaDirName, TopicPartition,
@@ -26,8 +28,10 @@ use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_poin
 use super::journal::read_journal;
 use super::version_check::{check_compatibility, reject_tiered_replicas};
 use super::{AutoFormat, BootError, NodeSetup};
+use crate::log_event::report_stray;
 use crate::message::{BootedLogDir, ReplicaDir};
 use crate::node::format::{FormatOptions, InitialQuorum, create_durably, format_dirs};
+use crate::node::read_stored;
 
 /// One log directory that is online.
 #[derive(Debug)]
@@ -65,11 +69,11 @@ pub(in crate::node) fn open_directories(
     disk: &Arc<dyn Disk>,
     setup: &NodeSetup,
     config: &BrokerConfig,
-    now: Timestamp,
+    now: Now,
     random: &mut Random,
 ) -> Result<Directories, BootError> {
     let metadata = PathBuf::from(&config.node.metadata_log_dir);
-    let Locked { mut opened, offline } = lock(disk, config, &metadata)?;
+    let Locked { mut opened, mut offline } = lock(disk, config, &metadata)?;
     check_node_id(&opened, config.node.id)?;
     if let Some((_, dir)) = opened.iter().find(|(_, dir)| dir.path() == metadata) {
         let tiered_topics = check_compatibility(dir)?;
@@ -77,7 +81,10 @@ pub(in crate::node) fn open_directories(
             opened.iter().try_for_each(|(_, dir)| reject_tiered_replicas(dir, &tiered_topics))?;
         }
     }
-    format_if_needed(&mut opened, setup, config, &metadata, now, random)?;
+    if setup.auto_format != AutoFormat::Never {
+        offline.extend(take_unmounted(&mut opened, setup, config, now));
+    }
+    format_if_needed(&mut opened, setup, config, &metadata, now.wall, random)?;
     for (_, dir) in &opened {
         let found = dir.path().join(CLUSTER_METADATA_DIR);
         if dir.path() != metadata && disk.list(&found).is_ok() {
@@ -147,6 +154,71 @@ fn check_node_id(opened: &[(usize, LogDir)], expected: BrokerId) -> Result<(), B
         }
     }
     Ok(())
+}
+
+/// Removes and returns the unformatted directories, if they may be the mount points of missing disks: the
+/// local metadata names replicas that no formatted directory has, and that no other broker could replace.
+fn take_unmounted(
+    opened: &mut Vec<(usize, LogDir)>,
+    setup: &NodeSetup,
+    config: &BrokerConfig,
+    now: Now,
+) -> Vec<(usize, PathBuf)> {
+    let is_unformatted = |dir: &LogDir| dir.meta_properties().is_none();
+    let has_unformatted = opened.iter().any(|(_, dir)| is_unformatted(dir));
+    let mut formatted = opened.iter().map(|(_, dir)| dir).filter(|dir| !is_unformatted(dir));
+    let metadata = formatted.find(|dir| dir.path() == Path::new(&config.node.metadata_log_dir));
+    let Some(metadata) = metadata.filter(|_| has_unformatted) else { return Vec::new() };
+    let overlay = OverlayDisk::new(Arc::clone(metadata.disk())).shared();
+    // Opening the metadata log reports an error again.
+    let Ok(stored) = read_stored(&overlay, &metadata.path().join(CLUSTER_METADATA_DIR), now) else {
+        return Vec::new();
+    };
+    let layers = ConfigLayers::new(Arc::clone(&setup.static_config), &stored.image.configs, config.node.id);
+    let given_up = BrokerConfig::resolve(&layers).map(|it| it.node.lost_log_dir_ids).unwrap_or_default();
+    let dirs: Vec<_> = opened.iter().map(|(_, dir)| dir).collect();
+    let Some((partition, directory_id)) =
+        irreplaceable_replica(&stored.image, config.node.id, &dirs, &given_up)
+    else {
+        return Vec::new();
+    };
+    let unmounted = opened.extract_if(.., |(_, dir)| is_unformatted(dir));
+    let report = |(index, dir): (usize, LogDir)| {
+        tracing::error!(
+            path = %dir.path().display(),
+            %partition,
+            %directory_id,
+            "log directory is empty and stays offline, because a missing directory has the only copy of a \
+             partition. Mount its disk and restart the broker. If the disk is lost, add the id to the broker \
+             config ottla.lost.log.dir.ids first"
+        );
+        (index, dir.path().to_path_buf())
+    };
+    unmounted.map(report).collect()
+}
+
+/// Returns a partition whose last electable replica is on this broker but in none of `dirs`, with the id of
+/// its directory. Directories whose ids are `given_up` do not count.
+fn irreplaceable_replica(
+    image: &MetadataImage,
+    node_id: BrokerId,
+    dirs: &[&LogDir],
+    given_up: &[String],
+) -> Option<(TopicPartition, DirectoryId)> {
+    let present_ids: Vec<_> = dirs.iter().filter_map(|dir| dir.meta_properties()?.directory_id).collect();
+    let replicas = dirs.iter().filter_map(|dir| dir.replicas().ok()).flat_map(|replicas| replicas.dirs);
+    let present: BTreeSet<_> = replicas.map(|(name, _)| name.topic_partition).collect();
+    image.topics.iter().find_map(|topic| {
+        topic.partitions.iter().find_map(|(index, partition)| {
+            let id = partition.directory(node_id).unwrap_or(DirectoryId::MIGRATING);
+            let name = TopicPartition::new(&topic.name, *index);
+            let is_irreplaceable = partition.replicas.contains(&node_id)
+                && partition.other_electable_replica(node_id).is_none()
+                && !(present.contains(&name) || present_ids.contains(&id))
+                && !given_up.contains(&id.to_string());
+            is_irreplaceable.then_some((name, id))
+        })
+    })
 }
 
 fn format_if_needed(
@@ -304,13 +376,13 @@ pub(in crate::node) fn take_inventory(
                         ReplicaDirKind::Stray,
                         random.uuid(),
                     );
-                    tracing::warn!(from = %path.display(), to = %stray, %reason, "renamed stray replica directory");
-                    strays.push((name, path, dir.path().join(stray.as_str())));
+                    let stray = dir.path().join(stray.as_str());
+                    report_stray(&stray, &reason);
+                    strays.push((name, path, stray));
                 }
             },
             ReplicaDirKind::Delete => to_remove.push(path),
-            // Left to the operator.
-            ReplicaDirKind::Stray => {}
+            ReplicaDirKind::Stray => report_stray(&path, &"it is left from an earlier run"),
         }
     }
     // The checkpoints of a stray replica must not apply to a later replica of the same name.

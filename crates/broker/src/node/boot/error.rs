@@ -88,8 +88,8 @@ pub enum BootError {
     NoLogDirs(Vec<String>),
     /// Two directories hold the same replica.
     #[error(
-        "duplicate replica: {replica} is in both {first} and {second}: a move between them was interrupted; remove one of the two (the \
-         one in the directory that has failed)",
+        "duplicate replica: {replica} is in both {first} and {second}: the metadata names neither directory; move the outdated one out of its \
+         log directory",
         first = first.display(), second = second.display()
     )]
     DuplicateReplica {

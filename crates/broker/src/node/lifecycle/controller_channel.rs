@@ -83,6 +83,14 @@ pub(in crate::node) struct ControllerChannel {
     voter_deadline: Option<Monotonic>,
 }
 
+impl ControllerChannel {
+    /// Returns `true` unless the node's broker has yet to register. A second process with a node's id is
+    /// rejected as a broker, and must not replace the first one as a controller.
+    fn may_register_controller(&self) -> bool {
+        self.broker.as_ref().is_none_or(|broker| broker.broker_epoch().is_some())
+    }
+}
+
 /// The registration requests and lifecycle config of this incarnation.
 #[derive(Debug)]
 pub(in crate::node) struct RegistrationInfo {
@@ -106,6 +114,7 @@ impl RegistrationInfo {
             broker: broker.map(|registration| Lifecycle::new(lifecycle, registration, now, seed)),
             controller: controller.map(|registration| ControllerRegistrationState {
                 registration,
+                was_registered: false,
                 is_in_flight: false,
                 next_at: Monotonic(0),
             }),
@@ -126,6 +135,8 @@ impl RegistrationInfo {
 #[derive(Debug)]
 pub(in crate::node) struct ControllerRegistrationState {
     pub(in crate::node) registration: ControllerRegistrationRequest,
+    /// `true` if the last image with a registration of this node had that of this incarnation.
+    pub(in crate::node) was_registered: bool,
     is_in_flight: bool,
     next_at: Monotonic,
 }
@@ -211,7 +222,8 @@ impl Node {
                 channel.lifecycle_timeout,
             ));
         }
-        if let Some(controller) = &mut channel.controller
+        if channel.may_register_controller()
+            && let Some(controller) = &mut channel.controller
             && !controller.is_in_flight
             && controller.next_at <= now
             && !is_registered(controller, &self.published)
@@ -246,7 +258,10 @@ impl Node {
     pub(in crate::node) fn controller_channel_deadline(&self) -> Monotonic {
         let Some(channel) = &self.controller_channel else { return Monotonic::NEVER };
         let broker = channel.broker.as_ref().map_or(Monotonic::NEVER, Lifecycle::poll_deadline);
-        let controller = channel.controller.as_ref().filter(|state| !state.is_in_flight);
+        let controller = channel
+            .controller
+            .as_ref()
+            .filter(|state| !state.is_in_flight && channel.may_register_controller());
         let controller = controller.filter(|state| !is_registered(state, &self.published));
         let controller = controller.map_or(Monotonic::NEVER, |state| state.next_at);
         let deadline = broker.min(controller).min(channel.forwarder.poll_deadline());
@@ -296,6 +311,7 @@ impl Node {
                 if broker.session_expires_at() != previous_expiry {
                     self.effects.push_back(NodeEffect::SessionExpiresAt(broker.session_expires_at()));
                 }
+                self.maybe_register_again();
                 event.map_or(Ok(()), |event| self.lifecycle_event(event))
             }
             (PeerChannel::Lifecycle, _) => {
@@ -329,7 +345,8 @@ impl Node {
                 tracing::debug!(broker_epoch, "registered with the controller");
                 self.broker_epoch = broker_epoch;
                 self.write_incarnation_files();
-                Ok(())
+                // The response may have been so late that a successor is registered already.
+                self.check_not_replaced(&Arc::clone(&self.published))
             }
             LifecycleEvent::CaughtUp => self.start_shards(),
             LifecycleEvent::Unfenced => {

@@ -301,6 +301,10 @@ fn unregistered_broker_registers_again() {
     let outcome = cluster.controller.unregister_broker(&request);
     cluster.append(outcome);
     cluster.run(Duration::from_secs(5));
+    assert!(cluster.broker(0).is_epoch_rejected());
+    assert_eq!(cluster.broker(0).broker_epoch(), first, "only the metadata shows that it has no successor");
+    cluster.brokers[0].as_mut().unwrap().register_again(cluster.now);
+    cluster.run(Duration::from_secs(5));
     assert!(cluster.broker(0).broker_epoch() > first);
     assert!(!cluster.controller.image().cluster.broker(BrokerId(0)).unwrap().fenced);
 }

@@ -1,7 +1,7 @@
 //! Opening the metadata log: recovery, the newest snapshot, the voter set, and the batches after the
 //! snapshot.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,21 +13,23 @@ use ottla_protocol::record::{BatchView, batches};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_replication::quorum::{
-    ControlRecord, ElectionState, ElectionStateError, EpochStart, LogState, Quorum, QuorumReplicaConfig,
-    VoterSet,
+    ControlRecord, ElectionState, ElectionStateError, EpochStart, KRaftVersion, LogState, Quorum,
+    QuorumReplicaConfig, VoterSet,
 };
 use ottla_storage::StorageError;
 use ottla_storage::config::{CleanupPolicy, LogConfig};
+use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::io::{Disk, read_exact_at, read_file};
 use ottla_storage::layout::{CLUSTER_METADATA_DIR, QUORUM_STATE, SnapshotName};
 use ottla_storage::log::{Log, OpenContext, ReadError, ReadRequest};
-use ottla_storage::recovery::{OnCorruption, OpenError};
+use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
 use super::batch::{self, BatchContent, MetadataReadError};
+use super::committed::CommittedFile;
 use super::follower::membership_of;
 use super::messages::InboundRequests;
 use super::snapshots::{BOOTSTRAP_SNAPSHOT, Snapshots, offset_and_epoch};
-use super::{MetadataLog, Persisting};
+use super::{MetadataLog, Persisting, read_stored};
 
 /// Maximum size of `quorum-state` in bytes. A real file has about a hundred.
 const QUORUM_STATE_SIZE_MAX: u64 = 1 << 20;
@@ -74,6 +76,34 @@ pub enum OpenMetadataLogError {
         /// The log start offset.
         log_start_offset: Offset,
     },
+    /// The log of the only voter lacks committed records.
+    #[error(
+        "the metadata log in {dir} ends at offset {end}, but its records were committed up to offset {committed}: \
+         its files were deleted or replaced. Put them back. If they are lost, `ottla storage recover-quorum` \
+         continues with the older metadata (docs/guide/backups.md)",
+        dir = dir.display()
+    )]
+    LostRecords {
+        /// The log's directory.
+        dir: PathBuf,
+        /// The end of the log and its snapshots.
+        end: Offset,
+        /// The end of the committed records.
+        committed: Offset,
+    },
+    /// A majority of the configured voters may lack the records that the previous voters have committed.
+    #[error(
+        "controller.quorum.voters has the nodes {configured:?}, but this node has run with the voters {previous:?}, \
+         and the new ones could elect a leader without its metadata. Set the previous value again, and empty the data \
+         directories of the added nodes. Then upgrade kraft.version, and add voters with `ottla cluster quorum \
+         add-voter` (docs/guide/backups.md)"
+    )]
+    VotersChanged {
+        /// The ids in `quorum-state`.
+        previous: Vec<i32>,
+        /// The ids in `controller.quorum.voters`.
+        configured: Vec<i32>,
+    },
     /// The disk failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -103,13 +133,19 @@ impl MetadataLog {
             disk.create_dir_all(&dir)?;
             disk.sync_dir(&options.log_dir)?;
         }
+        let directory_id = options.quorum.local.key.directory_id.unwrap_or_default();
+        let committed = CommittedFile::read(&*disk, &options.log_dir, directory_id)?;
+        check_has_committed(&disk, &dir, &options, committed.end().offset, now)?;
         let mut snapshots = Snapshots::open(Arc::clone(&disk), &dir)?;
         let newest = snapshots.newest();
         let mut snapshot = newest.map(|name| snapshots.read(name)).transpose()?;
         let bootstrap = snapshot.as_mut().filter(|_| newest == Some(BOOTSTRAP_SNAPSHOT));
         // These records are not committed, so they must stay out of the image.
         let bootstrap_records = bootstrap.map(|it| std::mem::take(&mut it.records)).unwrap_or_default();
-        let mut log = open_log(&disk, &dir, &options, newest, now)?;
+        let (mut log, report) = open_log(&disk, &dir, &options, newest, now)?;
+        if let Some(torn) = &report.torn_tail {
+            tracing::warn!(size = torn.size, reason = %torn.reason, "truncated a torn batch from the metadata log");
+        }
         start_at_snapshot(&mut log, newest, now)?;
         if log.log_start_offset() > newest.map_or(Offset::ZERO, |name| name.offset) {
             return Err(OpenMetadataLogError::NoSnapshot { dir, log_start_offset: log.log_start_offset() });
@@ -128,6 +164,7 @@ impl MetadataLog {
         let mismatches = crate::cluster_id::MismatchLog::new(options.quorum.cluster_id.clone());
         let request_timeout = options.quorum.limits.request_timeout;
         let mut quorum = Quorum::new(options.quorum, static_voters, durable, state, options.seed);
+        quorum.load_committed(committed.end());
         if let (Some(snapshot), Some(name)) = (&snapshot, newest) {
             load_snapshot_membership(&mut quorum, snapshot, name);
         }
@@ -137,6 +174,8 @@ impl MetadataLog {
             log,
             quorum,
             snapshots,
+            committed,
+            previous_voters: current_voters,
             bootstrap_records,
             config: options.config,
             pending: VecDeque::new(),
@@ -159,6 +198,21 @@ impl MetadataLog {
             events: VecDeque::new(),
         };
         Ok((metadata_log, image))
+    }
+
+    /// Checks that a static quorum has gained or lost at most one voter since the last run, so that any two
+    /// of its majorities overlap (Ongaro, 4.1). Call it after [`Self::load`].
+    pub(crate) fn check_static_voters(&self) -> Result<(), OpenMetadataLogError> {
+        let membership = self.quorum.membership();
+        let configured: BTreeSet<_> = membership.voters().ids().map(|id| id.0).collect();
+        let previous: BTreeSet<_> = self.previous_voters.iter().map(|id| id.0).collect();
+        let was_voter = previous.contains(&self.quorum.local().key.id.0) && self.next_offset > Offset::ZERO;
+        let is_static = membership.kraft_version() == KRaftVersion::Static && !configured.is_empty();
+        if was_voter && is_static && configured.symmetric_difference(&previous).count() > 1 {
+            let (previous, configured) = (previous.into_iter().collect(), configured.into_iter().collect());
+            return Err(OpenMetadataLogError::VotersChanged { previous, configured });
+        }
+        Ok(())
     }
 
     /// Removes and returns the metadata records of the [bootstrap snapshot](BOOTSTRAP_SNAPSHOT), if that was
@@ -271,13 +325,45 @@ impl MetadataLog {
     }
 }
 
+/// Checks that the log in `dir` reaches the offset `committed`, or that other voters may have the missing
+/// records. Changes nothing, so that an operator can put missing segments back.
+fn check_has_committed(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    options: &MetadataLogOptions,
+    committed: Offset,
+    now: Now,
+) -> Result<(), OpenMetadataLogError> {
+    let overlay = || OverlayDisk::new(Arc::clone(disk)).shared();
+    let newest = Snapshots::open(overlay(), dir)?.newest();
+    if newest.map_or(Offset::ZERO, |name| name.offset) >= committed
+        || open_log(&overlay(), dir, options, newest, now)?.0.log_end_offset() >= committed
+    {
+        return Ok(());
+    }
+    let stored = read_stored(&overlay(), dir, now)?;
+    let (_, current_voters) = read_quorum_state(&**disk, dir)?;
+    let voters = stored.voters.unwrap_or_else(|| static_voters(options, &current_voters));
+    let end = stored.end.offset;
+    let has_source = voters.count() > 0 || !options.quorum.bootstrap_servers.is_empty();
+    if voters.is_only_voter(options.quorum.local.key) || !has_source {
+        return Err(OpenMetadataLogError::LostRecords { dir: dir.to_path_buf(), end, committed });
+    }
+    tracing::warn!(
+        %end,
+        %committed,
+        "the metadata log has lost committed records; this node cannot lead until it has fetched them again"
+    );
+    Ok(())
+}
+
 fn open_log(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     options: &MetadataLogOptions,
     newest: Option<SnapshotName>,
     now: Now,
-) -> Result<Log, OpenMetadataLogError> {
+) -> Result<(Log, RecoveryReport), OpenMetadataLogError> {
     let config = LogConfig {
         segment_bytes: u32::try_from(options.config.segment_bytes).unwrap_or(u32::MAX >> 1),
         segment_ms: options.config.segment_ms,
@@ -298,11 +384,7 @@ fn open_log(
         now,
         seed: options.seed,
     };
-    let (log, report) = Log::open(Arc::clone(disk), dir, Arc::new(config), &context)?;
-    if let Some(torn) = &report.torn_tail {
-        tracing::warn!(size = torn.size, reason = %torn.reason, "truncated a torn batch from the metadata log");
-    }
-    Ok(log)
+    Ok(Log::open(Arc::clone(disk), dir, Arc::new(config), &context)?)
 }
 
 /// Restarts the log at the end of the newest snapshot if that snapshot is ahead of the log.

@@ -356,7 +356,7 @@ fn directory_of_previous_topic_with_same_name_becomes_stray() {
 }
 
 #[test]
-fn replica_in_two_directories_fails_startup() {
+fn replica_in_two_directories_fails_startup_if_metadata_names_neither() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 1);
@@ -364,9 +364,8 @@ fn replica_in_two_directories_fails_startup() {
     harness.stop();
     create_replica_dir(&disk, "/a/orders-0", Some(id), b"records");
     create_replica_dir(&disk, "/b/orders-0", Some(id), b"records");
-    let expected = "duplicate replica: orders-0 is in both /a and /b: a move between them was interrupted; remove one of the two \
-                    (the one in the directory that has failed)";
-    assert_eq!(boot_error(&disk, &setup("")).to_string(), expected);
+    let error = boot_error(&disk, &setup("")).to_string();
+    assert!(error.contains("orders-0 is in both /a and /b: the metadata names neither"), "{error}");
 }
 
 #[test]

@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, Uuid};
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::log::{LocalStart, Log, LogFence, OpenContext, Unlink};
 use ottla_storage::recovery::{OpenError, RecoveryReport};
+
+use crate::log_event::LogEvent;
 
 /// Work on one log that must not run on its shard.
 #[derive(Debug)]
@@ -45,6 +47,9 @@ pub(crate) struct OpenTask {
 pub(crate) enum Truncation {
     /// Those from this offset on.
     To(Offset),
+    /// Those from this offset on, of which some were committed. They are first copied to a `-stray` directory
+    /// with this unique id.
+    Committed(Offset, Uuid),
     /// All; the log restarts at this offset.
     Fully(Offset),
     /// All local ones; the tiered log restarts after a remote segment.
@@ -97,6 +102,8 @@ impl LogJob {
                 log.set_nonblocking(false);
                 let truncated = match truncation {
                     Truncation::To(offset) => log.truncate_to(offset, now),
+                    Truncation::Committed(offset, unique_id) => keep_committed(&mut log, offset, unique_id)
+                        .and_then(|()| log.truncate_to(offset, now)),
                     Truncation::Fully(offset) => log.truncate_fully_and_start_at(offset, None, now),
                     Truncation::Restart(start) => log.restart_at(&start, now),
                 };
@@ -111,6 +118,19 @@ impl LogJob {
         };
         LogJobDone { fence, outcome }
     }
+}
+
+fn keep_committed(log: &mut Log, offset: Offset, unique_id: Uuid) -> Result<(), StorageError> {
+    let path = log.copy_to_stray(offset, unique_id)?;
+    tracing::error!(
+        event = LogEvent::StrayReplica { path: path.clone(), is_divergent: true }.as_field(),
+        path = %path.display(),
+        from = %offset,
+        to = %log.log_end_offset(),
+        "the leader lacks committed records, after an unclean election or a restore; they are kept in a stray \
+         directory, and `ottla log dump` prints them"
+    );
+    Ok(())
 }
 
 impl OpenTask {

@@ -1,4 +1,4 @@
-//! The jobs of tiered storage. All but those on the metadata snapshot block on the object store.
+//! The jobs of tiered storage. All but those on local files block on the object store.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,14 +6,18 @@ use std::sync::Arc;
 use ottla_metadata::config::TopicConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::Reservation;
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{BrokerId, Offset, PartitionId, TopicId, Uuid};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
+use ottla_storage::deleted_topics;
 use ottla_storage::io::Disk;
 use ottla_storage::log::{LocalStart, TimestampLookup, TimestampedOffset};
 use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner, Series};
+use ottla_storage::remote::writers::{Renewal, Writer};
 use ottla_storage::remote::{
-    ListedPartition, ReadAhead, RemoteError, RemotePartition, RemoteRead, RemoteRecords, RemoteSearch,
-    RemoteSegment, RemoteStorage, SegmentUpload, UploadError,
+    ListedPartition, ListedSegment, MarkedStart, ReadAhead, RemoteError, RemoteErrorKind, RemoteLog,
+    RemotePartition, RemoteRead, RemoteRecords, RemoteSearch, RemoteSegment, RemoteStorage, SegmentUpload,
+    UploadError,
 };
 
 use super::{JobDone, ResponseIndex};
@@ -33,27 +37,51 @@ pub struct RemoteJob(pub(crate) RemoteWork);
 pub(crate) enum RemoteWork {
     LoadSnapshot(Arc<dyn Disk>, PathBuf),
     WriteSnapshot(Arc<dyn Disk>, PathBuf, MetadataSnapshot),
+    /// Read the ids of the deleted topics in the metadata directory.
+    LoadDeletedTopics(Arc<dyn Disk>, PathBuf),
     /// Download the state with which a replica continues after a segment.
-    Start(Arc<RemoteStorage>, Arc<RemoteSegment>),
+    Start {
+        storage: Arc<RemoteStorage>,
+        segment: Arc<RemoteSegment>,
+        /// `true` to read the partition's log start offset too.
+        is_leader: bool,
+    },
+    Claim(Arc<RemoteStorage>, Owner, ClaimStep),
     /// Check that the store has a segment.
     Audit(Arc<RemoteStorage>, Arc<RemoteSegment>),
     /// Check that the prefix belongs to the owner, and only then change it.
     Write(Arc<RemoteStorage>, Owner, Write),
 }
 
-/// A change of the object store.
+/// One step of getting and keeping the right to write.
 #[derive(Debug)]
-pub(crate) enum Write {
-    /// No change besides the claim of the prefix.
-    Claim {
+pub(crate) enum ClaimStep {
+    /// Claim the prefix unless it has an owner, and get the broker confirmed.
+    Begin {
+        writer: Writer,
         /// `true` to leave a prefix without an owner to `ottla restore`.
         awaits_restore: bool,
     },
+    Renew(Writer),
+    /// Check the result of another shard's steps.
+    Check,
+    /// Record that two copies of the cluster have written.
+    Contest,
+}
+
+/// A change of the object store.
+#[derive(Debug)]
+pub(crate) enum Write {
     Upload {
         id: (PartitionId, Uuid),
         upload: SegmentUpload,
         broker: BrokerId,
         now: Timestamp,
+    },
+    /// Copy a segment whose deletion has begun by mistake.
+    Rescue {
+        source: Arc<RemoteSegment>,
+        copy: Arc<RemoteSegment>,
     },
     Cleanup(RemotePartition, Cleanup),
     ClusterBackup {
@@ -73,10 +101,11 @@ pub(crate) enum Write {
 #[derive(Debug)]
 pub(crate) enum Cleanup {
     /// Record the log start offset, and remove the record of the previous one.
-    MarkLogStart(Offset, Option<Offset>),
+    MarkLogStart((LeaderEpoch, Offset), Option<Offset>),
     Delete(Vec<Arc<RemoteSegment>>),
     List,
-    DeleteListed(ListedPartition),
+    /// Delete the listed markers and leftovers, and the other segments if this log has all of their batches.
+    Sweep(ListedPartition, Option<Arc<RemoteLog>>),
     /// Delete the segments of a deleted topic, and whatever else is in the partition's directory.
     Purge(Vec<Arc<RemoteSegment>>),
 }
@@ -90,23 +119,34 @@ pub struct RemoteJobDone(pub(crate) RemoteOutcome);
 pub(crate) enum RemoteOutcome {
     SnapshotLoaded(Option<MetadataSnapshot>),
     SnapshotWritten,
-    Start(Arc<RemoteSegment>, Result<LocalStart, RemoteError>),
+    DeletedTopicsLoaded(Vec<TopicId>),
+    Start(Arc<RemoteSegment>, Result<(LocalStart, MarkedStart), RemoteError>),
     Audited(Arc<RemoteSegment>, Result<(), RemoteError>),
-    Claimed(Owner, Result<(), RemoteError>),
+    Claimed(Owner, Result<Renewal, RemoteError>),
     Uploaded((PartitionId, Uuid), Result<(), UploadError>),
-    /// The step, and the listing of a [`Cleanup::List`].
-    Cleaned(PartitionId, Cleanup, Result<ListedPartition, RemoteError>),
+    Cleaned(PartitionId, Cleanup, Result<Found, RemoteError>),
     ClusterBackedUp(Result<Arc<ClusterBackup>, RemoteError>),
     OffsetsBackedUp(i32, Offset, Result<(), RemoteError>),
+}
+
+/// The listing of a [`Cleanup::List`], or the objects that a [`Cleanup::Sweep`] has deleted.
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    pub listed: ListedPartition,
+    pub start: MarkedStart,
 }
 
 impl RemoteJob {
     pub(super) fn queue(&self) -> JobQueue<'_> {
         match &self.0 {
-            RemoteWork::LoadSnapshot(_, path) | RemoteWork::WriteSnapshot(_, path, _) => JobQueue::Bulk(path),
-            RemoteWork::Start(..) => JobQueue::RemoteRead,
-            RemoteWork::Write(_, _, Write::Upload { .. }) => JobQueue::RemoteCopy,
-            RemoteWork::Audit(..) | RemoteWork::Write(..) => JobQueue::RemoteExpiration,
+            RemoteWork::LoadSnapshot(_, path)
+            | RemoteWork::LoadDeletedTopics(_, path)
+            | RemoteWork::WriteSnapshot(_, path, _) => JobQueue::Bulk(path),
+            RemoteWork::Start { .. } => JobQueue::RemoteRead,
+            RemoteWork::Write(_, _, Write::Upload { .. } | Write::Rescue { .. }) => JobQueue::RemoteCopy,
+            RemoteWork::Audit(..) | RemoteWork::Claim(..) | RemoteWork::Write(..) => {
+                JobQueue::RemoteExpiration
+            }
         }
     }
 
@@ -119,9 +159,28 @@ impl RemoteJob {
                 snapshot.write(&*disk, &path);
                 RemoteOutcome::SnapshotWritten
             }
-            RemoteWork::Start(storage, segment) => {
-                let result = storage.start_after(&segment);
+            RemoteWork::LoadDeletedTopics(disk, dir) => {
+                RemoteOutcome::DeletedTopicsLoaded(deleted_topics::read(&*disk, &dir).unwrap_or_default())
+            }
+            RemoteWork::Start { storage, segment, is_leader } => {
+                let found = if is_leader {
+                    Cleanup::List.run(&storage, &segment.partition)
+                } else {
+                    Ok(Found::default())
+                };
+                let result =
+                    found.and_then(|Found { start: marked, .. }| match storage.start_after(&segment) {
+                        // The segment has expired, and the record of that was lost.
+                        Err(error) if error.is_data_loss() && marked.offset >= segment.end_offset => {
+                            Ok((LocalStart::empty_at(marked.offset), marked))
+                        }
+                        start => Ok((start?, marked)),
+                    });
                 RemoteOutcome::Start(segment, result)
+            }
+            RemoteWork::Claim(storage, owner, step) => {
+                let result = step.run(&storage, &owner);
+                RemoteOutcome::Claimed(owner, result)
             }
             RemoteWork::Audit(storage, segment) => {
                 let result = storage.check_exists(&segment);
@@ -132,15 +191,47 @@ impl RemoteJob {
     }
 }
 
+impl ClaimStep {
+    fn run(self, storage: &RemoteStorage, owner: &Owner) -> Result<Renewal, RemoteError> {
+        let writer = match self {
+            Self::Begin { writer, awaits_restore } => {
+                if storage.has_probe(owner)? {
+                    storage.delete_probe(owner)?;
+                }
+                if awaits_restore { storage.check_restored(owner) } else { storage.claim(owner) }?;
+                writer
+            }
+            Self::Renew(writer) => storage.check_claimed(owner).map(|()| writer)?,
+            Self::Check if has_bug(Bug::SweepUnknownSegments) => return Ok(Renewal::Confirmed),
+            Self::Check => return storage.check_may_write(owner).map(|()| Renewal::Confirmed),
+            Self::Contest => {
+                storage.contest(owner)?;
+                return Ok(Renewal::Unconfirmed("another process writes to it with this broker's id"));
+            }
+        };
+        if has_bug(Bug::SweepUnknownSegments) {
+            return Ok(Renewal::Confirmed);
+        }
+        storage.renew(owner, &writer)
+    }
+}
+
 impl Write {
     fn run(self, storage: &RemoteStorage, owner: Owner) -> RemoteOutcome {
         // A restore may take the prefix over while this cluster still runs.
-        let check = || storage.check_claimed(&owner);
+        let check = || match has_bug(Bug::SweepUnknownSegments) {
+            true => storage.check_claimed(&owner),
+            false => storage.check_may_write(&owner),
+        };
         match self {
-            Self::Claim { awaits_restore } => {
-                let result =
-                    if awaits_restore { storage.check_restored(&owner) } else { storage.claim(&owner) };
-                RemoteOutcome::Claimed(owner, result)
+            Self::Rescue { source, copy } => {
+                // A missing owner must not pass for a missing segment.
+                let unavailable = |error: RemoteError| match error.is_data_loss() {
+                    true => RemoteError { kind: RemoteErrorKind::Unavailable, ..error },
+                    false => error,
+                };
+                let result = check().map_err(unavailable).and_then(|()| storage.copy_segment(&source, &copy));
+                RemoteOutcome::Uploaded((copy.partition.id, copy.id), result.map_err(UploadError::from))
             }
             Self::Upload { id, upload, broker, now } => {
                 let result =
@@ -172,22 +263,50 @@ impl Write {
 }
 
 impl Cleanup {
-    fn run(
-        &self,
-        storage: &RemoteStorage,
-        partition: &RemotePartition,
-    ) -> Result<ListedPartition, RemoteError> {
+    fn run(&self, storage: &RemoteStorage, partition: &RemotePartition) -> Result<Found, RemoteError> {
         match self {
-            Self::MarkLogStart(offset, previous) => storage.put_log_start(partition, *offset, *previous)?,
+            Self::MarkLogStart(start, previous) => storage.put_log_start(partition, *start, *previous)?,
             Self::Delete(segments) => storage.delete_segments(segments)?,
-            Self::List => return storage.list(partition),
-            Self::DeleteListed(listed) => storage.delete_listed(partition, listed)?,
+            Self::List => {
+                let listed = storage.list(partition)?;
+                return Ok(Found { start: storage.marked_start(partition, &listed)?, listed });
+            }
+            Self::Sweep(listed, log) => {
+                let mut deleted = ListedPartition {
+                    segments: Vec::new(),
+                    log_start_offsets: listed.log_start_offsets.clone(),
+                };
+                for segment in &listed.segments {
+                    if segment.is_leftover() || is_redundant(storage, partition, segment, log.as_deref())? {
+                        deleted.segments.push(segment.clone());
+                    }
+                }
+                storage.delete_listed(partition, &deleted)?;
+                return Ok(Found { listed: deleted, ..Found::default() });
+            }
             Self::Purge(segments) => {
                 storage.delete_segments(segments)?;
                 storage.delete_listed(partition, &storage.list(partition)?)?;
             }
         }
-        Ok(ListedPartition::default())
+        Ok(Found::default())
+    }
+}
+
+/// Returns `true` if `log` has all batches of a listed segment.
+fn is_redundant(
+    storage: &RemoteStorage,
+    partition: &RemotePartition,
+    listed: &ListedSegment,
+    log: Option<&RemoteLog>,
+) -> Result<bool, RemoteError> {
+    if has_bug(Bug::SweepUnknownSegments) {
+        return Ok(true);
+    }
+    let Some(log) = log.filter(|log| log.index_of(listed.start_offset).is_some()) else { return Ok(false) };
+    match storage.describe(partition, listed).and_then(|segment| storage.is_redundant(&segment, log)) {
+        Err(error) if error.is_data_loss() => Ok(false),
+        is_redundant => is_redundant,
     }
 }
 
@@ -252,9 +371,4 @@ impl TieredSearch {
         };
         JobDone::Searched { waiter, index, result }
     }
-}
-
-/// Returns the owner of a cluster's objects.
-pub(crate) fn owner(cluster_id: &str, metadata_topic: TopicId) -> Owner {
-    Owner { cluster_id: cluster_id.to_owned(), metadata_topic_id: metadata_topic.to_string() }
 }

@@ -157,6 +157,7 @@ impl LogDirs {
     pub fn forget_topic(&mut self, topic: &str) {
         self.found.retain(|(name, _), _| name != topic);
         self.copies.retain(|(name, _), _| name != topic);
+        self.missing.retain(|(name, _), _| name != topic);
     }
 
     /// Records the preferred directory of a replica that does not exist yet.

@@ -92,7 +92,8 @@ impl LogManager {
         log.expire_producers(now.wall);
         let checked = log.check_transaction_indexes();
         let retained = checked.and_then(|()| log.apply_retention(high_watermark, copied_end, now.wall));
-        if log.has_unsynced_segment() {
+        // The flush makes the log start offset durable, which distinguishes retention from a removal by hand.
+        if log.has_unsynced_segment() || retained.as_ref().is_ok_and(|it| !it.dropped.is_empty()) {
             self.events.push_back(LogEvent::Rolled { id, end: log.active_segment_base_offset() });
         }
         match retained {

@@ -52,6 +52,11 @@ impl Backups {
         self.next_run = self.next_run.min(now.mono + CHANGE_DELAY);
     }
 
+    /// Makes all backups due, because they have a new directory.
+    pub fn forget_written(&mut self, now: Now) {
+        (self.cluster, self.offsets, self.next_run) = (None, BTreeMap::new(), now.mono);
+    }
+
     pub fn deadline(&self) -> Monotonic {
         if self.are_offsets_due { Monotonic(0) } else { self.next_run }
     }

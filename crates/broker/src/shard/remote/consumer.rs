@@ -12,12 +12,13 @@ use std::time::Duration;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_protocol::messages::fetch_response::EpochEndOffset;
 use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use ottla_protocol::record::{BatchView, batches, records};
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{BrokerId, Offset, PartitionId, TopicId};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 use ottla_storage::remote::record::{SegmentEvent, metadata_partition};
 
 use super::segments::Segments;
@@ -71,6 +72,8 @@ pub(super) struct MetadataConsumer {
 #[derive(Clone, Default)]
 struct Cursor {
     position: Offset,
+    /// The leader epoch of the record before `position`.
+    epoch: Option<LeaderEpoch>,
     is_out_of_range: bool,
     wanted: Barrier,
     /// A barrier, and the high watermark after it.
@@ -130,7 +133,7 @@ impl MetadataConsumer {
         self.partitions
             .iter_mut()
             .zip(snapshot.positions)
-            .for_each(|(cursor, offset)| cursor.position = offset);
+            .for_each(|(cursor, (offset, epoch))| (cursor.position, cursor.epoch) = (offset, Some(epoch)));
         snapshot.events
     }
 
@@ -144,7 +147,11 @@ impl MetadataConsumer {
             topic_id,
             shard_count: cx.shard_count,
             is_incomplete: self.is_incomplete,
-            positions: self.partitions.iter().map(|cursor| cursor.position).collect(),
+            positions: self
+                .partitions
+                .iter()
+                .map(|cursor| (cursor.position, cursor.epoch.unwrap_or(LeaderEpoch::UNKNOWN)))
+                .collect(),
             events: segments.events(),
         };
         start_job(cx, RemoteWork::WriteSnapshot(Arc::clone(&cx.disk), self.snapshot_path.clone(), snapshot));
@@ -209,6 +216,7 @@ impl MetadataConsumer {
                     partition: index,
                     current_leader_epoch,
                     fetch_offset: cursor.position.0,
+                    last_fetched_epoch: cursor.epoch.unwrap_or(LeaderEpoch::UNKNOWN).0,
                     partition_max_bytes: FETCH_BYTES_MAX,
                     ..FetchPartition::default()
                 });
@@ -269,7 +277,8 @@ impl MetadataConsumer {
             if cursor.position != position {
                 continue;
             }
-            cursor.is_out_of_range = error == ErrorCode::OFFSET_OUT_OF_RANGE;
+            cursor.is_out_of_range =
+                error == ErrorCode::OFFSET_OUT_OF_RANGE || data.diverging_epoch != EpochEndOffset::default();
             let result = match error {
                 ErrorCode::NONE => {
                     self.consume(index, data.records.as_deref().unwrap_or_default(), &mut events)
@@ -316,16 +325,19 @@ impl MetadataConsumer {
                 self.is_incomplete = true;
             }
             self.records_since_snapshot += batch.header().record_count.max(0) as usize;
-            self.partitions[index as usize].position = position.max(batch.header().next_offset());
+            let cursor = &mut self.partitions[index as usize];
+            (cursor.position, cursor.epoch) =
+                (position.max(batch.header().next_offset()), Some(batch.header().leader_epoch));
         }
         Ok(())
     }
 
-    /// Handles a ListOffsets response.
-    pub fn on_listed(&mut self, leader: BrokerId, response: Option<&PeerResponseBody>, now: Now) {
+    /// Handles a ListOffsets response. Returns the partitions that have lost records, and are read again.
+    pub fn on_listed(&mut self, leader: BrokerId, response: Option<&PeerResponseBody>, now: Now) -> Vec<i32> {
         self.wake();
+        let mut rewound = Vec::new();
         let listing = self.listings.remove(&leader).filter(|(topic_id, _)| Some(*topic_id) == self.topic_id);
-        let Some((_, mut barriers)) = listing else { return };
+        let Some((_, mut barriers)) = listing else { return rewound };
         let topics = decode_response::<ListOffsetsRequest>(response).map(|it| it.topics).unwrap_or_default();
         let found = topics.into_iter().flat_map(|topic| topic.partitions);
         for found in found.filter(|it| it.error_code == 0 && it.offset >= 0) {
@@ -338,6 +350,7 @@ impl MetadataConsumer {
                     let position = cursor.position;
                     tracing::error!(partition = index, %position, %offset, "__remote_log_metadata has lost records; reading it from its start");
                     self.is_incomplete |= offset > position;
+                    rewound.push(index);
                     *cursor = Cursor { position: offset, wanted: self.last_barrier, ..Cursor::default() };
                 }
                 None => {}
@@ -347,6 +360,7 @@ impl MetadataConsumer {
         for index in barriers.into_keys() {
             self.partitions[index as usize].next_listing = now.mono + RETRY_BACKOFF;
         }
+        rewound
     }
 
     fn maybe_pass(&mut self, index: i32) {

@@ -7,6 +7,7 @@
 //! indexes have changed.
 //! Source: Kafka `RemoteLogManager.RLMCopyTask`; KIP-956, KIP-1241.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,10 @@ use crate::shard::replica::partition::Partition;
 #[derive(Default)]
 pub(super) struct CopyTask {
     current: Option<(Arc<RemoteSegment>, Stage)>,
+    /// The remote segment of which `current` is a copy, if it is not one of a local segment.
+    source: Option<Arc<RemoteSegment>>,
+    /// The remote segments that have been copied, or have lost their objects.
+    rescued: BTreeSet<Uuid>,
     attempts: UploadAttempts,
     backoff: Backoff,
     /// The time of the previous run.
@@ -45,6 +50,11 @@ enum Stage {
 }
 
 impl CopyTask {
+    /// Returns `true` if a segment that was needed despite its deletion is needed no more.
+    pub fn is_rescued(&self, id: Uuid) -> bool {
+        self.rescued.contains(&id)
+    }
+
     /// Returns `true` if this task is copying the segment.
     pub fn is_copying(&self, id: Uuid) -> bool {
         self.current.as_ref().is_some_and(|(segment, _)| segment.id == id)
@@ -63,7 +73,9 @@ impl RemoteLogManager {
         let id = task.partition.id;
         let Some(partition) = replicas.partition_mut(id) else { return Monotonic::NEVER };
         update_status(partition);
-        if partition.topic_config().log.tiering.is_none_or(|tiering| tiering.is_copy_disabled) {
+        if partition.topic_config().log.tiering.is_none_or(|tiering| tiering.is_copy_disabled)
+            && self.segment_to_rescue(partition, task).is_none()
+        {
             task.copy.current = None;
             if let Some(it) = partition.remote_mut() {
                 it.copy_status.pending_since = None;
@@ -106,7 +118,9 @@ impl RemoteLogManager {
                     return Ok(Monotonic::NEVER);
                 }
                 // The copy is finished, or another leader has deleted it.
-                _ => {
+                (_, state) => {
+                    let source = copy.source.take().filter(|_| state == Some(SegmentState::CopyFinished));
+                    copy.rescued.extend(source.map(|source| source.id));
                     copy.current = None;
                     if let Some(it) = partition.remote_mut() {
                         it.copy_status.pending_since = None;
@@ -126,18 +140,21 @@ impl RemoteLogManager {
         if !self.may_start(cx, JobKind::Upload, id, now) {
             return Ok(Monotonic::NEVER);
         }
-        let Some(upload) = partition.log_if_open().map(|log| log.upload(segment)).transpose()?.flatten()
-        else {
+        let write = if let Some(source) = &copy.source {
+            Write::Rescue { source: Arc::clone(source), copy: Arc::clone(segment) }
+        } else if let Some(upload) =
+            partition.log_if_open().map(|log| log.upload(segment)).transpose()?.flatten()
+        {
+            let upload = upload.attempt_of(&copy.attempts);
+            Write::Upload { id: (id, segment.id), upload, broker: cx.identity.node_id, now: now.wall }
+        } else {
             copy.current = None;
             return Ok(now.mono + RETRY_BACKOFF);
         };
         let rate = cx.config.remote_storage.copy_bytes_per_second_max;
         cx.budgets.remote_copy_io.record(segment.size.into(), rate, now.mono);
         *stage = Stage::Uploading;
-        let upload = upload.attempt_of(&copy.attempts);
         self.slots(JobKind::Upload).in_flight += 1;
-        let write =
-            Write::Upload { id: (id, segment.id), upload, broker: cx.identity.node_id, now: now.wall };
         start_write(cx, owner, write);
         Ok(Monotonic::NEVER)
     }
@@ -157,6 +174,13 @@ impl RemoteLogManager {
         let later_size =
             segment.as_ref().map_or(0, |it| log.size_between(it.end_offset, log.log_end_offset()).0);
         let segment = segment.filter(|it| has_reached_lag(partition, it, later_size, now));
+        task.copy.source = self.segment_to_rescue(partition, task);
+        let copy_of = |source: &RemoteSegment| RemoteSegment {
+            id: cx.random.uuid(),
+            custom_metadata: None,
+            ..source.clone()
+        };
+        let segment = task.copy.source.as_deref().map(copy_of).or(segment);
         let owner = self.owner(cx, now);
         let Some(status) = partition.remote_mut().map(|it| &mut it.copy_status) else {
             return Ok(Monotonic::NEVER);
@@ -166,10 +190,15 @@ impl RemoteLogManager {
             status.failure.take_if(|_| owner.is_some());
             return Ok(if is_flushing { now.mono + RETRY_BACKOFF } else { Monotonic::NEVER });
         };
+        debug_assert!(
+            segment.end_offset <= end_max || task.copy.source.is_some(),
+            "only stable records are copied"
+        );
         status.pending_since.get_or_insert(now.mono);
         if owner.is_none() {
             return Ok(now.mono + SETUP_INTERVAL);
         }
+        assert!(segment.start_offset < segment.end_offset, "a remote segment has offsets");
         self.writer.write(SegmentEvent::Add(Arc::clone(&segment)));
         task.copy.current = Some((segment, Stage::Starting));
         task.copy.attempts = UploadAttempts::default();
@@ -200,6 +229,10 @@ impl RemoteLogManager {
                     remote.into_iter().for_each(|remote| remote.copy_status.failure = None);
                 }
                 Err(UploadError::Changed) => task.copy.current = None,
+                Err(UploadError::Remote(error)) if error.is_data_loss() && task.copy.source.is_some() => {
+                    task.copy.rescued.extend(task.copy.source.take().map(|source| source.id));
+                    task.copy.current = None;
+                }
                 Err(error) => {
                     match (&error, replicas.partition_mut(id).and_then(Partition::log_if_open)) {
                         (UploadError::Snapshot, Some(log)) => log.discard_snapshot(end_offset),

@@ -1,28 +1,32 @@
 //! Removal of the objects of deleted topics, by the leader of the metadata partition that has their records.
 //!
 //! Kafka leaves this to the last leader of each partition, which may be down. A topic that the image lacks
-//! may also be newer than the image, so the controller must first confirm that it does not exist.
+//! may also be newer than the image, or the metadata may be from a backup. So a broker acts only if its node
+//! has read the record of the deletion. A leader that has caught up from a snapshot has not, and other
+//! brokers then take over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
-use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData, TopicData};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, TopicId};
 use ottla_storage::remote::RemotePartition;
 
 use super::expiration::DELETE_BATCH_MAX;
-use super::{PROBE_TIMEOUT, RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL, send_probe, start_write};
-use crate::peer::PeerResponseBody;
+use super::{RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL, start_job, start_write};
 use crate::shard::context::ShardContext;
-use crate::shard::job::remote::{Cleanup, Write};
-use crate::shard::rpc::outbound::{RemoteRequest, decode_response};
+use crate::shard::job::remote::{Cleanup, RemoteWork, Write};
 
 /// Number of task intervals after which a partition's directory is emptied once more, because an upload may
 /// have been in flight. The delay is at least the deadline of a call to the store.
 const FINAL_PURGE_INTERVALS: u32 = 20;
+/// Time after the final purge should have ended, from which a broker replaces the leader.
+const TAKEOVER_DELAY: Duration = Duration::from_secs(10);
+/// Time for which a topic may be missing from the image before it is reported.
+const REPORT_DELAY: Duration = Duration::from_secs(10);
 /// Maximum number of purges in flight.
 const PURGES_MAX: usize = 8;
 /// Maximum number of partitions whose deletion one run announces or begins.
@@ -30,10 +34,14 @@ const RUN_PARTITIONS_MAX: usize = 32;
 
 pub(super) struct DeletedTopics {
     next_run: Monotonic,
-    /// The topics that the controller does not have.
+    /// The topics that the image lacks, with the times at which that was noticed.
+    missing: BTreeMap<TopicId, Monotonic>,
+    /// Those that a record has deleted.
     confirmed: BTreeSet<TopicId>,
-    /// The sequence number and the deadline of the request in flight.
-    probe: Option<(u64, Monotonic)>,
+    /// The earliest time at which the node's list of deleted topics is read again.
+    next_load: Monotonic,
+    /// The partitions of the other topics, with their numbers of segments.
+    unknown: Vec<(RemotePartition, usize)>,
     /// The time of each partition's last successful purge, and `true` if that was the final one.
     purged: BTreeMap<PartitionId, (Monotonic, bool)>,
     /// Partitions whose final purge is in flight.
@@ -47,7 +55,9 @@ impl DeletedTopics {
         Self {
             next_run,
             confirmed: BTreeSet::new(),
-            probe: None,
+            missing: BTreeMap::new(),
+            next_load: Monotonic(0),
+            unknown: Vec::new(),
             purged: BTreeMap::new(),
             finishing: BTreeSet::new(),
             purge_count: 0,
@@ -56,6 +66,28 @@ impl DeletedTopics {
 
     pub fn deadline(&self) -> Monotonic {
         self.next_run
+    }
+
+    pub fn unknown(&self) -> &[(RemotePartition, usize)] {
+        &self.unknown
+    }
+
+    pub fn on_metadata(&mut self, changes: &MetadataChanges, now: Now) {
+        if !changes.is_reloaded {
+            self.confirmed.extend(changes.deleted_topics.keys());
+        }
+        if !changes.deleted_topics.is_empty() || changes.topics.keys().any(|id| self.missing.contains_key(id))
+        {
+            self.wake(now.mono);
+        }
+    }
+
+    pub fn on_loaded(&mut self, deleted: Vec<TopicId>, now: Now) {
+        let count = self.confirmed.len();
+        self.confirmed.extend(deleted.into_iter().filter(|id| self.missing.contains_key(id)));
+        if self.confirmed.len() > count {
+            self.wake(now.mono);
+        }
     }
 
     pub fn wake(&mut self, time: Monotonic) {
@@ -70,28 +102,20 @@ impl RemoteLogManager {
         }
         let interval = cx.config.remote_storage.task_interval;
         self.deleted_topics.next_run = now.mono + interval;
-        let led = cx.led_partitions(REMOTE_LOG_METADATA);
-        let unknown = self.segments.partitions().filter(|it| cx.image.topics.by_id(it.id.topic_id).is_none());
-        let (own, others): (Vec<RemotePartition>, Vec<_>) = unknown
-            .cloned()
-            .partition(|it| self.consumer.partition_of(it.id).is_some_and(|it| led.contains(&it)));
-        others.iter().for_each(|partition| self.segments.remove_if_empty(partition.id));
-        let topics: BTreeSet<TopicId> = own.iter().map(|partition| partition.id.topic_id).collect();
-        let state = &mut self.deleted_topics;
-        state.confirmed.retain(|topic| topics.contains(topic));
-        state.purged.retain(|id, _| topics.contains(&id.topic_id));
-        // During a restore the records precede their topics, but the prefix is claimed only afterwards.
-        let Some(owner) = self.owner(cx, now) else { return };
-        self.probe(cx, &topics, now);
         let final_delay =
             interval.saturating_mul(FINAL_PURGE_INTERVALS).max(cx.config.remote_storage.call_timeout);
+        let own = self.partitions_to_purge(cx, final_delay + interval + TAKEOVER_DELAY, now);
+        let Some(owner) = self.owner(cx, now) else { return };
+        if self.deletes_from() > now.mono {
+            return self.deleted_topics.wake(self.deletes_from());
+        }
         let mut busy_count = 0;
         for partition in own {
             let (id, state) = (partition.id, &mut self.deleted_topics);
             if state.purge_count >= PURGES_MAX || busy_count >= RUN_PARTITIONS_MAX {
                 break;
             }
-            if !state.confirmed.contains(&id.topic_id) || self.cleaning.contains(&id) {
+            if self.cleaning.contains(&id) {
                 continue;
             }
             let mut segments: Vec<_> =
@@ -121,36 +145,42 @@ impl RemoteLogManager {
         }
     }
 
-    /// Sends an AlterPartition that cannot succeed, and whose error shows whether each topic exists.
-    fn probe(&mut self, cx: &mut ShardContext, topics: &BTreeSet<TopicId>, now: Now) {
+    /// Returns the partitions of deleted topics that this broker purges, and records those of unknown topics.
+    fn partitions_to_purge(
+        &mut self,
+        cx: &mut ShardContext,
+        takeover_delay: Duration,
+        now: Now,
+    ) -> Vec<RemotePartition> {
+        let led = cx.led_partitions(REMOTE_LOG_METADATA);
+        let missing = self.segments.partitions().filter(|it| cx.image.topics.by_id(it.id.topic_id).is_none());
+        let missing: Vec<_> = missing.cloned().collect();
         let state = &mut self.deleted_topics;
-        if let Some((sequence, _)) = state.probe.take_if(|(_, deadline)| *deadline <= now.mono) {
-            cx.rpc.cancel(sequence);
+        let since = |id| (id, state.missing.get(&id).copied().unwrap_or(now.mono));
+        state.missing = missing.iter().map(|partition| since(partition.id.topic_id)).collect();
+        state.confirmed.retain(|id| state.missing.contains_key(id));
+        state.purged.retain(|id, _| state.missing.contains_key(&id.topic_id));
+        if state.confirmed.len() < state.missing.len() && state.next_load <= now.mono {
+            state.next_load = now.mono + SETUP_INTERVAL;
+            let dir = cx.config.node.metadata_log_dir.clone().into();
+            start_job(cx, RemoteWork::LoadDeletedTopics(Arc::clone(&cx.disk), dir));
         }
-        let partition = PartitionData { leader_epoch: -1, partition_epoch: -1, ..PartitionData::default() };
-        let topic = |id: &TopicId| TopicData { topic_id: id.0, partitions: vec![partition.clone()] };
-        let topics: Vec<_> = topics.difference(&state.confirmed).map(topic).collect();
-        if state.probe.is_none() {
-            let sequence = send_probe(cx, topics, RemoteRequest::ProbeTopics);
-            state.probe = sequence.map(|sequence| (sequence, now.mono + PROBE_TIMEOUT));
-        }
-    }
-
-    pub(super) fn on_topics_probed(&mut self, response: Option<&PeerResponseBody>, now: Now) {
-        let state = &mut self.deleted_topics;
-        state.probe = None;
-        for topic in
-            decode_response::<AlterPartitionRequest>(response).map(|it| it.topics).unwrap_or_default()
-        {
-            if topic
-                .partitions
-                .first()
-                .is_some_and(|it| ErrorCode::from(it.error_code) == ErrorCode::UNKNOWN_TOPIC_ID)
-            {
-                state.confirmed.insert(TopicId(topic.topic_id));
-                state.wake(now.mono);
+        state.unknown.clear();
+        let mut own = Vec::new();
+        for partition in missing {
+            let id = partition.id;
+            let is_leader = self.consumer.partition_of(id).is_some_and(|it| led.contains(&it));
+            let (age, count) = (now.mono.since(state.missing[&id.topic_id]), self.segments.of(id).count());
+            match state.confirmed.contains(&id.topic_id) {
+                true if is_leader || (count > 0 && age >= takeover_delay) => own.push(partition),
+                false if is_leader && count > 0 && age >= REPORT_DELAY => {
+                    state.unknown.push((partition, count))
+                }
+                false if is_leader && age < REPORT_DELAY => {}
+                _ => self.segments.remove_if_empty(id),
             }
         }
+        own
     }
 
     pub(super) fn on_purged(&mut self, id: PartitionId, is_success: bool, now: Now) {

@@ -1,20 +1,27 @@
 //! The choice of the segments to delete after tiered storage is disabled (KIP-950).
 //!
 //! A leader's image may be outdated, and its successor may have copied segments after tiered storage was
-//! enabled again. So it deletes only the segments that it knew before the controller confirmed its
-//! leadership.
+//! enabled again. The controller then begins a new leader epoch. So each step, the announcement and the
+//! deletion of the objects, needs the controller to confirm the leader epoch after the previous step was read
+//! back. A replica that has passed its barrier in the new epoch therefore knows of every segment whose
+//! objects may be deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData, TopicData};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, PartitionId, TopicId, Uuid};
+use ottla_storage::remote::record::SegmentState;
 
-use super::{PROBE_TIMEOUT, RemoteLogManager, send_probe};
+use super::RemoteLogManager;
 use crate::peer::PeerResponseBody;
 use crate::shard::context::ShardContext;
-use crate::shard::rpc::outbound::{RemoteRequest, decode_response};
+use crate::shard::rpc::outbound::{OutboundRequestKind, RemoteRequest, decode_response};
+
+/// Timeout of a confirmation by the controller.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Discards {
@@ -23,7 +30,7 @@ pub(super) struct Discards {
     /// The sequence number and the deadline of the request in flight.
     probe: Option<(u64, Monotonic)>,
     /// Its partitions, with their leader epochs and their segments.
-    probed: BTreeMap<PartitionId, (LeaderEpoch, BTreeSet<Uuid>)>,
+    probed: BTreeMap<PartitionId, (LeaderEpoch, BTreeMap<Uuid, SegmentState>)>,
 }
 
 impl RemoteLogManager {
@@ -40,7 +47,7 @@ impl RemoteLogManager {
         let mut topics = Vec::<TopicData>::new();
         for id in std::mem::take(&mut state.waiting) {
             let Some(task) = self.tasks.get(&id).filter(|task| !task.is_tiered) else { continue };
-            let segments = self.segments.of(id).map(|(segment, _)| segment.id).collect();
+            let segments = self.segments.of(id).map(|(segment, state)| (segment.id, state)).collect();
             state.probed.insert(id, (task.leader_epoch, segments));
             let partition = PartitionData {
                 partition_index: id.partition,
@@ -53,8 +60,13 @@ impl RemoteLogManager {
                 None => topics.push(TopicData { topic_id: id.topic_id.0, partitions: vec![partition] }),
             }
         }
-        let sequence = send_probe(cx, topics, RemoteRequest::ProbeLeaders);
-        state.probe = sequence.map(|sequence| (sequence, now.mono + PROBE_TIMEOUT));
+        let Some(broker) = cx.image.cluster.broker(cx.identity.node_id).filter(|_| !topics.is_empty()) else {
+            return;
+        };
+        let request = AlterPartitionRequest { broker_id: broker.id.0, broker_epoch: broker.epoch.0, topics };
+        let sequence =
+            cx.rpc.send_to_controller(&request, OutboundRequestKind::Remote(RemoteRequest::ProbeLeaders));
+        state.probe = Some((sequence, now.mono + PROBE_TIMEOUT));
     }
 
     pub(super) fn on_leaders_probed(&mut self, response: Option<&PeerResponseBody>) {

@@ -1,4 +1,4 @@
-//! A leader's retention of remote segments, and its removal of objects that nothing refers to.
+//! A leader's retention of remote segments, and its deletion of those that no replica needs.
 //!
 //! ```text
 //!  raise the log start offset ─► flush ─► mark it in the store ─► DELETE_SEGMENT_STARTED is committed
@@ -6,67 +6,35 @@
 //! ```
 //! Source: Kafka `RemoteLogManager.RLMExpirationTask`; KIP-950.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, Uuid};
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
-use ottla_storage::remote::{ListedPartition, RemoteError, RemoteSegment};
+use ottla_storage::remote::{MarkedStart, RemoteError, RemoteSegment};
 
-use super::consumer::Barrier;
 use super::slots::JobKind;
+use super::sweep::on_swept;
 use super::{Backoff, LeaderTask, RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL, start_write};
 use crate::metrics::TopicCounters;
 use crate::shard::context::ShardContext;
-use crate::shard::job::remote::{Cleanup, Write};
+use crate::shard::job::remote::{Cleanup, Found, Write};
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;
 
 /// Maximum number of segments that one job deletes.
 pub(super) const DELETE_BATCH_MAX: usize = 100;
-/// Number of task intervals between two listings of a partition's objects: six hours by default.
-const SWEEP_INTERVALS: u32 = 720;
-/// The same number while some of the partition's segments are missing.
-const GAP_SWEEP_INTERVALS: u32 = 10;
-/// Time between listing an unknown object and checking it again. A leader that was replaced without noticing
-/// loses its session meanwhile, so that it cannot delete its successor's objects.
-const ORPHAN_DELAY: Duration = Duration::from_secs(20);
 
+#[derive(Default)]
 pub(super) struct ExpirationTask {
     /// The log start offset that this task has recorded in the store.
-    marked_start: Option<Offset>,
-    sweep: Sweep,
+    pub marked_start: Option<Offset>,
     backoff: Backoff,
-    /// The highest log start offset that the last listing has found in the store.
-    listed_start: Offset,
-    /// The start offset of the first complete segment in the last listing that has no record.
-    first_unknown: Offset,
-    /// The segments that are deleted because tiered storage is disabled.
-    pub discarded: BTreeSet<Uuid>,
-}
-
-/// The search for objects without a record, such as those that a timed-out call has written late.
-enum Sweep {
-    DueAt(Monotonic),
-    Listed(ListedPartition, Monotonic),
-    /// An object is written only after its record is committed, so the barrier reveals all that have one.
-    Checking(ListedPartition, Barrier),
-}
-
-impl ExpirationTask {
-    pub fn new() -> Self {
-        Self {
-            marked_start: None,
-            sweep: Sweep::DueAt(Monotonic(0)),
-            backoff: Backoff::default(),
-            listed_start: Offset::ZERO,
-            first_unknown: Offset::ZERO,
-            discarded: BTreeSet::new(),
-        }
-    }
+    /// The segments that are deleted because tiered storage is disabled, with the states that they had before
+    /// the controller last confirmed the leader epoch.
+    pub discarded: BTreeMap<Uuid, SegmentState>,
 }
 
 impl RemoteLogManager {
@@ -85,9 +53,12 @@ impl RemoteLogManager {
         let state = &task.expiration;
         let retained = retained_start(partition, (self.distrusts_clock_until <= now.mono).then_some(now));
         // Segments are also unknown if their records were lost, so the store must confirm their deletion.
-        let unlisted_end = if self.consumer.is_incomplete() { Offset::ZERO } else { state.first_unknown };
-        let available = available_start(partition).map(|it| it.min(state.listed_start.max(unlisted_end)));
-        let start = retained.max(available).map(|start| start.min(partition.high_watermark()));
+        let listing = task.sweep.listing.filter(|_| self.segment_to_rescue(partition, task).is_none());
+        let unlisted_end = listing.filter(|_| !self.consumer.is_incomplete()).map(|it| it.first_unknown);
+        let confirmed = listing.map(|it| it.start.offset).max(unlisted_end);
+        let available = available_start(partition).min(confirmed);
+        let start = retained.max(available).max(marked_start(partition, task));
+        let start = start.map(|start| start.min(partition.high_watermark()));
         let Some(log) = partition.log_if_open() else { return Monotonic::NEVER };
         let (previous, is_raised) = (log.log_start_offset(), start > Some(log.log_start_offset()));
         let start = start.map_or(previous, |start| start.max(previous));
@@ -103,10 +74,20 @@ impl RemoteLogManager {
         } else if self.cleaning.contains(&id) || !self.may_start(cx, JobKind::Cleanup, id, now) {
             return Monotonic::NEVER;
         }
-        let step = if task.is_tiered && start > state.marked_start.unwrap_or(Offset::ZERO) {
-            Some(Cleanup::MarkLogStart(start, state.marked_start))
+        let is_held_back = self.deletes_from() > now.mono;
+        let step = if is_held_back {
+            task.sweep.listing.is_none().then_some(Cleanup::List)
+        } else if task.is_tiered && start > state.marked_start.unwrap_or(Offset::ZERO) {
+            Some(Cleanup::MarkLogStart((task.leader_epoch, start), state.marked_start))
         } else {
             let obsolete = self.obsolete_segments(partition, task, start);
+            let is_needed = |it: &Arc<RemoteSegment>| {
+                it.end_offset > start && self.segments.state(id, it.id) == Some(SegmentState::CopyFinished)
+            };
+            debug_assert!(
+                !task.is_tiered || !obsolete.iter().any(is_needed) || has_bug(Bug::ExpireBeyondLogStart),
+                "a finished segment is deleted only below the log start offset"
+            );
             self.begin_deletion(id, obsolete)
                 .map(Cleanup::Delete)
                 .or_else(|| self.sweep(cx, partition, task, now))
@@ -116,37 +97,75 @@ impl RemoteLogManager {
             self.slots(JobKind::Cleanup).in_flight += 1;
             start_write(cx, owner, Write::Cleanup(task.partition.clone(), step));
         }
-        if let Sweep::Listed(_, due) = task.expiration.sweep {
-            due.max(now.mono + RETRY_BACKOFF)
-        } else {
-            Monotonic::NEVER
-        }
+        if is_held_back { self.deletes_from() } else { task.sweep.deadline().max(now.mono + RETRY_BACKOFF) }
     }
 
-    /// Returns segments that no replica needs. Only finished copies count as needed (KAFKA-17062).
+    /// Returns the oldest segments that no replica needs. Only finished copies count as needed (KAFKA-17062).
     fn obsolete_segments(
         &mut self,
         partition: &mut Partition,
         task: &LeaderTask,
         start: Offset,
     ) -> Vec<Arc<RemoteSegment>> {
-        let (id, discarded) = (task.partition.id, &task.expiration.discarded);
+        let id = task.partition.id;
         let is_disabled = !task.is_tiered && partition.topic_config().topic.remote_log_delete_on_disable;
-        if is_disabled && self.segments.of(id).any(|(segment, _)| !discarded.contains(&segment.id)) {
+        let is_discarded =
+            |segment: &RemoteSegment, state| task.expiration.discarded.get(&segment.id) == Some(&state);
+        if is_disabled && self.segments.of(id).any(|(segment, state)| !is_discarded(segment, state)) {
             self.discards.waiting.insert(id);
         }
+        let is_rescue_over = task.is_tiered
+            && task.sweep.listing.is_some()
+            && self.segment_to_rescue(partition, task).is_none();
+        let local_start = partition.log_if_open().map_or(Offset::ZERO, |log| log.local_log_start_offset());
         let remote = partition.remote_log();
+        let log = partition.log_if_open().map(|log| (log.leader_epochs().to_vec(), log.log_end_offset()));
+        // After a restore or an unclean election, the log may have other records at the same offsets.
+        let is_shared = |segment: &RemoteSegment| {
+            let shared = log.as_ref().and_then(|(epochs, end)| segment.shared_offsets(epochs, *end));
+            shared.is_some_and(|shared| shared.end == segment.end_offset)
+        };
         let is_obsolete = |(segment, state): &(&Arc<RemoteSegment>, SegmentState)| {
             let copied_end = || remote.as_ref().map(|it| it.copied_end(segment.start_offset.max(start)));
-            (is_disabled && discarded.contains(&segment.id))
+            (is_disabled && is_discarded(segment, *state))
                 || segment.end_offset <= start
                 || (has_bug(Bug::ExpireBeyondLogStart) && start > Offset::ZERO && segment.start_offset <= start)
-                || *state == SegmentState::DeleteStarted
-                // Its leader may still finish it, and replicas then rely on it, unless it is redundant.
-                || (*state == SegmentState::CopyStarted && copied_end() >= Some(segment.end_offset))
+                // A leader may still finish a started copy, and replicas may have relied on one that is being
+                // deleted. Both stay until they are redundant.
+                || (*state != SegmentState::CopyFinished && copied_end() >= Some(segment.end_offset) && (*state == SegmentState::DeleteStarted || is_shared(segment)))
+                || (*state == SegmentState::DeleteStarted
+                    && ((is_rescue_over && segment.end_offset <= local_start)
+                        || task.copy.is_rescued(segment.id)
+                        || has_bug(Bug::DeleteReenabledSegments)))
         };
         let segments = self.segments.of(id).filter(|(it, _)| !task.copy.is_copying(it.id));
-        segments.filter(is_obsolete).map(|(segment, _)| Arc::clone(segment)).take(DELETE_BATCH_MAX).collect()
+        let mut obsolete: Vec<_> = segments.filter(is_obsolete).map(|(segment, _)| segment).collect();
+        // An interrupted deletion must leave no gap.
+        obsolete.sort_by_key(|segment| segment.start_offset);
+        obsolete.into_iter().take(DELETE_BATCH_MAX).cloned().collect()
+    }
+
+    /// Returns a segment whose deletion has begun, although it has the records before the readable ones. That
+    /// happens if the announcement commits after tiered storage is enabled again; its objects then still
+    /// exist.
+    pub(super) fn segment_to_rescue(
+        &self,
+        partition: &mut Partition,
+        task: &LeaderTask,
+    ) -> Option<Arc<RemoteSegment>> {
+        task.sweep.listing.filter(|_| !has_bug(Bug::DeleteReenabledSegments))?;
+        let (remote, marked) = (partition.remote_log()?, marked_start(partition, task));
+        let log = partition.log_if_open()?;
+        let readable_from = remote.contiguous_start(log.local_log_start_offset());
+        if Some(readable_from) <= marked.max(Some(log.log_start_offset())) {
+            return None;
+        }
+        let mut deleting =
+            self.segments.of(task.partition.id).filter(|it| it.1 == SegmentState::DeleteStarted);
+        let (segment, _) = deleting.find(|(it, _)| {
+            it.start_offset < readable_from && readable_from <= it.end_offset && !task.copy.is_rescued(it.id)
+        })?;
+        Some(Arc::clone(segment))
     }
 
     /// Announces the deletion of segments. Returns those whose objects can be deleted now, if there are any.
@@ -165,69 +184,12 @@ impl RemoteLogManager {
         (!segments.is_empty()).then_some(segments)
     }
 
-    /// Advances the sweep, and returns its next job.
-    fn sweep(
-        &mut self,
-        cx: &ShardContext,
-        partition: &mut Partition,
-        task: &mut LeaderTask,
-        now: Now,
-    ) -> Option<Cleanup> {
-        let (id, sweep) = (task.partition.id, &mut task.expiration.sweep);
-        match sweep {
-            Sweep::DueAt(due) => (*due <= now.mono).then_some(Cleanup::List),
-            Sweep::Listed(_, due) if *due > now.mono => None,
-            Sweep::Listed(listed, _) => {
-                let barrier = self.consumer.barrier(id);
-                *sweep = Sweep::Checking(std::mem::take(listed), barrier);
-                self.has_passed(barrier, id);
-                None
-            }
-            Sweep::Checking(_, barrier) if !self.has_passed(*barrier, id) => None,
-            Sweep::Checking(listed, _) => {
-                let mut listed = std::mem::take(listed);
-                *sweep = Sweep::DueAt(next_sweep(cx, now));
-                listed.segments.retain(|segment| self.segments.state(id, segment.id).is_none());
-                // With a gap in the known segments, an unknown one may be the only copy of its records.
-                let remote_only = partition
-                    .log_if_open()
-                    .map(|log| log.log_start_offset()..log.local_log_start_offset())?;
-                let gap = partition.remote_log().and_then(|remote| remote.first_gap(remote_only));
-                if let Some(offset) = gap {
-                    let interval = cx.config.remote_storage.task_interval;
-                    *sweep = Sweep::DueAt(now.mono + interval.saturating_mul(GAP_SWEEP_INTERVALS));
-                    if let Some(suppressed) = self.failure_log.allow(now.mono) {
-                        tracing::error!(
-                            partition = partition.name(),
-                            %offset,
-                            suppressed,
-                            "__remote_log_metadata lacks remote segments; their objects are kept, but cannot be \
-                             read. Recover them in a new cluster with `ottla restore`, or give them up with \
-                             `ottla topic delete-records`"
-                        );
-                    }
-                }
-                if gap.is_some() || self.consumer.is_incomplete() {
-                    return None;
-                }
-                if !listed.segments.is_empty() {
-                    tracing::info!(
-                        partition = partition.name(),
-                        count = listed.segments.len(),
-                        "deleting orphaned remote segments"
-                    );
-                }
-                Some(Cleanup::DeleteListed(listed))
-            }
-        }
-    }
-
     pub(super) fn on_cleaned(
         &mut self,
         cx: &mut ShardContext,
         id: PartitionId,
         step: &Cleanup,
-        result: Result<ListedPartition, RemoteError>,
+        result: Result<Found, RemoteError>,
         now: Now,
     ) {
         self.cleaning.remove(&id);
@@ -249,36 +211,34 @@ impl RemoteLogManager {
             return self.on_purged(id, result.is_ok(), now);
         }
         self.slots(JobKind::Cleanup).in_flight -= 1;
-        let Some(state) = self.tasks.get_mut(&id).map(|task| &mut task.expiration) else { return };
-        let Ok(mut listed) = result else {
-            if let Cleanup::DeleteListed(_) = step {
-                state.sweep = Sweep::DueAt(now.mono);
+        let Some(mut task) = self.tasks.remove(&id) else { return };
+        match result {
+            Ok(found) => {
+                task.expiration.backoff = Backoff::default();
+                match step {
+                    Cleanup::MarkLogStart((_, offset), _) => task.expiration.marked_start = Some(*offset),
+                    Cleanup::List => self.on_listed(cx, &mut task, found, now),
+                    Cleanup::Sweep(..) => on_swept(&mut task, &found.listed),
+                    Cleanup::Delete(_) | Cleanup::Purge(_) => {}
+                }
             }
-            return state.backoff.fail(cx, now);
-        };
-        state.backoff = Backoff::default();
-        match step {
-            Cleanup::MarkLogStart(offset, _) => state.marked_start = Some(*offset),
-            Cleanup::List => {
-                listed.segments.retain(|segment| self.segments.state(id, segment.id).is_none());
-                let complete = listed.segments.iter().find(|segment| segment.has_manifest());
-                state.first_unknown = complete.map_or(Offset(i64::MAX), |segment| segment.start_offset);
-                // The highest marker is the valid one.
-                state.listed_start = listed.log_start_offsets.pop().unwrap_or(Offset::ZERO);
-                let is_clean = listed.segments.is_empty() && listed.log_start_offsets.is_empty();
-                state.sweep = if is_clean {
-                    Sweep::DueAt(next_sweep(cx, now))
-                } else {
-                    Sweep::Listed(listed, now.mono + ORPHAN_DELAY)
-                };
+            Err(_) => {
+                if let Cleanup::Sweep(..) = step {
+                    task.sweep.restart();
+                }
+                task.expiration.backoff.fail(cx, now);
             }
-            _ => {}
         }
+        self.tasks.insert(id, task);
     }
 }
 
-fn next_sweep(cx: &ShardContext, now: Now) -> Monotonic {
-    now.mono + cx.config.remote_storage.task_interval.saturating_mul(SWEEP_INTERVALS)
+/// Returns the log start offset that an earlier leader has recorded in the store. This replica may have
+/// missed it.
+fn marked_start(partition: &mut Partition, task: &LeaderTask) -> Option<Offset> {
+    let is_earlier = |start: &MarkedStart| start.epoch.is_some_and(|epoch| epoch <= task.leader_epoch);
+    let marked = task.sweep.listing.map(|it| it.start).filter(is_earlier)?;
+    partition.log_if_open().map(|log| marked.applied_to(log.leader_epochs()))
 }
 
 /// Extends the log's leader epochs down to its start. A lost checkpoint is rebuilt from the local batches

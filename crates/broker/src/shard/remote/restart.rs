@@ -5,7 +5,7 @@
 //! ```text
 //!  ListOffsets (local start, log start) ─► barrier ─► choose ─► OffsetForLeaderEpoch ─► download ─► restart
 //! ```
-//! A leader restarts if its log is empty although the partition has remote segments.
+//! A leader restarts if remote segments continue its log: it is empty, or from a backup.
 //! Source: Kafka `TierStateMachine`.
 
 use std::cmp::Reverse;
@@ -19,9 +19,10 @@ use ottla_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{Offset, PartitionId};
+use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
+use ottla_storage::leader_epochs::EpochEntry;
 use ottla_storage::log::LocalStart;
-use ottla_storage::remote::{RemoteError, RemoteLog, RemoteSegment};
+use ottla_storage::remote::{MarkedStart, RemoteError, RemoteLog, RemoteSegment};
 
 use super::consumer::Barrier;
 use super::slots::JobKind;
@@ -72,10 +73,16 @@ impl RemoteLogManager {
         list_offset(cx, &follower, number, EARLIEST_LOCAL);
     }
 
-    /// Begins the restart of a leader with an empty log, unless it has begun. Returns `false` if the
-    /// partition has no remote segment beyond the log's end.
+    /// Begins the restart of a leader, unless it has begun. Returns `false` if the partition has no remote
+    /// segment beyond the log's end, or the leader has appended other records.
     pub(super) fn begin_leader_restart(&mut self, partition: &mut Partition) -> bool {
-        let Some(end) = partition.log_if_open().map(|log| log.log_end_offset()) else { return false };
+        let (leader_epoch, Some(log)) = (partition.leader_epoch(), partition.log_if_open()) else {
+            return false;
+        };
+        let end = log.log_end_offset();
+        if epoch_before(log.leader_epochs(), end) == Some(leader_epoch) {
+            return false;
+        }
         let finished = partition.remote().into_iter().flat_map(|remote| remote.finished());
         let earlier = finished.filter(|segment| segment.last_epoch() < partition.leader_epoch());
         let last = earlier.max_by_key(|it| (it.last_epoch(), it.end_offset));
@@ -119,7 +126,14 @@ impl RemoteLogManager {
             }
             (Step::Chosen(segment), Some(storage)) if self.may_start(cx, JobKind::Download, id, now) => {
                 self.slots(JobKind::Download).in_flight += 1;
-                start_job(cx, RemoteWork::Start(storage, Arc::clone(segment)));
+                start_job(
+                    cx,
+                    RemoteWork::Start {
+                        storage,
+                        segment: Arc::clone(segment),
+                        is_leader: restart.follower.is_none(),
+                    },
+                );
                 restart.step = Step::Downloading(Arc::clone(segment));
             }
             _ => {}
@@ -170,7 +184,7 @@ impl RemoteLogManager {
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
         segment: &RemoteSegment,
-        result: Result<LocalStart, RemoteError>,
+        result: Result<(LocalStart, MarkedStart), RemoteError>,
         now: Now,
     ) {
         self.slots(JobKind::Download).in_flight -= 1;
@@ -187,7 +201,7 @@ impl RemoteLogManager {
         };
         let result =
             result.inspect_err(|error| self.log_failure("start a replica from a remote segment", error, now));
-        let (Ok(mut start), Some(remote)) = (result, partition.remote()) else {
+        let (Ok((mut start, marked)), Some(remote)) = (result, partition.remote()) else {
             return give_up(cx, replicas, &restart, now);
         };
         let log = RemoteLog::new(remote.finished(), &start.epochs, start.offset);
@@ -197,12 +211,22 @@ impl RemoteLogManager {
             // Records that only the leader's disk has must be replicated.
             let is_complete = log.first_gap(local_start..start.offset).is_none();
             replicas.resume_follower(cx, &follower, is_complete.then_some(start), now);
-        } else if partition.awaits_remote_start() && segment.last_epoch() < partition.leader_epoch() {
-            let extend = |from: Offset, range: &ottla_storage::remote::RemoteRange| {
-                if range.offsets.end == from { range.offsets.start } else { from }
+        } else if partition.is_leader()
+            && segment.last_epoch() < partition.leader_epoch()
+            && let Some(own) = partition.log_if_open()
+        {
+            let (own_start, end) = (own.log_start_offset(), own.log_end_offset());
+            let first = if own_start == end {
+                log.contiguous_start(start.offset).max(own_start)
+            } else if epoch_before(own.leader_epochs(), end) == epoch_before(&start.epochs, end)
+                // The restart deletes the local segments.
+                && log.first_gap(own.local_log_start_offset()..start.offset).is_none()
+            {
+                own_start
+            } else {
+                return;
             };
-            let own = partition.log_if_open().map_or(Offset::ZERO, |log| log.log_start_offset());
-            start.log_start_offset = log.ranges().iter().rev().fold(start.offset, extend).max(own);
+            start.log_start_offset = first.max(marked.applied_to(&start.epochs).min(start.offset));
             replicas.restart_log(cx, id, start, now);
         }
     }
@@ -276,4 +300,9 @@ fn list_offset(cx: &mut ShardContext, follower: &PausedFollower, number: u64, ti
     let request =
         ListOffsetsRequest { replica_id: cx.identity.node_id.0, topics, ..ListOffsetsRequest::default() };
     send(cx, follower.leader, request, RemoteRequest::Restart(follower.partition, number));
+}
+
+/// Returns the leader epoch of the record before `offset`.
+fn epoch_before(epochs: &[EpochEntry], offset: Offset) -> Option<LeaderEpoch> {
+    epochs.iter().rfind(|entry| entry.start_offset < offset).map(|entry| entry.epoch)
 }

@@ -349,6 +349,12 @@ impl ReplicaManager {
             self.fail_directory(cx, id, &error);
             return Next::Wait;
         }
+        let truncation = match truncation {
+            Truncation::To(offset) if offset < partition.high_watermark() => {
+                Truncation::Committed(offset, cx.random.uuid())
+            }
+            truncation => truncation,
+        };
         partition.begin_truncation(cx, truncation, now);
         if partition.has_log_job() { Next::Fetch } else { Next::Wait }
     }

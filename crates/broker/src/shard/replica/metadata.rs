@@ -3,15 +3,16 @@
 //!
 //! Source: Kafka `ReplicaManager.applyDelta`.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{PartitionRegistration, TopicImage};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
-use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, Uuid};
+use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId};
 use ottla_storage::io::StorageError;
-use ottla_storage::log::{OpenContext, Unlink, delete_replica};
+use ottla_storage::log::{OpenContext, Unlink, delete_replica, mark_stray};
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 use ottla_storage::recovery::OnCorruption;
 
@@ -20,11 +21,21 @@ use super::partition::{LogState, Partition, Replicas};
 use super::tiered::report_missing_remote_storage;
 use super::{ReplicaEvent, ReplicaManager};
 use crate::config::source::EffectiveTopicConfig;
+use crate::log_event::{FailedRead, LogEvent, report_stray};
 use crate::shard::context::ShardContext;
 use crate::shard::log_manager::dirs::{self, Placement};
 
 /// Maximum number of deleted topics whose names are remembered.
 const DELETED_TOPIC_NAMES_MAX: usize = 4096;
+
+/// The treatment of the directory of a replica that the metadata no longer has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Removal {
+    /// A record has deleted or reassigned the replica.
+    Delete,
+    /// The replica is only absent, so its directory is renamed and kept.
+    Stray,
+}
 
 impl ReplicaManager {
     /// Creates the replicas of the first metadata image.
@@ -32,7 +43,7 @@ impl ReplicaManager {
         let image = Arc::clone(&cx.image);
         self.logs.dirs_mut().cordon(&cx.config.node.cordoned_log_dirs);
         for topic in image.topics.iter() {
-            self.apply_partitions(cx, topic, topic.partitions.keys(), now);
+            self.apply_partitions(cx, topic, topic.partitions.keys(), Removal::Stray, now);
         }
         self.begin_log_checks(cx);
         self.resume_moves(cx, now);
@@ -44,14 +55,18 @@ impl ReplicaManager {
     /// Applies a new image: creates new replicas, deletes removed ones, and applies config changes.
     pub(crate) fn apply_metadata(&mut self, cx: &mut ShardContext, changes: &MetadataChanges, now: Now) {
         let image = Arc::clone(&cx.image);
+        let removal = if changes.is_reloaded { Removal::Stray } else { Removal::Delete };
         for topic in changes.deleted_topics.values() {
-            self.drop_topic(cx, topic, now);
+            self.drop_topic(cx, topic, removal, now);
         }
         self.apply_configs(cx, changes, now);
+        if changes.has_broker_configs() {
+            self.recreate_given_up_replicas(cx, now);
+        }
 
         for (id, changed) in &changes.topics {
             if let Some(topic) = image.topics.by_id(*id) {
-                self.apply_partitions(cx, topic, changed.partitions.iter(), now);
+                self.apply_partitions(cx, topic, changed.partitions.iter(), removal, now);
             }
         }
         if !changes.brokers.is_empty() {
@@ -81,6 +96,7 @@ impl ReplicaManager {
         cx: &mut ShardContext,
         topic: &TopicImage,
         indexes: impl Iterator<Item = &'a i32>,
+        removal: Removal,
         now: Now,
     ) {
         let mut topic_config = None;
@@ -91,7 +107,7 @@ impl ReplicaManager {
                 continue;
             }
             if !registration.replicas.contains(&cx.identity.node_id) {
-                self.drop_partition(cx, id, now);
+                self.drop_partition(cx, id, removal, now);
                 continue;
             }
             if !self.partitions.contains_key(&id) {
@@ -131,13 +147,12 @@ impl ReplicaManager {
         partition.set_replicas(replicas, now.mono);
         let was_quarantined = partition.is_quarantined();
         partition.update_log_check(registration, cx.identity.node_id);
-        if was_quarantined && !partition.is_quarantined() {
-            self.unopened.push_back(id);
-        }
         let is_flush_needed = partition.flush_if_exposed();
         let may_truncate =
             !leads && registration.has_leader() && !may_lead(registration, cx.identity.node_id);
-        if partition.set_may_truncate_corrupt_log(may_truncate) {
+        if partition.set_may_truncate_corrupt_log(may_truncate)
+            || (was_quarantined && (leads || !partition.is_quarantined()))
+        {
             self.unopened.push_back(id);
         }
         if leads && is_new_epoch {
@@ -196,10 +211,14 @@ impl ReplicaManager {
             None => self.choose_log_dir(cx, topic, id, registration),
         };
         let (Placement::Online(log_dir) | Placement::Offline(log_dir)) = placement;
+        let first_offset = match found {
+            None => self.first_offset_of_new_log(topic, id, registration, &topic_config),
+            Some(_) => Offset::ZERO,
+        };
         let open = OpenContext {
             topic_id: dirs::known_topic_id(topic.id),
             recovery_point: found.as_ref().map_or(Offset::ZERO, |found| found.recovery_point),
-            log_start_offset: found.as_ref().map_or(Offset::ZERO, |found| found.log_start_offset),
+            log_start_offset: found.as_ref().map_or(first_offset, |found| found.log_start_offset),
             was_compacted: found.as_ref().is_some_and(|found| found.cleaned_up_to.is_some()),
             had_clean_shutdown: self.logs.dirs().get(log_dir).clean_shutdown,
             on_corruption: OnCorruption::Fail,
@@ -211,7 +230,17 @@ impl ReplicaManager {
         };
         let partition_dir = self.logs.dirs().partition_dir(log_dir, &topic.name, id.partition);
         let high_watermark = found.as_ref().map_or(Offset::ZERO, |found| found.high_watermark);
+        let is_held = found.is_none() && self.awaits_lost_directory(cx, registration);
+        if is_held {
+            tracing::error!(
+                partition = format!("{}-{}", topic.name, id.partition),
+                directory_id = %registration.directory(cx.identity.node_id).unwrap_or(DirectoryId::LOST),
+                "the only replica is offline: its log directory is missing. Mount the disk and restart the \
+                 broker, or give its records up by adding the id to the broker config ottla.lost.log.dir.ids"
+            );
+        }
         let state = match placement {
+            _ if is_held => LogState::Offline,
             Placement::Online(_) => LogState::Closed { partition_dir, open, is_new: found.is_none() },
             Placement::Offline(_) => LogState::Offline,
         };
@@ -225,6 +254,61 @@ impl ReplicaManager {
             None => {}
         }
         partition
+    }
+
+    /// Returns `true` if the partition has no other replica, and this one is in a log directory that the
+    /// broker lacks and that no operator has given up. An empty log would reuse the offsets of that one.
+    fn awaits_lost_directory(&self, cx: &ShardContext, registration: &PartitionRegistration) -> bool {
+        let assigned = registration.directory(cx.identity.node_id);
+        registration.replicas.len() == 1
+            && self.logs.dirs().has_lost(assigned)
+            && !assigned.is_some_and(|id| cx.config.node.lost_log_dir_ids.contains(&id.to_string()))
+    }
+
+    /// Creates empty logs for the replicas whose lost directories an operator has just given up.
+    fn recreate_given_up_replicas(&mut self, cx: &mut ShardContext, now: Now) {
+        let image = Arc::clone(&cx.image);
+        let offline = self.partitions.values().filter(|it| it.has_lost_log() && !it.is_online());
+        for id in offline.map(Partition::id).collect::<Vec<_>>() {
+            let (Some(topic), Some(registration)) =
+                (image.topics.by_id(id.topic_id), image.topics.partition(id))
+            else {
+                continue;
+            };
+            if self.logs.dirs().has_lost(registration.directory(cx.identity.node_id))
+                && !self.awaits_lost_directory(cx, registration)
+            {
+                self.drop_partition(cx, id, Removal::Stray, now);
+                self.apply_partitions(cx, topic, [id.partition].iter(), Removal::Stray, now);
+                self.report_partitions(cx, [id]);
+            }
+        }
+    }
+
+    /// Returns the offset at which a log without a directory begins. If the checkpoints show that the only
+    /// replica had records, it continues after them, so that no consumer skips new records.
+    fn first_offset_of_new_log(
+        &self,
+        topic: &TopicImage,
+        id: PartitionId,
+        registration: &PartitionRegistration,
+        topic_config: &EffectiveTopicConfig,
+    ) -> Offset {
+        let end = self.logs.dirs().previous_recovery_point(&topic.name, id.partition);
+        // A tiered log continues after its remote segments instead.
+        if end == Offset::ZERO || registration.replicas.len() > 1 || topic_config.log.tiering.is_some() {
+            return Offset::ZERO;
+        }
+        let cause = "the directory of the only replica was removed".to_owned();
+        let lost =
+            FailedRead { topic: topic.name.to_string(), partition: id.partition, offset: Some(end), cause };
+        tracing::error!(
+            event = LogEvent::LostRecords(lost).as_field(),
+            partition = format!("{}-{}", topic.name, id.partition),
+            offset = %end,
+            "the directory of the only replica is missing; continuing with an empty log after its records"
+        );
+        end
     }
 
     /// Chooses the log directory for a new replica: the assigned one, else the preferred one, else the least
@@ -244,9 +328,9 @@ impl ReplicaManager {
         }
     }
 
-    fn drop_topic(&mut self, cx: &mut ShardContext, topic: &TopicImage, now: Now) {
+    fn drop_topic(&mut self, cx: &mut ShardContext, topic: &TopicImage, removal: Removal, now: Now) {
         for index in topic.partitions.keys() {
-            self.drop_partition(cx, PartitionId { topic_id: topic.id, partition: *index }, now);
+            self.drop_partition(cx, PartitionId { topic_id: topic.id, partition: *index }, removal, now);
         }
         self.logs.dirs_mut().forget_topic(&topic.name);
         if self.deleted_topic_names.len() == DELETED_TOPIC_NAMES_MAX {
@@ -256,7 +340,7 @@ impl ReplicaManager {
     }
 
     /// Deletes the local replica of a partition that was deleted or reassigned.
-    fn drop_partition(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+    fn drop_partition(&mut self, cx: &mut ShardContext, id: PartitionId, removal: Removal, now: Now) {
         self.cancel_move(cx, id, now);
         let Some(mut partition) = self.partitions.remove(&id) else { return };
         // A reassignment can bring the same partition back, with a new log, before these jobs have ended.
@@ -278,10 +362,16 @@ impl ReplicaManager {
         self.deleted_logs.names.insert((Arc::clone(partition.topic()), id.partition));
         self.deleted_logs.is_urgent |= cx.is_stopping
             || partition.topic_config().log.file_delete_delay < 2 * checkpoint_interval(&cx.config);
-        self.delete_partition_dir(cx, partition, now);
+        self.remove_partition_dir(cx, partition, removal, now);
     }
 
-    fn delete_partition_dir(&mut self, cx: &mut ShardContext, mut partition: Partition, now: Now) {
+    fn remove_partition_dir(
+        &mut self,
+        cx: &mut ShardContext,
+        mut partition: Partition,
+        removal: Removal,
+        now: Now,
+    ) {
         // A failed disk may hang. The next start finds the directory to be stray.
         if self.logs.dirs().get(partition.log_dir()).is_offline {
             return;
@@ -289,10 +379,19 @@ impl ReplicaManager {
         let delay = partition.topic_config().log.file_delete_delay;
         let unique_id = cx.random.uuid();
         partition.fence_log_job();
+        let keep = |path: PathBuf| {
+            report_stray(&path, &"a snapshot of the metadata lacks the replica");
+            Unlink::default()
+        };
+        let remove = |dir: &Path| match removal {
+            Removal::Delete => delete_replica(&*cx.disk, dir, unique_id),
+            Removal::Stray => mark_stray(&*cx.disk, dir, unique_id).map(keep),
+        };
         let deleted = match partition.take_log() {
+            LogState::Open(log) if removal == Removal::Stray => log.mark_stray(unique_id).map(keep),
             LogState::Open(log) => log.delete(unique_id),
-            LogState::Busy { partition_dir, .. } => delete_replica(&*cx.disk, &partition_dir, unique_id),
-            LogState::Closed { .. } | LogState::Offline => self.delete_unopened(cx, &partition, unique_id),
+            LogState::Busy { partition_dir, .. } => remove(&partition_dir),
+            LogState::Closed { .. } | LogState::Offline => self.remove_unopened(cx, &partition, remove),
         };
         match deleted {
             Ok(unlink) => self.logs.remove_later(unlink, now.mono + delay),
@@ -302,12 +401,12 @@ impl ReplicaManager {
         }
     }
 
-    /// Deletes the directory of a log that is not open, unless it belongs to another topic of the same name.
-    fn delete_unopened(
+    /// Removes the directory of a log that is not open, unless it belongs to another topic of the same name.
+    fn remove_unopened(
         &self,
         cx: &ShardContext,
         partition: &Partition,
-        unique_id: Uuid,
+        remove: impl FnOnce(&Path) -> Result<Unlink, StorageError>,
     ) -> Result<Unlink, StorageError> {
         let dir =
             self.logs.dirs().partition_dir(partition.log_dir(), partition.topic(), partition.id().partition);
@@ -316,7 +415,7 @@ impl ReplicaManager {
                 tracing::warn!(dir = %dir.display(), %found, "directory not deleted: it has another topic id");
                 Ok(Unlink::default())
             }
-            _ => delete_replica(&*cx.disk, &dir, unique_id),
+            _ => remove(&dir),
         }
     }
 }

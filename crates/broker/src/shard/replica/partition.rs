@@ -115,6 +115,9 @@ pub(crate) struct Partition {
     /// `true` if another broker leads and this replica is not electable, so that it holds no record's only
     /// copy.
     may_truncate_corrupt_log: bool,
+    /// `true` while the log is closed because its oldest segments were removed. As a leader it would make the
+    /// other replicas delete theirs, so it waits until it can be fetched again, or is elected nevertheless.
+    lacks_oldest_segments: bool,
     /// The directory and open options of a log that is offline only because it is corrupt.
     corrupt: Option<Box<(PathBuf, OpenContext)>>,
     /// `true` if the replica has led since startup, or a leader has found no divergence in its log.
@@ -169,6 +172,7 @@ impl Partition {
             last_used: Monotonic(0),
             disk_failure: None,
             may_truncate_corrupt_log: false,
+            lacks_oldest_segments: false,
             corrupt: None,
             is_log_validated: false,
             has_lost_log: false,
@@ -337,6 +341,7 @@ impl Partition {
     /// Returns `true` if the log lacks records and stays closed until the controller no longer relies on it.
     pub fn is_quarantined(&self) -> bool {
         self.log_check.is_some_and(LogCheck::is_quarantined)
+            || (self.lacks_oldest_segments && !self.may_truncate_corrupt_log && !self.is_leader)
     }
 
     /// Returns the log if it is open.
@@ -794,8 +799,9 @@ impl ManagedLog for Partition {
     }
 
     fn confirmed_copied_end(&mut self) -> Offset {
-        // Until its barrier, a leader may know copies that were deleted while tiered storage was disabled.
-        if self.is_leader && !self.is_remote_loaded() { Offset::ZERO } else { self.copied_end() }
+        // Until its barrier, a replica may know copies that were deleted while tiered storage was disabled.
+        let is_loaded = self.remote.as_ref().is_some_and(|it| it.loaded_in == Some(self.leader_epoch));
+        if is_loaded { self.copied_end() } else { Offset::ZERO }
     }
 
     fn log_if_open(&mut self) -> Option<&mut Log> {

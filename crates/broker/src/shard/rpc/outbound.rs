@@ -64,8 +64,6 @@ pub(crate) enum RemoteRequest {
     Produce(i32),
     /// ListOffsets or OffsetForLeaderEpoch: a follower's restart, with its number.
     Restart(PartitionId, u64),
-    /// AlterPartition: the check whether topics exist.
-    ProbeTopics,
     /// AlterPartition: the check whether this broker still leads partitions.
     ProbeLeaders,
 }

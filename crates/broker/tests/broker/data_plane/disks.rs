@@ -249,6 +249,17 @@ fn slow_stop_keeps_last_checkpoints() {
 }
 
 #[test]
+fn topic_created_during_stop_accepts_no_record() {
+    let mut host = setup::broker();
+    host.publish(&[metadata::delete(ORDERS)]);
+    host.handle_all(|| ShardInput::Stop);
+    host.publish(&metadata::create(metadata::Topic { id: TopicId(Uuid::from_u128(77)), ..ORDERS }));
+    host.run_jobs();
+    let response = host.send(9, &produce(1, batch(host.now, &["a"]))).response();
+    assert_ne!(response.responses[0].partition_responses[0].error_code, 0, "nothing would flush the log");
+}
+
+#[test]
 fn topic_deleted_during_stop_keeps_checkpoints_of_others() {
     let mut host = setup::broker();
     host.call(&produce(1, batch(host.now, &["a"])));

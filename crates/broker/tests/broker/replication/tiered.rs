@@ -263,14 +263,32 @@ fn segments_of_a_lost_lineage_are_not_served_after_an_unclean_election() {
         cluster.partition(1, 2);
         change(cluster, 1, &[1, 2], &[1]);
         write_segments(cluster, 1, &["x", "y"]);
+        // The new leader appends before it learns of the segments.
+        cluster.store.set_faults(&[StoreFault::Fail], 100);
         change(cluster, 2, &[1, 2], &[2]);
-        write_segments(cluster, 2, &["b", "c", "d"]);
+        acknowledged(cluster, 2, &["b"]);
+        cluster.store.set_faults(&[], 0);
+        write_segments(cluster, 2, &["c", "d"]);
         assert_eq!(read_from(cluster, 2, 0), "abcd");
         cluster.heal();
         cluster.advance(seconds(5));
         change(cluster, 1, &[1, 2], &[1, 2]);
         cluster.advance(seconds(1));
         assert_eq!(read_from(cluster, 1, 0), "abcd");
+    });
+}
+
+#[test]
+fn unclean_leader_continues_after_the_segments_of_its_predecessor() {
+    with_tiers(|cluster| {
+        write_segments(cluster, 1, &["a"]);
+        cluster.partition(1, 2);
+        change(cluster, 1, &[1, 2], &[1]);
+        write_segments(cluster, 1, &["x", "y"]);
+        change(cluster, 2, &[1, 2], &[2]);
+        cluster.advance(seconds(2));
+        write_segments(cluster, 2, &["b"]);
+        assert_eq!(read_from(cluster, 2, 0), "axyb");
     });
 }
 

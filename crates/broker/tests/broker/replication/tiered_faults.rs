@@ -210,6 +210,46 @@ fn orphaned_objects_are_deleted_and_other_files_are_kept() {
     });
 }
 
+/// Stores the objects of the segment at `offset` under a new id, and returns the key of its manifest.
+fn duplicate_segment(cluster: &Cluster, offset: i64) -> String {
+    let stem = key_of(cluster, offset, ".log").replace(".log", "");
+    let (old_id, new_id) = (&stem[stem.len() - 22..], "AAAAAAAAAAAAAAAAAAAABw");
+    for (key, bytes) in cluster.store.objects().into_iter().filter(|(key, _)| key.starts_with(&stem)) {
+        let manifest = || String::from_utf8_lossy(&bytes).replace(old_id, new_id).into();
+        let bytes = if key.ends_with(".rsm-manifest") { manifest() } else { bytes };
+        cluster.store.set(&key.replace(old_id, new_id), Some(bytes));
+    }
+    format!("{}.rsm-manifest", stem.replace(old_id, new_id))
+}
+
+#[test]
+fn unknown_segment_is_deleted_only_if_the_log_has_the_same_bytes() {
+    with_tiers(|cluster| {
+        write_segments(cluster, 1, &["a", "b"]);
+        let (same, other) = (duplicate_segment(cluster, 0), duplicate_segment(cluster, 1));
+        // Another history has a valid batch with the same offset and leader epoch.
+        let mut batch = cluster.store.objects()[&key_of(cluster, 0, ".log")].to_vec();
+        batch[7] = 1;
+        cluster.store.set(&other.replace(".rsm-manifest", ".log"), Some(batch.into()));
+        change(cluster, 2, &[1, 2], &[1, 2]);
+        cluster.advance(seconds(120));
+        assert_eq!([&same, &other].map(|key| cluster.store.objects().contains_key(key)), [false, true]);
+        assert_eq!(read_from(cluster, 2, 0), "ab");
+    });
+}
+
+#[test]
+fn deleted_records_do_not_return_with_a_leader_that_has_an_empty_log() {
+    let cluster = &mut tiered_cluster(3, &[1], &[]);
+    acknowledged(cluster, 1, &["a"]);
+    write_segments(cluster, 1, &["b", "c"]);
+    delete_records(cluster, 1);
+    assert_eq!(objects(cluster, ".log"), [0, 2]);
+    change(cluster, 2, &[2], &[2]);
+    cluster.advance(seconds(3));
+    assert_eq!(starts(cluster, 2), (1, 3));
+}
+
 #[test]
 fn object_that_arrives_after_tiering_is_disabled_is_deleted() {
     with_tiers(|cluster| {

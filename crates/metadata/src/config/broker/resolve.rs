@@ -441,6 +441,7 @@ mod tests {
                 inter_broker_listener: "PLAINTEXT".into(),
                 log_dirs: vec!["/a".into(), "/b".into()],
                 cordoned_log_dirs: vec![],
+                lost_log_dir_ids: vec![],
                 metadata_log_dir: "/a".into(),
                 shard_count: None,
                 heartbeat_interval_ms: 2000,

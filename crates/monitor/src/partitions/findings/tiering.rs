@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::time::Monotonic;
+use ottla_storage::remote::RemotePartition;
 
-use crate::format::{bytes, duration};
+use crate::format::{bytes, duration, plural};
 use crate::health::affected::Affected;
 use crate::partitions::replicas::Replicas;
 use crate::partitions::tiering::Tiering;
@@ -17,6 +18,8 @@ use crate::viewer::Viewer;
 const FAILING_SAMPLES: u32 = 12;
 /// Number of samples after which an upload without an error is stuck: 10 minutes at the default interval.
 const STUCK_SAMPLES: u32 = 120;
+/// Maximum number of partitions that a finding names.
+const EVIDENCE_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Problem {
@@ -30,19 +33,55 @@ pub(super) fn foreign_prefix(config: &BrokerConfig, replicas: &Replicas) -> Opti
     let (severity, remedy) = if config.remote_storage.is_restore_enabled {
         (Severity::Warning, "Run `ottla restore`, which takes the prefix over.")
     } else {
-        let remedy = "If a restored cluster has replaced this one, move the clients there and stop this one. \
-                      Otherwise stop the other cluster before it deletes remote records that this one \
-                      serves, and give each cluster its own `ottla.remote.storage.url`.";
+        let remedy = "If another copy of this cluster is in use, stop this one, or give it its own \
+                      `ottla.remote.storage.url`. If this is the one to keep, stop the others and run `ottla \
+                      remote claim`; `ottla remote list` then shows the segments that this one does not know.";
         (Severity::Critical, remedy)
     };
     Some(Finding {
         kind: "foreign_prefix".to_owned(),
         severity,
         subject: Subject::Cluster,
-        summary: "The remote storage belongs to another cluster, so nothing is uploaded or backed up."
-            .to_owned(),
+        summary:
+            "The remote storage belongs to another cluster or to another copy of this one, so nothing is \
+                  uploaded, backed up or deleted."
+                .to_owned(),
         evidence: vec![format!("The claim of broker {} failed: {conflict}.", config.node.id)],
         remedy: remedy.to_owned(),
+    })
+}
+
+/// Returns a finding if the store has segments that no partition serves.
+pub(super) fn unknown_segments(viewer: &Viewer<'_>, replicas: &Replicas) -> Option<Finding> {
+    let (mut evidence, mut total) = (Vec::new(), 0);
+    for storage in replicas.shards.iter().map(|shard| &shard.remote_storage) {
+        let causes = [
+            (&storage.unknown_segments, "that `__remote_log_metadata` does not name"),
+            (
+                &storage.unknown_topics,
+                "of a topic that the metadata lacks, although no record has deleted it",
+            ),
+        ];
+        for (partitions, cause) in causes {
+            for (RemotePartition { topic, id }, count) in
+                partitions.iter().filter(|it| viewer.sees_topic(&it.0.topic))
+            {
+                total += count;
+                evidence.push(format!("{topic}-{} has {} {cause}.", id.partition, plural(*count, "segment")));
+            }
+        }
+    }
+    evidence.truncate(EVIDENCE_MAX);
+    (total > 0).then(|| Finding {
+        kind: "unknown_remote_segments".to_owned(),
+        severity: Severity::Warning,
+        subject: Subject::Cluster,
+        summary: format!("The remote storage has {} that no partition serves.", plural(total, "segment")),
+        evidence,
+        remedy: "After a restore from a backup they may be the only copy of their records, so they are kept. \
+                 `ottla remote list` shows them, `ottla remote adopt TOPIC` takes them into their partitions, and \
+                 `ottla remote delete TOPIC` deletes them."
+            .to_owned(),
     })
 }
 

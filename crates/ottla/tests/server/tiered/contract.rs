@@ -74,6 +74,11 @@ fn check_uploads(store: &dyn ObjectStore, other: &dyn ObjectStore, keys: &dyn Fn
     upload(store, "u/whole", &bytes).unwrap();
     other.abort_upload("u/whole").unwrap();
     assert!(other.get("u/whole", None).unwrap() == bytes);
+    for size in [5, bytes.len()] {
+        store.upload("u/copy", size as u64, &|range| store.get("u/whole", Some(range))).unwrap();
+        assert!(other.get("u/copy", None).unwrap() == bytes[..size]);
+    }
+    store.delete(&["u/copy".to_owned()]).unwrap();
     assert_eq!(keys(), BTreeSet::from(["u/whole".to_owned()]));
     store.delete(&["u/whole".to_owned()]).unwrap();
 

@@ -121,6 +121,11 @@ impl Topic {
         self.record_count += count;
     }
 
+    /// Records that each partition has lost its last `count` records.
+    pub fn forget_last(&mut self, count: usize) {
+        self.record_count -= count;
+    }
+
     /// Returns the base offset of the first local segment of each partition.
     pub fn local_start_offsets(&self, server: &Server) -> Vec<usize> {
         let first = |partition| {

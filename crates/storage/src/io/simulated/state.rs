@@ -10,7 +10,7 @@ use ottla_protocol::time::Timestamp;
 
 use super::DiskFork;
 use super::faults::Faults;
-use crate::io::{DiskSpace, Entry, EntryKind, FileStat, OpenMode, Operation};
+use crate::io::{DiskSpace, Entry, EntryKind, FileOrigin, FileStat, OpenMode, Operation};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct InodeId(u64);
@@ -126,6 +126,8 @@ pub(super) struct State {
     pub(super) boot: u32,
     /// Number of crashes that may have lost data.
     pub(super) losses: u32,
+    /// The creation time of all files. Only a copy of the disk has another one.
+    pub(super) created_ns: i64,
     /// A failed sync has dropped data, and no sync of the whole disk has reported that yet.
     pub(super) has_lost_writes: bool,
     pub(super) locks: BTreeSet<PathBuf>,
@@ -147,6 +149,7 @@ impl State {
             now: Timestamp(0),
             boot: 0,
             losses: 0,
+            created_ns: 0,
             has_lost_writes: false,
             locks: BTreeSet::new(),
             files: BTreeMap::new(),
@@ -260,6 +263,11 @@ impl State {
             size: file.map_or(0, |file| file.current.len() as u64),
             modified: file.map_or(Timestamp::NONE, |file| file.modified),
         })
+    }
+
+    pub(super) fn origin(&self, path: &Path) -> Option<FileOrigin> {
+        let InodeId(inode) = self.find(path)?;
+        Some(FileOrigin { inode, created_ns: Some(self.created_ns), changed_ns: 0, is_copy: false })
     }
 
     pub(super) fn set_modified(&mut self, path: &Path, modified: Timestamp) -> io::Result<()> {

@@ -9,7 +9,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use crate::io::Disk;
 use crate::layout::LEADER_EPOCH_CHECKPOINT;
 use crate::log::{Log, LogInspection, ScanDepth};
-use crate::recovery::OpenError;
+use crate::recovery::{OnCorruption, OpenError};
 use crate::repair::{remove_corrupt_ranges, set_aside};
 use crate::testing::*;
 
@@ -151,4 +151,30 @@ fn log_that_fails_to_open_is_reported_and_repairable() {
     let (opened, report) = Log::open(log.disk.shared(), Path::new(DIR), config, &log.open).unwrap();
     assert!(report.torn_tail.is_none(), "{report}");
     assert_eq!(opened.log_end_offset(), Offset(24));
+}
+
+#[test]
+fn removed_indexes_are_rebuilt_before_a_lookup_hides_their_loss() {
+    let mut log = closed();
+    for name in log.names().into_iter().filter(|name| name.ends_with("index")) {
+        log.disk.remove_file(&log.path(&name)).unwrap();
+    }
+    log.reopen().unwrap();
+    log.records_from(1);
+    log.restart_cleanly();
+    assert_eq!(log.log().aborted_transactions(Offset(0), Offset(24)).unwrap().len(), 1);
+}
+
+#[test]
+fn log_without_its_oldest_segment_is_emptied_only_if_another_replica_has_it() {
+    for (on_corruption, start, end) in [(OnCorruption::Fail, true, 24), (OnCorruption::Truncate, false, 0)] {
+        let mut log = closed();
+        log.disk.remove_file(&log.path(LOG_0)).unwrap();
+        log.open.on_corruption = on_corruption;
+        assert!(log.reopen().unwrap().lacks_oldest_segments);
+        assert_eq!(
+            (log.log().log_start_offset() > Offset(0), log.log().log_end_offset()),
+            (start, Offset(end))
+        );
+    }
 }

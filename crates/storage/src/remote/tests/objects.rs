@@ -4,7 +4,7 @@ use super::super::backup::{ClusterBackup, OffsetsBackup, Owner, Series};
 use super::*;
 
 fn owner(cluster_id: &str, metadata_topic_id: &str) -> Owner {
-    Owner { cluster_id: cluster_id.into(), metadata_topic_id: metadata_topic_id.into() }
+    Owner { cluster_id: cluster_id.into(), metadata_topic_id: metadata_topic_id.into(), ..Owner::default() }
 }
 
 #[test]
@@ -65,8 +65,8 @@ fn listing_describes_segments_and_deletion_spares_unknown_objects() {
     let log = Tiered::with_three_segments().offload();
     let unknown = ["notes", "00000000000000000000-x.log"].map(|name| partition().dir(PREFIX) + name);
     unknown.iter().for_each(|key| log.store.set(key, Some("".into())));
-    log.storage.put_log_start(&partition(), Offset(1), None).unwrap();
-    log.storage.put_log_start(&partition(), Offset(5), Some(Offset(1))).unwrap();
+    log.storage.put_log_start(&partition(), (LeaderEpoch(0), Offset(1)), None).unwrap();
+    log.storage.put_log_start(&partition(), (LeaderEpoch(0), Offset(5)), Some(Offset(1))).unwrap();
     log.storage.delete_segments(&log.segments[..1]).unwrap();
     let listed = log.storage.list(&partition()).unwrap();
     assert_eq!(listed.log_start_offsets, [Offset(5)]);

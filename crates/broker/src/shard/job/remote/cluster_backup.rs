@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use ottla_metadata::config::{ConfigDef, TopicConfig, broker_def};
 use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage, TopicImage};
 use ottla_metadata::topic_name::{REMOTE_LOG_METADATA, is_internal};
-use ottla_storage::remote::backup::{AclBackup, ClusterBackup, TopicBackup};
+use ottla_storage::remote::backup::{AclBackup, CLAIM_ID_CONFIG, ClusterBackup, TopicBackup};
+use ottla_storage::remote::writers::PROBE_ID_CONFIG;
 
 /// Returns the backup of `image`, without a timestamp. Secrets and unknown broker configs are left out.
 pub(super) fn of(image: &MetadataImage, defaults: &TopicConfig) -> ClusterBackup {
@@ -35,6 +36,8 @@ pub(super) fn of(image: &MetadataImage, defaults: &TopicConfig) -> ClusterBackup
     });
     let mut broker_configs = configs(&ConfigResource::cluster_default());
     broker_configs.retain(|key, _| !broker_def(key).is_none_or(ConfigDef::is_sensitive));
+    // The claim identifies this cluster, and not the one that is restored from it.
+    broker_configs.retain(|key, _| key != CLAIM_ID_CONFIG && key != PROBE_ID_CONFIG);
     ClusterBackup {
         timestamp_ms: 0,
         topics: topics.map(|it| (it.name.to_string(), topic(it))).collect(),

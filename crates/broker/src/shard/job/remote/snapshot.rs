@@ -7,12 +7,12 @@ use std::path::Path;
 
 use ottla_protocol::record::{BatchBuilder, BatchOptions, BatchView, records};
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{BrokerId, Offset, TopicId};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_protocol::wire::{Reader, Writer};
 use ottla_storage::io::{Disk, read_file, replace_file};
 use ottla_storage::remote::record::SegmentEvent;
 
-const VERSION: i16 = 0;
+const VERSION: i16 = 1;
 /// Maximum size of the file in bytes.
 const SIZE_MAX: usize = 1 << 30;
 
@@ -24,8 +24,8 @@ pub(crate) struct MetadataSnapshot {
     pub shard_count: u16,
     /// `true` if records were deleted before the shard read them.
     pub is_incomplete: bool,
-    /// The next offset of each partition of the topic.
-    pub positions: Vec<Offset>,
+    /// The next offset of each partition of the topic, and the leader epoch of the record before it.
+    pub positions: Vec<(Offset, LeaderEpoch)>,
     /// Events that rebuild the state.
     pub events: Vec<SegmentEvent>,
 }
@@ -54,7 +54,10 @@ impl MetadataSnapshot {
         header.uuid(self.topic_id.0);
         header.u16(self.shard_count);
         header.bool(self.is_incomplete);
-        self.positions.iter().for_each(|position| header.i64(position.0));
+        for (offset, epoch) in &self.positions {
+            header.i64(offset.0);
+            header.i32(epoch.0);
+        }
         let events = self.events.iter().map(|event| event.encode(BrokerId(-1), Timestamp(0)));
         let mut batch = BatchBuilder::new(BatchOptions::default());
         for value in [header.into_vec()].into_iter().chain(events) {
@@ -73,7 +76,9 @@ impl MetadataSnapshot {
             return Err("unknown version".into());
         }
         let (topic_id, shard_count, is_incomplete) = (TopicId(header.uuid()?), header.u16()?, header.bool()?);
-        let positions = std::iter::from_fn(|| header.i64().ok()).map(Offset).collect();
+        let positions =
+            std::iter::from_fn(|| Some((Offset(header.i64().ok()?), LeaderEpoch(header.i32().ok()?))))
+                .collect();
         let mut events = Vec::new();
         for value in values {
             events.extend(SegmentEvent::decode(value?.unwrap_or_default())?);

@@ -71,7 +71,7 @@ impl LogCheck {
         let is_shortened = open.had_clean_shutdown && log_end < self.recovery_point;
         if report.lacks_synced_records {
             self.with_loss(Loss::Certain)
-        } else if log_end < high_watermark || may_be_emptied || is_shortened {
+        } else if log_end < high_watermark || may_be_emptied || is_shortened || report.lacks_oldest_segments {
             self.with_loss(Loss::Possible)
         } else {
             None

@@ -21,6 +21,7 @@ use ottla_storage::log::{Log, LogFence, OpenContext};
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
 use super::{LogState, Partition};
+use crate::log_event::LogEvent;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::job::log::{LogJob, LogOutcome, LogTask, OpenTask, Opened, Truncation};
@@ -153,7 +154,8 @@ impl Partition {
     }
 
     fn begin_opening(&mut self, cx: &mut ShardContext, now: Now) {
-        let Some(task) = self.open_task(now) else { return };
+        // A stopping shard may have flushed its logs already, and a clean stop removes the journal.
+        let Some(task) = self.open_task(now).filter(|_| !cx.is_stopping) else { return };
         // A failed creation leaves a directory behind, and so does a deletion on a full disk.
         if matches!(self.log, LogState::Closed { is_new: true, .. })
             && matches!(cx.disk.exists(&task.partition_dir), Ok(false))
@@ -184,11 +186,25 @@ impl Partition {
         }
         if report.lacks_synced_records {
             let (partition, recovery_point) = (self.name(), open.recovery_point);
-            tracing::error!(partition, %end_offset, %recovery_point, "log has lost synced records");
+            let lost = || self.failed_read(Some(end_offset), &"the only replica has lost synced records");
+            let event = self.replicas.is_none().then(|| LogEvent::LostRecords(lost()));
+            let event = event.as_ref().map(LogEvent::as_field);
+            tracing::error!(event, partition, %end_offset, %recovery_point, "log has lost synced records");
         }
+        if report.lacks_oldest_segments && !self.lacks_oldest_segments {
+            tracing::warn!(
+                partition = self.name(),
+                "the oldest segments were removed; they are fetched again if another replica has them. To free \
+                 space, use `ottla topic delete-records`"
+            );
+        }
+        self.lacks_oldest_segments =
+            report.lacks_oldest_segments && !report.started_over && self.replicas.is_some();
         self.log_check =
             self.log_check.and_then(|it| it.opened(open, &report, end_offset, self.high_watermark));
-        let Some(mut log) = log.filter(|_| !self.is_quarantined()) else { return };
+        let is_held = self.is_quarantined() || (self.lacks_oldest_segments && !self.is_leader);
+        let Some(mut log) = log.filter(|_| !is_held) else { return };
+        self.lacks_oldest_segments = false;
         if let Some(offset) = self.cleaned_up_to {
             log.restore_cleaned_up_to(offset);
         }

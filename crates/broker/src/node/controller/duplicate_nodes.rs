@@ -1,0 +1,62 @@
+//! The active controller's detection of two running processes with one broker id.
+//!
+//! A broker that restarts after a crash is also rejected until its previous session ends. So a rejected
+//! process is a duplicate only if the registered one still sends heartbeats.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::{BrokerId, Uuid};
+
+use crate::log_event::LogEvent;
+use crate::log_throttle::LogThrottle;
+
+/// Time after the first rejection in which a heartbeat may be the last one of a dead process.
+const IN_FLIGHT_TIME: Duration = Duration::from_secs(1);
+
+/// The last rejected process of each registered broker.
+#[derive(Debug, Default)]
+pub(in crate::node) struct DuplicateNodes(BTreeMap<BrokerId, Rejected>);
+
+#[derive(Debug)]
+struct Rejected {
+    incarnation: Uuid,
+    since: Monotonic,
+    /// `true` if the registered process has sent a heartbeat since.
+    is_duplicate: bool,
+    log: LogThrottle,
+}
+
+impl DuplicateNodes {
+    /// Records a registration from `address` that was rejected with `DUPLICATE_BROKER_REGISTRATION`.
+    pub(in crate::node) fn on_rejected(
+        &mut self,
+        id: BrokerId,
+        incarnation: Uuid,
+        address: IpAddr,
+        now: Monotonic,
+    ) {
+        let first = || Rejected { incarnation, since: now, is_duplicate: false, log: LogThrottle::default() };
+        let rejected = self.0.entry(id).or_insert_with(first);
+        if rejected.incarnation != incarnation {
+            *rejected = first();
+        } else if rejected.is_duplicate && rejected.log.allow(now).is_some() {
+            tracing::error!(
+                event = LogEvent::DuplicateNode { id, address }.as_field(),
+                node_id = %id,
+                %address,
+                "two running nodes have the same id; the second one is rejected. Stop it, or give it an empty \
+                 data directory and another node.id"
+            );
+        }
+    }
+
+    /// Records a heartbeat of the registered process.
+    pub(in crate::node) fn on_heartbeat(&mut self, id: BrokerId, now: Monotonic) {
+        if let Some(rejected) = self.0.get_mut(&id) {
+            rejected.is_duplicate |= now.since(rejected.since) >= IN_FLIGHT_TIME;
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The file with the end of the metadata that this node knows to be committed.
+//!
+//! Raft needs no such file, because a majority never forgets a committed record. A majority that was restored
+//! from backups or added by editing the voters does, and so does a log whose segments were deleted. With the
+//! file, the node still refuses after a restart to give up committed records (docs/decisions/0056).
+//!
+//! The file is one line with a checksum, which is overwritten in place and never synced. It names only synced
+//! records, so a power loss can make it too low, but not too high.
+
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_protocol::record::checksum::crc32c;
+use ottla_protocol::types::{DirectoryId, LeaderEpoch, Offset};
+use ottla_replication::quorum::OffsetAndEpoch;
+use ottla_storage::StorageError;
+use ottla_storage::io::{Disk, DiskFile, OpenMode, read_file};
+use ottla_storage::layout::COMMITTED_METADATA;
+
+const FILE_SIZE_MAX: u64 = 4096;
+
+#[derive(Debug)]
+pub(super) struct CommittedFile {
+    path: PathBuf,
+    /// A directory that was formatted again has another id, for which the file does not count.
+    directory_id: DirectoryId,
+    /// `None` until the first write.
+    file: Option<Arc<dyn DiskFile>>,
+    end: OffsetAndEpoch,
+}
+
+impl CommittedFile {
+    /// Reads the file of the metadata directory `log_dir`. One that is missing or torn names no record.
+    pub(super) fn read(
+        disk: &dyn Disk,
+        log_dir: &Path,
+        directory_id: DirectoryId,
+    ) -> Result<Self, StorageError> {
+        let path = log_dir.join(COMMITTED_METADATA);
+        let bytes = match read_file(disk, &path, FILE_SIZE_MAX) {
+            Err(error) if error.is_corruption() => None,
+            bytes => bytes?,
+        };
+        let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default());
+        let parse = || {
+            let mut words = text.split(' ').skip(1);
+            let offset = Offset(words.next()?.parse().ok()?);
+            Some(OffsetAndEpoch { offset, epoch: LeaderEpoch(words.next()?.parse().ok()?) })
+        };
+        let end = parse().filter(|end| line(directory_id, *end) == text).unwrap_or(OffsetAndEpoch::ZERO);
+        Ok(Self { path, directory_id, file: None, end })
+    }
+
+    /// Returns the offset after the last committed record, and that record's epoch.
+    pub(super) fn end(&self) -> OffsetAndEpoch {
+        self.end
+    }
+
+    /// Replaces the content. After a failure the file only protects fewer records, until the next commit.
+    pub(super) fn write(&mut self, disk: &dyn Disk, end: OffsetAndEpoch) {
+        self.end = end;
+        let file = self.file.take().map_or_else(|| disk.open(&self.path, OpenMode::Create), Ok);
+        let written = file.and_then(|file| {
+            self.file.insert(file).write_at(&[IoSlice::new(line(self.directory_id, end).as_bytes())], 0)
+        });
+        if let Err(error) = written {
+            tracing::debug!(%error, "failed to record the end of the committed metadata");
+        }
+    }
+}
+
+/// Returns the file's content, which always has the same length.
+fn line(directory_id: DirectoryId, end: OffsetAndEpoch) -> String {
+    let fields = format!("{directory_id} {:020} {:010}", end.offset.0, end.epoch.0);
+    format!("{fields} {:08x}\n", crc32c(fields.as_bytes()))
+}

@@ -1,0 +1,247 @@
+//! The right to change the store: the cluster must own the prefix, and the broker must not run on a copy.
+//!
+//! Shard 0 claims the prefix and renews the broker's token ([`ottla_storage::remote::writers`]). The other
+//! shards only check the result. Without the right, a broker still reads the store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_storage::remote::backup::Owner;
+use ottla_storage::remote::writers::{Renewal, Writer};
+use ottla_storage::remote::{RemoteError, RemoteErrorKind};
+
+use super::{RemoteLogManager, SETUP_INTERVAL, start_job};
+use crate::log_throttle::LogThrottle;
+use crate::shard::context::ShardContext;
+use crate::shard::job::remote::{ClaimStep, RemoteWork};
+
+/// Maximum time between two renewals of a broker's token.
+const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// Number of renewal intervals in which a broker deletes nothing at first. If it is a clone with the newest
+/// token, the original notices that meanwhile.
+const DELETION_DELAY_INTERVALS: u32 = 2;
+/// Time that other brokers have to confirm a new one, before the diagnosis reports it.
+const CONFIRMATION_TIME: Duration = Duration::from_secs(15);
+
+pub(super) struct Claim {
+    /// This cluster as an owner; `None` until the metadata topic exists.
+    owner: Option<Owner>,
+    state: State,
+    is_in_flight: bool,
+    next_run: Monotonic,
+    /// The reason for which the last attempt has failed.
+    failure: Option<Arc<str>>,
+    /// The reason that only an operator can remove, until an attempt succeeds.
+    conflict: Option<Arc<str>>,
+    conflict_log: LogThrottle,
+}
+
+#[derive(Clone, Copy)]
+enum State {
+    Missing {
+        since: Monotonic,
+    },
+    Held {
+        deletes_from: Monotonic,
+    },
+    /// Another process has written with this broker's id. It is a second copy if this one's session outlasts
+    /// the expiry that it had then, and otherwise the successor.
+    Overtaken {
+        session_expires_at: Monotonic,
+    },
+}
+
+impl Claim {
+    pub fn new(next_run: Monotonic) -> Self {
+        Self {
+            owner: None,
+            state: State::Missing { since: next_run },
+            is_in_flight: false,
+            next_run,
+            failure: None,
+            conflict: None,
+            conflict_log: LogThrottle::default(),
+        }
+    }
+
+    pub fn deadline(&self) -> Monotonic {
+        if self.is_in_flight { Monotonic::NEVER } else { self.next_run }
+    }
+
+    pub fn failure(&self) -> Option<Arc<str>> {
+        self.failure.clone()
+    }
+
+    pub fn conflict(&self) -> Option<Arc<str>> {
+        self.conflict.clone()
+    }
+
+    /// Advances the next renewal, which confirms the brokers that have registered since the last one, and
+    /// writes a new probe.
+    pub fn on_brokers_changed(&mut self, cx: &ShardContext, now: Now) {
+        if cx.id.0 == 0 {
+            self.next_run = self.next_run.min(now.mono + SETUP_INTERVAL);
+        }
+    }
+
+    fn give_up(&mut self, failure: &dyn std::fmt::Display, now: Now) {
+        if !matches!(self.state, State::Missing { .. }) {
+            self.state = State::Missing { since: now.mono };
+        }
+        (self.failure, self.next_run) = (Some(failure.to_string().into()), now.mono + SETUP_INTERVAL);
+    }
+}
+
+impl RemoteLogManager {
+    /// Begins a new claim if the image gives the cluster another identity as an owner.
+    pub(super) fn update_owner(&mut self, cx: &ShardContext, now: Now) {
+        let owner = cx.image.topics.by_name(REMOTE_LOG_METADATA).map(|topic| Owner {
+            cluster_id: cx.identity.cluster_id.clone(),
+            metadata_topic_id: topic.id.to_string(),
+            claim_id: cx.config.remote_storage.claim_id.clone(),
+            is_contested: false,
+        });
+        if self.claim.owner != owner {
+            self.claim = Claim { owner, is_in_flight: self.claim.is_in_flight, ..Claim::new(now.mono) };
+            self.backups.forget_written(now);
+        }
+    }
+
+    /// Creates the metadata topic, and takes the next step of the claim.
+    pub(super) fn run_claim(&mut self, cx: &mut ShardContext, now: Now) {
+        let claim = &mut self.claim;
+        if claim.deadline() > now.mono {
+            return;
+        }
+        claim.next_run = now.mono + SETUP_INTERVAL;
+        let image = Arc::clone(&cx.image);
+        let Some(own) = image.cluster.broker(cx.identity.node_id) else { return };
+        let (Some(owner), Some(storage)) = (claim.owner.clone(), cx.remote_storage.clone()) else {
+            if cx.id.0 == 0 && own.is_active() {
+                cx.create_missing_topic(REMOTE_LOG_METADATA);
+            }
+            return;
+        };
+        let writer = |cx: &mut ShardContext| Writer {
+            broker: own.id,
+            incarnation: own.incarnation_id,
+            registered: image.cluster.brokers.values().map(|broker| broker.incarnation_id).collect(),
+            probe: cx.config.remote_storage.probe_id.clone(),
+            token: cx.random.uuid(),
+            disk: Arc::clone(&cx.disk),
+            dir: cx.config.node.metadata_log_dir.clone().into(),
+        };
+        let step = match claim.state {
+            _ if cx.id.0 != 0 => ClaimStep::Check,
+            // This process may have been replaced.
+            _ if cx.is_session_expired(now) => return,
+            State::Overtaken { session_expires_at: at }
+                if at == cx.session_expires_at && at != Monotonic::NEVER =>
+            {
+                return;
+            }
+            State::Overtaken { .. } => ClaimStep::Contest,
+            State::Held { .. } => ClaimStep::Renew(writer(cx)),
+            State::Missing { .. } => ClaimStep::Begin {
+                writer: writer(cx),
+                awaits_restore: cx.config.remote_storage.is_restore_enabled,
+            },
+        };
+        (claim.is_in_flight, claim.next_run) = (true, Monotonic::NEVER);
+        start_job(cx, RemoteWork::Claim(storage, owner, step));
+    }
+
+    pub(super) fn on_claimed(
+        &mut self,
+        cx: &ShardContext,
+        owner: &Owner,
+        result: Result<Renewal, RemoteError>,
+        now: Now,
+    ) {
+        let claim = &mut self.claim;
+        claim.is_in_flight = false;
+        if claim.owner.as_ref() != Some(owner) {
+            return;
+        }
+        let interval = cx.config.remote_storage.task_interval.clamp(SETUP_INTERVAL, RENEWAL_INTERVAL_MAX);
+        let conflict = match (result, claim.state) {
+            (Ok(Renewal::Confirmed), state) => {
+                if cx.id.0 == 0 {
+                    claim.next_run = claim.next_run.min(now.mono + interval);
+                }
+                if !matches!(state, State::Held { .. }) {
+                    claim.state =
+                        State::Held { deletes_from: now.mono + interval * DELETION_DELAY_INTERVALS };
+                    (claim.failure, claim.conflict) = (None, None);
+                    self.timers.extend(self.tasks.keys().map(|id| (Monotonic(0), *id)));
+                }
+                return;
+            }
+            (Ok(Renewal::Overtaken), _) => {
+                claim.state = State::Overtaken { session_expires_at: cx.session_expires_at };
+                claim.next_run = now.mono;
+                return;
+            }
+            (Ok(Renewal::Unconfirmed(reason)), state) => {
+                let reason = format!("the broker only reads the prefix, because {reason}");
+                claim.give_up(&reason, now);
+                let has_peer = cx.image.cluster.brokers.values().any(|it| it.id != cx.identity.node_id);
+                if has_peer
+                    && matches!(state, State::Missing { since } if now.mono.since(since) < CONFIRMATION_TIME)
+                {
+                    return;
+                }
+                reason
+            }
+            (Err(error), _) if error.kind == RemoteErrorKind::Foreign => {
+                claim.give_up(&error, now);
+                error.reason
+            }
+            (Err(error), state) => {
+                claim.next_run = now.mono + SETUP_INTERVAL;
+                if matches!(state, State::Missing { .. }) {
+                    claim.give_up(&error, now);
+                }
+                if cx.id.0 == 0 {
+                    self.log_failure("claim the prefix", &error, now);
+                }
+                return;
+            }
+        };
+        if cx.id.0 == 0
+            && !cx.config.remote_storage.is_restore_enabled
+            && claim.conflict_log.allow(now.mono).is_some()
+        {
+            tracing::error!(
+                reason = conflict,
+                "nothing is uploaded to the remote storage or deleted from it. If no other copy of this cluster \
+                 runs, confirm this one with `ottla remote claim` (docs/guide/backups.md)"
+            );
+        }
+        claim.conflict = Some(conflict.into());
+    }
+
+    /// Returns the owner with which to change the store, unless this broker may have been replaced.
+    pub(super) fn owner(&self, cx: &ShardContext, now: Now) -> Option<Owner> {
+        let is_held = matches!(self.claim.state, State::Held { .. });
+        self.claim.owner.clone().filter(|_| is_held && !cx.is_session_expired(now) && !cx.is_stopping)
+    }
+
+    /// Returns the time from which objects may be deleted.
+    pub(super) fn deletes_from(&self) -> Monotonic {
+        let State::Held { deletes_from } = self.claim.state else { return Monotonic::NEVER };
+        deletes_from
+    }
+
+    /// Logs a failed change of the store, and gives up the claim if another cluster has taken the prefix
+    /// over.
+    pub(super) fn on_write_failed(&mut self, action: &str, error: &RemoteError, now: Now) {
+        if error.kind == RemoteErrorKind::Foreign && matches!(self.claim.state, State::Held { .. }) {
+            self.claim.give_up(error, now);
+            self.claim.next_run = now.mono;
+        }
+        self.log_failure(action, error, now);
+    }
+}

@@ -1,0 +1,211 @@
+//! The operator's side of a conflict between a cluster and its remote storage (docs/decisions/0056).
+//!
+//! Brokers keep the segments that they do not know, and only read a prefix that another copy of the cluster
+//! may use. [`RemoteAdmin`] lists such segments, adopts or deletes them, and gives the prefix to one cluster.
+//!
+//! The calls to the store block, so the functions of this module must not be called in an async task.
+
+mod survey;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use ottla_client::{Client, ConfigChange, ConfigResource, IsolationLevel, OffsetSpec, TopicPartition};
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::Offset;
+use ottla_storage::remote::RemoteStorage;
+use ottla_storage::remote::backup::{CLAIM_ID_CONFIG, Owner};
+use ottla_storage::remote::record::{SegmentEvent, SegmentState};
+use ottla_storage::remote::writers::PROBE_ID_CONFIG;
+use tokio::runtime::Runtime;
+
+pub use self::survey::{Relation, UnknownPartition, UnknownSegment};
+use crate::random_uuid;
+use crate::restore::{Progress, check_same_store, cluster_as_owner, produce_events, restore_topic};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A cluster and its remote storage.
+pub struct RemoteAdmin<'a> {
+    /// The runtime of the client's connections.
+    pub runtime: &'a Runtime,
+    /// A client that may read and write `__remote_log_metadata`, and alter the brokers' configs.
+    pub client: &'a Client,
+    /// The storage.
+    pub storage: &'a RemoteStorage,
+    /// The observer of the long steps.
+    pub progress: &'a dyn Progress,
+}
+
+impl RemoteAdmin<'_> {
+    /// Returns the owner of the prefix, and the cluster as an owner.
+    pub fn owners(&self) -> anyhow::Result<(Option<Owner>, Owner)> {
+        Ok((self.storage.owner()?, self.runtime.block_on(cluster_as_owner(self.client))?))
+    }
+
+    /// Records the [adoptable](Relation::is_adoptable) segments of `partitions`, and creates their unknown
+    /// topics. Returns the warnings.
+    ///
+    /// Errors: a step has failed, or a partition has not continued after its segments. It can be run again.
+    pub fn adopt(&self, partitions: &[UnknownPartition], now: Timestamp) -> anyhow::Result<Vec<String>> {
+        let (mut events, mut ends, mut topics) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
+        for UnknownPartition { partition, segments, .. } in partitions {
+            for unknown in segments.iter().filter(|it| it.relation.is_adoptable()) {
+                let Some(segment) =
+                    unknown.segment.as_ref().filter(|_| unknown.relation != Relation::UnknownTopic)
+                else {
+                    topics.insert(&*partition.topic);
+                    continue;
+                };
+                let states = [SegmentState::CopyStarted, SegmentState::CopyFinished];
+                events.extend(states.map(|state| SegmentEvent::new(segment, state)));
+                if unknown.relation == Relation::Continues {
+                    let end = ends
+                        .entry(TopicPartition::new(&*partition.topic, partition.id.partition))
+                        .or_default();
+                    *end = segment.end_offset.max(*end);
+                }
+            }
+        }
+        for segment in partitions.iter().flat_map(UnknownPartition::replaced) {
+            let states = [SegmentState::DeleteStarted, SegmentState::DeleteFinished];
+            events.extend(states.map(|state| SegmentEvent::new(segment, state)));
+        }
+        self.runtime.block_on(produce_events(self.client, &events, now))?;
+        self.progress.begin("waiting for the leaders", None);
+        for (partition, end) in &ends {
+            ensure!(
+                self.wait(|| Ok(self.offset(partition, OffsetSpec::Latest)? >= *end))?,
+                "{partition} has not continued at offset {end}\n  Stop its producers, check that its leader can read the \
+                 remote storage, and read that broker's log."
+            );
+        }
+        let mut warnings = Vec::new();
+        for topic in topics {
+            warnings.extend(restore_topic(
+                (self.runtime, self.client),
+                self.storage,
+                topic,
+                now,
+                self.progress,
+            )?);
+        }
+        Ok(warnings)
+    }
+
+    /// Checks that the cluster writes to this store. A copy of the cluster does not know the segments of the
+    /// original, and must not delete them.
+    pub fn check_is_writer(&self) -> anyhow::Result<()> {
+        self.progress.begin("checking that the cluster writes to this remote storage", None);
+        let ((owner, cluster), probe) = (self.owners()?, random_uuid()?.to_string());
+        let mut is_writer = false;
+        if owner.as_ref() == Some(&cluster) {
+            self.configure(ConfigChange::set(PROBE_ID_CONFIG, &probe))?;
+            let seen = self.wait(|| Ok(self.storage.has_token_with(&cluster, &probe)?));
+            self.configure(ConfigChange::delete(PROBE_ID_CONFIG))?;
+            is_writer = seen?;
+        }
+        ensure!(
+            is_writer,
+            "the cluster does not write to this remote storage; nothing was deleted\n  The segments may be those of \
+             another copy of the cluster. If there is none, run `ottla remote claim` first."
+        );
+        Ok(())
+    }
+
+    /// Deletes the objects of the unknown segments of `partitions`, and the records that remain of unknown
+    /// topics. Call [`Self::check_is_writer`] first.
+    pub fn delete(&self, partitions: &[UnknownPartition], now: Timestamp) -> anyhow::Result<()> {
+        self.progress.begin("partitions", Some(partitions.len()));
+        let mut events = Vec::new();
+        for unknown in partitions {
+            self.storage.delete_listed(&unknown.partition, &unknown.objects())?;
+            for segment in &unknown.recorded {
+                let states = [SegmentState::DeleteStarted, SegmentState::DeleteFinished];
+                events.extend(states.map(|state| SegmentEvent::new(segment, state)));
+            }
+            self.progress.advance();
+        }
+        self.runtime.block_on(produce_events(self.client, &events, now))
+    }
+
+    /// Makes the cluster the only writer of the prefix. All of its copies then only read it.
+    ///
+    /// Errors: the cluster does not use this store, or a step has failed. It can be run again.
+    pub fn claim(&self) -> anyhow::Result<()> {
+        let (_, before) = self.owners()?;
+        let claimed = Owner { claim_id: random_uuid()?.to_string(), ..before.clone() };
+        self.configure(ConfigChange::set(CLAIM_ID_CONFIG, &claimed.claim_id))?;
+        if let Err(error) =
+            check_same_store(self.storage, &claimed, self.client.options().api_timeout, self.progress)
+        {
+            self.configure(match before.claim_id.as_str() {
+                "" => ConfigChange::delete(CLAIM_ID_CONFIG),
+                id => ConfigChange::set(CLAIM_ID_CONFIG, id),
+            })?;
+            return Err(error);
+        }
+        self.limit_foreign_log_starts()?;
+        self.storage.take_over(&claimed)?;
+        // The brokers' first backup takes a moment, and a restore needs one.
+        self.progress.begin("waiting for the first backup", None);
+        if !self.wait(|| Ok(self.storage.cluster_backup(&claimed)?.is_some()))? {
+            bail!(
+                "the cluster owns the remote storage, but has not written to it yet\n  Run `ottla diagnose`."
+            );
+        }
+        Ok(())
+    }
+
+    /// Lowers the log start offsets that another copy of the cluster has recorded to the local log start
+    /// offsets. The records below those are common to both copies, but the leaders must not delete other
+    /// records with the same offsets.
+    fn limit_foreign_log_starts(&self) -> anyhow::Result<()> {
+        self.progress.begin("listing the remote storage", None);
+        let mut listing = self.storage.list_partitions()?;
+        listing.retain(|(_, listed)| !listed.log_start_offsets.is_empty());
+        let topics = self.describe_topics(&listing)?;
+        for (partition, mut listed) in
+            listing.into_iter().filter(|(it, _)| survey::find(&topics, it).is_some())
+        {
+            let name = TopicPartition::new(&*partition.topic, partition.id.partition);
+            let limit =
+                self.offset(&name, OffsetSpec::EarliestLocal)?.max(self.offset(&name, OffsetSpec::Earliest)?);
+            let marked = self.storage.marked_start(&partition, &listed)?;
+            if marked.offset > limit {
+                self.storage.put_log_start(&partition, (marked.epoch.unwrap_or_default(), limit), None)?;
+                listed.segments.clear();
+                listed.log_start_offsets.retain(|offset| *offset > limit);
+                self.storage.delete_listed(&partition, &listed)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn configure(&self, change: ConfigChange) -> anyhow::Result<()> {
+        Ok(self
+            .runtime
+            .block_on(self.client.admin().alter_configs(&ConfigResource::BrokerDefault, &[change]))?)
+    }
+
+    fn offset(&self, partition: &TopicPartition, spec: OffsetSpec) -> anyhow::Result<Offset> {
+        Ok(self
+            .runtime
+            .block_on(self.client.admin().list_offset(partition, spec, IsolationLevel::ReadUncommitted))?
+            .offset
+            .unwrap_or_default())
+    }
+
+    /// Returns `true` if `is_done` within the client's timeout.
+    fn wait(&self, is_done: impl Fn() -> anyhow::Result<bool>) -> anyhow::Result<bool> {
+        let start = Instant::now();
+        while !is_done()? {
+            if start.elapsed() > self.client.options().api_timeout {
+                return Ok(false);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,258 @@
+//! `ottla remote`: resolves the conflicts between a cluster and its remote storage.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::{Context, bail};
+use ottla_client::{Client, ConfigResource};
+use ottla_monitor::format::counted;
+use ottla_operations::remote::{Relation, RemoteAdmin, UnknownPartition, UnknownSegment};
+use ottla_server::remote_storage::Cancellation;
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+
+use super::output::{align_right, bytes, print_json, print_table, table};
+use super::restore::{ProgressBars, now, open_storage};
+use crate::cli::{Confirmation, RemoteArgs, RemoteCommand};
+
+/// Runs `ottla remote`.
+pub fn run(args: &RemoteArgs) -> anyhow::Result<ExitCode> {
+    // The calls to the store block, so they are made between the uses of the runtime.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let client = runtime.block_on(super::connect(&args.cluster, super::BRIEF_WAIT))?;
+    let result = run_with(&runtime, &client, args);
+    runtime.block_on(super::close(&client));
+    result
+}
+
+fn run_with(runtime: &Runtime, client: &Client, args: &RemoteArgs) -> anyhow::Result<ExitCode> {
+    let url = match (&args.url, &args.config) {
+        (None, None) => Some(runtime.block_on(url_of_brokers(client))?),
+        (url, _) => url.clone(),
+    };
+    let (cancellation, bars) = (Cancellation::default(), ProgressBars::default());
+    let storage =
+        open_storage((url.as_deref(), args.config.as_deref()), args.cluster.timeout.0, &cancellation)?;
+    let admin = RemoteAdmin { runtime, client, storage: &storage, progress: &bars };
+    let remote = Remote { admin, bars: &bars, is_json: args.output.json };
+    match &args.command {
+        RemoteCommand::List { topics } => remote.print(&remote.survey(topics)?).map(|()| ExitCode::SUCCESS),
+        RemoteCommand::Adopt { topics, confirmation } => remote.adopt(topics, *confirmation),
+        RemoteCommand::Delete { topics, confirmation } => remote.delete(topics, *confirmation),
+        RemoteCommand::Claim { confirmation } => remote.claim(*confirmation),
+    }
+}
+
+async fn url_of_brokers(client: &Client) -> anyhow::Result<String> {
+    let cluster = client.admin().describe_cluster().await?;
+    let broker = cluster.brokers.iter().find(|broker| !broker.is_fenced).context("no broker is running")?;
+    let configs = client.admin().describe_configs(&ConfigResource::Broker(broker.id)).await?;
+    let url = configs.into_iter().find(|it| it.name == "ottla.remote.storage.url").and_then(|it| it.value);
+    url.context("the brokers have no ottla.remote.storage.url\n  If they use the configs of a plug-in, add --config FILE.")
+}
+
+struct Remote<'a> {
+    admin: RemoteAdmin<'a>,
+    bars: &'a ProgressBars,
+    is_json: bool,
+}
+
+impl Remote<'_> {
+    fn survey(&self, topics: &[String]) -> anyhow::Result<Vec<UnknownPartition>> {
+        let found = self.admin.survey(topics);
+        self.bars.clear();
+        let found = found?;
+        let lacks = |name: &&String| !found.iter().any(|it| *it.partition.topic == ***name);
+        for name in topics.iter().filter(lacks) {
+            self.admin.runtime.block_on(super::lookup::topic(self.admin.client, name))?;
+        }
+        Ok(found)
+    }
+
+    fn adopt(&self, topics: &[String], confirmation: Confirmation) -> anyhow::Result<ExitCode> {
+        let mut found = self.survey(topics)?;
+        self.print(&found)?;
+        // An unknown topic may have been deleted on purpose.
+        found.retain(|it| {
+            !topics.is_empty() || it.segments.iter().all(|it| it.relation != Relation::UnknownTopic)
+        });
+        let (adoptable, others): (Vec<_>, Vec<_>) =
+            segments(&found).partition(|it| it.relation.is_adoptable());
+        let count = counted(adoptable.len(), "segment");
+        // The rest can follow only while nothing is appended.
+        if others.iter().any(|it| it.relation == Relation::AheadOfMetadata) {
+            bail!(
+                "the metadata is older than the segments; nothing was changed\n  {}",
+                advice(Relation::AheadOfMetadata)
+            );
+        }
+        if !adoptable.is_empty() && !confirmation.mode.is_dry_run {
+            confirmation.confirm(&format!("Adopt {count}?"))?;
+            let warnings = self.admin.adopt(&found, now());
+            self.bars.clear();
+            warnings?.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            if adoptable.iter().any(|it| it.relation == Relation::Continues) {
+                eprintln!(
+                    "`ottla txn find-hanging --older-than 0` shows the transactions that were open at the new ends"
+                );
+            }
+        }
+        self.finish(
+            &format!("{} {count}", confirmation.mode.select("adopted", "would adopt")),
+            confirmation,
+        )?;
+        if !others.is_empty() {
+            eprintln!("{} cannot be adopted", counted(others.len(), "segment"));
+        }
+        Ok(if others.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    fn delete(&self, topics: &[String], confirmation: Confirmation) -> anyhow::Result<ExitCode> {
+        let mut found = self.survey(topics)?;
+        found.iter_mut().for_each(|partition| partition.segments.retain(|it| !it.is_announced));
+        self.print(&found)?;
+        let count = counted(segments(&found).count(), "segment");
+        if !found.is_empty() && !confirmation.mode.is_dry_run {
+            let is_writer = self.admin.check_is_writer();
+            self.bars.clear();
+            is_writer?;
+            confirmation
+                .confirm(&format!("Delete {count} forever? They may be the only copy of their records."))?;
+            self.admin.delete(&found, now())?;
+            self.bars.clear();
+        }
+        self.finish(&format!("{} {count}", confirmation.mode.select("deleted", "would delete")), confirmation)
+    }
+
+    fn claim(&self, confirmation: Confirmation) -> anyhow::Result<ExitCode> {
+        let (owner, cluster) = self.admin.owners()?;
+        if let Some(owner) = owner.as_ref().filter(|it| it.cluster_id != cluster.cluster_id) {
+            eprintln!("warning: the remote storage belongs to cluster {}, which loses it", owner.cluster_id);
+        }
+        let found = self.survey(&[])?;
+        let count = segments(&found).count();
+        if count > 0 {
+            eprintln!(
+                "warning: this cluster does not know {} in the remote storage, so it is older than the last writer. They \
+                 are kept; `ottla remote list` shows them. Adopt them before producers use their offsets again.",
+                counted(count, "segment")
+            );
+        }
+        confirmation
+            .confirm("Are all other copies of this cluster stopped? They lose the remote storage.")?;
+        if !confirmation.mode.is_dry_run {
+            self.admin.claim()?;
+            self.bars.clear();
+        }
+        if self.is_json {
+            let previous = owner.map(|owner| owner.cluster_id);
+            print_json(
+                &json!({ "cluster_id": cluster.cluster_id, "previous_cluster_id": previous, "unknown_segments": count }),
+            )?;
+        }
+        let done = confirmation.mode.select("owns", "would own");
+        self.finish(&format!("cluster {} {done} the remote storage", cluster.cluster_id), confirmation)
+    }
+
+    fn finish(&self, message: &str, confirmation: Confirmation) -> anyhow::Result<ExitCode> {
+        if !self.is_json {
+            writeln!(std::io::stdout(), "{message}")?;
+        }
+        confirmation.mode.finish();
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Prints one row for each run of segments with the same relation, and then the advice for each relation.
+    fn print(&self, found: &[UnknownPartition]) -> anyhow::Result<()> {
+        if self.is_json {
+            return Ok(print_json(&found.iter().map(to_json).collect())?);
+        } else if found.is_empty() {
+            return Ok(writeln!(std::io::stdout(), "the remote storage has no unknown segments")?);
+        }
+        let mut table = table(&["TOPIC", "PARTITION", "OFFSETS", "SEGMENTS", "SIZE", "STATE"]);
+        for UnknownPartition { partition, segments, .. } in found {
+            for run in segments.chunk_by(|a, b| a.relation == b.relation) {
+                let described = || run.iter().filter_map(|it| it.segment.as_deref());
+                let last = described().map(|it| it.end_offset.plus(-1)).max().map(|it| it.to_string());
+                table.add_row([
+                    partition.topic.to_string(),
+                    partition.id.partition.to_string(),
+                    format!("{}-{}", run[0].listed.start_offset, last.unwrap_or_default()),
+                    run.len().to_string(),
+                    bytes(described().map(|it| u64::from(it.size)).sum()),
+                    name(run[0].relation).to_owned(),
+                ]);
+            }
+        }
+        align_right(&mut table, &[1, 2, 3, 4]);
+        print_table(&table)?;
+        let relations: std::collections::BTreeSet<_> = segments(found).map(|it| it.relation).collect();
+        let mut out = std::io::stdout().lock();
+        writeln!(out)?;
+        Ok(relations.into_iter().try_for_each(|it| writeln!(out, "{}: {}", name(it), advice(it)))?)
+    }
+}
+
+fn segments(found: &[UnknownPartition]) -> impl Iterator<Item = &UnknownSegment> {
+    found.iter().flat_map(|partition| &partition.segments)
+}
+
+fn to_json(UnknownPartition { partition, segments, .. }: &UnknownPartition) -> Value {
+    let segment = |it: &UnknownSegment| {
+        json!({
+            "key": format!("{}.log", it.listed.key_stem),
+            "start_offset": it.listed.start_offset.0,
+            "end_offset": it.segment.as_ref().map(|segment| segment.end_offset.0),
+            "size_bytes": it.segment.as_ref().map(|segment| segment.size),
+            "state": name(it.relation),
+            "is_adoptable": it.relation.is_adoptable(),
+        })
+    };
+    json!({
+        "topic": &*partition.topic,
+        "topic_id": partition.id.topic_id.to_string(),
+        "partition": partition.id.partition,
+        "segments": segments.iter().map(segment).collect::<Value>(),
+    })
+}
+
+const fn name(relation: Relation) -> &'static str {
+    match relation {
+        Relation::FillsGap => "fills-gap",
+        Relation::Duplicate => "duplicate",
+        Relation::Continues => "continues",
+        Relation::UnknownTopic => "unknown-topic",
+        Relation::AheadOfMetadata => "ahead-of-metadata",
+        Relation::AfterGap => "after-gap",
+        Relation::Diverges => "diverges",
+        Relation::Deleted => "deleted",
+        Relation::Corrupt => "corrupt",
+    }
+}
+
+const fn advice(relation: Relation) -> &'static str {
+    match relation {
+        Relation::FillsGap => {
+            "The partition cannot read these records now. `ottla remote adopt` makes them readable."
+        }
+        Relation::Duplicate => "The partition has these records too. Adopt or delete the segments.",
+        Relation::Continues => "These records follow the partition's end. `ottla remote adopt` appends them.",
+        Relation::UnknownTopic => {
+            "The cluster lacks this partition. `ottla remote adopt TOPIC` creates its topic."
+        }
+        Relation::AheadOfMetadata => {
+            "Stop all nodes, run `ottla storage recover-quorum` on one, and start them; the segments can then be adopted."
+        }
+        Relation::AfterGap => {
+            "Records between the partition's end and these are missing. To give up the earlier records, run `ottla \
+             topic delete-records` with --all, and then adopt."
+        }
+        Relation::Diverges => {
+            "The partition has other records at these offsets. `ottla log dump` prints a downloaded segment."
+        }
+        Relation::Deleted => {
+            "These records are below the log start offset. `ottla log dump` prints a downloaded segment."
+        }
+        Relation::Corrupt => "An object is missing or corrupt. Put it back from the bucket's versions.",
+    }
+}

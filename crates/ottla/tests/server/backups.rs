@@ -1,0 +1,120 @@
+//! Nodes that were restored, cloned, replaced or misconfigured. `tiered::backups` has those with a bucket,
+//! and the compat suite `guide` runs the procedures of docs/guide/backups.md.
+
+use std::fs;
+
+use rustix::process::Signal;
+
+use crate::admin::{Cluster, node};
+use crate::harness::{Server, copy_dir, eventually};
+
+const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
+
+/// Returns a node with Kafka's configuration, whose only voter is node 1 at `controller_port`, or the node
+/// itself.
+fn configured(id: i32, roles: &str, controller_port: Option<u16>) -> Server {
+    let mut node = node();
+    let (port, own) = (node.port, node.port + 1);
+    let mut listeners = format!("PLAINTEXT://127.0.0.1:{port}");
+    if roles.contains("controller") {
+        listeners += &format!(",CONTROLLER://127.0.0.1:{own}");
+    }
+    node.arguments.splice(2..4, ["--cluster-id".into(), CLUSTER_ID.into()]);
+    node.set("process.roles", roles)
+        .set("node.id", &id.to_string())
+        .set("listeners", &listeners)
+        .set("controller.listener.names", "CONTROLLER")
+        .set("controller.quorum.voters", &format!("1@127.0.0.1:{}", controller_port.unwrap_or(own)))
+}
+
+/// Starts `node`, and writes one record to each of the two partitions of the topic `orders`.
+async fn with_orders(node: Server) -> Cluster {
+    let cluster = Cluster::start([node]).await;
+    cluster.create("orders", "--partitions 2").await;
+    for partition in 0..2 {
+        cluster.shell.run(&format!("produce orders --partition {partition}"), "first\n").unwrap();
+    }
+    cluster
+}
+
+/// Waits until the diagnosis has a finding of this kind, and returns its remedy.
+pub async fn remedy(cluster: &Cluster, kind: &str) -> String {
+    let find = |json: &serde_json::Value| {
+        Some(json["findings"].as_array()?.iter().find(|it| it["kind"] == kind)?["remedy"].to_string())
+    };
+    find(&cluster.wait_for("diagnose", |json| find(json).is_some()).await).unwrap()
+}
+
+#[tokio::test]
+async fn only_voter_neither_gains_two_voters_nor_starts_without_its_metadata() {
+    let mut cluster = with_orders(configured(1, "broker,controller", None)).await;
+    let node = &mut cluster.nodes[0];
+    node.stop(Signal::KILL).await;
+    let voters = node.arguments.pop().unwrap();
+    node.arguments.push(format!("{voters},2@127.0.0.1:1,3@127.0.0.1:2"));
+    node.fails_to_start("has run with the voters [1]").await;
+    *node.arguments.last_mut().unwrap() = voters;
+
+    let (segment, aside) =
+        (node.path("data/__cluster_metadata-0/00000000000000000000.log"), node.path("aside"));
+    fs::rename(&segment, &aside).unwrap();
+    node.fails_to_start("its files were deleted or replaced").await;
+    fs::rename(&aside, &segment).unwrap();
+    node.start().await;
+    cluster.prints("consume orders --from beginning --count 2", "first\nfirst\n");
+}
+
+#[tokio::test]
+async fn clone_of_a_running_node_does_not_start() {
+    let original = configured(1, "broker,controller", None);
+    let mut voter = configured(1, "broker,controller", Some(original.port + 1));
+    let with_voters = with_orders(original).await;
+    copy_dir(&with_voters.nodes[0].path("data"), &voter.path("data"));
+    voter.fails_to_start("node 1 is already running at").await;
+
+    let (single, mut joining) = (with_orders(node()).await, node());
+    copy_dir(&single.nodes[0].path("data"), &joining.path("data"));
+    joining.arguments.extend(["--join".into(), single.nodes[0].address()]);
+    joining.fails_to_start("the directory is a copy").await;
+}
+
+#[tokio::test]
+async fn second_process_is_a_finding_and_replaced_process_stops() {
+    let timed = |node: Server| {
+        node.set("broker.session.timeout.ms", "3000").set("broker.heartbeat.interval.ms", "300")
+    };
+    let cluster = Cluster::start([timed(configured(1, "broker,controller", None))]).await;
+    let [mut old, mut new] =
+        [(); 2].map(|()| timed(configured(2, "broker", Some(cluster.nodes[0].port + 1))));
+    old.start().await;
+    new.spawn();
+    remedy(&cluster, "duplicate_node_id").await;
+    old.signal(Signal::STOP);
+    new.wait_until_ready().await;
+    old.signal(Signal::CONT);
+    assert!(!old.wait_for_exit().await.success());
+    assert!(old.output().contains("another process has registered as node 2") && new.is_running());
+}
+
+#[tokio::test]
+async fn partition_of_an_unmounted_disk_stays_offline_until_it_is_given_up() {
+    let mut node = node();
+    let (second, disk) = (node.path("second"), node.path("disk"));
+    let dirs = format!("log.dirs={},{}", node.path("data").display(), second.display());
+    node.arguments.splice(0..2, ["--set".into(), dirs]);
+    let mut cluster = with_orders(node).await;
+    let partition = (0..2).find(|index| second.join(format!("orders-{index}")).exists()).unwrap();
+    cluster.nodes[0].stop(Signal::TERM).await;
+    fs::rename(&second, &disk).unwrap();
+    fs::create_dir(&second).unwrap();
+    cluster.nodes[0].start().await;
+    let remedy = remedy(&cluster, "missing_log_dir").await;
+    assert!(!second.join("meta.properties").exists());
+
+    cluster.run(remedy.split('`').find_map(|part| part.strip_prefix("ottla ")).unwrap());
+    cluster.nodes[0].stop(Signal::TERM).await;
+    cluster.nodes[0].start().await;
+    cluster.shell.prints(&format!("produce orders --partition {partition}"), "second\n", "").await;
+    cluster.prints(&format!("consume orders --partition {partition} --from beginning --count 1"), "second");
+    eventually("the disk is formatted", async || second.join("meta.properties").exists().then_some(())).await;
+}

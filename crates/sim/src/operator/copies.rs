@@ -1,0 +1,123 @@
+//! The invariant that Ottla never deletes the last copy of an acknowledged record.
+//!
+//! It covers the topics without a retention, for which no deletion has any evidence. The checker reads the
+//! disks and the store itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use bytes::Bytes;
+use ottla_protocol::record::batches;
+use ottla_storage::checkpoint::read_offsets;
+use ottla_storage::layout::{HIGH_WATERMARK_CHECKPOINT, ReplicaDirKind, ReplicaDirName};
+
+use super::mistakes::HIDDEN_DIR;
+use crate::history::Value;
+use crate::machine::{LOG_DIRS, Machine};
+use crate::tiering::is_complete;
+use crate::workload::{TOPICS, values};
+use crate::world::World;
+
+/// Records with their offsets. A value identifies its partition.
+pub(super) type Records = BTreeSet<(i64, Value)>;
+
+/// The state of the checker.
+#[derive(Default)]
+pub(super) struct Copies {
+    /// The records of each batch that has been decoded, by its base offset and its checksum.
+    decoded: BTreeMap<(i64, u32), Vec<(i64, Value)>>,
+    /// The acknowledged records whose every copy the operator has removed.
+    removed: Records,
+}
+
+/// The copies to count, besides those in stray directories and in the store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replicas {
+    All,
+    /// Those below the checkpointed high watermark. A replica cannot know that the rest was acknowledged.
+    Committed,
+    None,
+}
+
+impl Copies {
+    fn read_segment(&mut self, bytes: &[u8], end: i64, found: &mut Records) {
+        for batch in batches(bytes).map_while(Result::ok).filter(|it| it.header().base_offset.0 < end) {
+            let key = (batch.header().base_offset.0, batch.header().crc);
+            if !self.decoded.contains_key(&key) && batch.verify_crc().is_ok() {
+                self.decoded.insert(key, values(Bytes::copy_from_slice(batch.bytes())).into_iter().collect());
+            }
+            found.extend(self.decoded.get(&key).into_iter().flatten());
+        }
+    }
+
+    fn read_disk(&mut self, machine: &Machine, replicas: Replicas, found: &mut Records) {
+        for log_dir in LOG_DIRS.into_iter().chain([HIDDEN_DIR]).map(Path::new) {
+            let path = log_dir.join(HIGH_WATERMARK_CHECKPOINT);
+            let committed = (replicas == Replicas::Committed)
+                .then(|| read_offsets(&machine.disk, &path).unwrap_or_default());
+            for name in machine.disk.names(log_dir) {
+                let Some(parsed) = ReplicaDirName::parse(&name).filter(|_| is_covered(&name)) else {
+                    continue;
+                };
+                let end = match (parsed.kind, &committed) {
+                    (ReplicaDirKind::Stray, _) => i64::MAX,
+                    (ReplicaDirKind::Current, Some(committed)) => {
+                        committed.get(&parsed.topic_partition).map_or(0, |it| it.0)
+                    }
+                    (ReplicaDirKind::Current | ReplicaDirKind::Future, None) if replicas == Replicas::All => {
+                        i64::MAX
+                    }
+                    _ => continue,
+                };
+                let dir = log_dir.join(&name);
+                for file in machine.disk.names(&dir).iter().filter(|file| file.ends_with(".log")) {
+                    self.read_segment(
+                        &machine.disk.contents(&dir.join(file)).unwrap_or_default(),
+                        end,
+                        found,
+                    );
+                }
+            }
+        }
+    }
+}
+
+/// Returns `true` for the directories and the keys of the topics without a retention.
+fn is_covered(name: &str) -> bool {
+    TOPICS.iter().any(|(topic, _)| name.starts_with(topic))
+}
+
+impl World {
+    /// Returns the acknowledged records that have no copy, apart from those that the operator has removed.
+    pub(super) fn records_without_copy(&mut self, replicas: Replicas) -> Records {
+        let (copies, mut found) = (&mut self.operator.copies, Records::new());
+        self.machines.iter().for_each(|machine| copies.read_disk(machine, replicas, &mut found));
+        let objects = self.sim.tiering.as_ref().map(|tiering| tiering.store.objects()).unwrap_or_default();
+        for (key, bytes) in objects.iter().filter(|(key, _)| is_covered(key)) {
+            if key.strip_suffix(".log").is_some_and(|stem| is_complete(&objects, stem)) {
+                copies.read_segment(bytes, i64::MAX, &mut found);
+            }
+        }
+        let history = self.context.history();
+        let partitions =
+            TOPICS.iter().flat_map(|(topic, count)| (0..*count).map(|it| ((*topic).to_owned(), it)));
+        let acknowledged =
+            partitions.flat_map(|partition| history.acknowledged(&partition).collect::<Vec<_>>());
+        acknowledged.filter(|record| !found.contains(record) && !copies.removed.contains(record)).collect()
+    }
+
+    /// Excuses the records that the operator has just removed from all disks.
+    pub(super) fn excuse_removed_records(&mut self) {
+        let removed = self.records_without_copy(Replicas::Committed);
+        self.context.history().count("records removed by the operator", removed.len() as u64);
+        self.operator.copies.removed.extend(removed);
+    }
+
+    pub(super) fn check_copies(&mut self) {
+        let lost = self.records_without_copy(Replicas::All);
+        if let Some((offset, value)) = lost.first() {
+            let detail = format!("{value} at {offset}, and {} others", lost.len() - 1);
+            self.context.history().fail("the last copy of a record is never deleted", detail);
+        }
+    }
+}

@@ -1,0 +1,345 @@
+//! The mistakes that concern one node. The other nodes have all acknowledged records, so none may be lost.
+
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use ottla_storage::io::Disk;
+use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
+use ottla_storage::layout::CLUSTER_METADATA_DIR;
+
+use super::Twin;
+use crate::invariants::synced_metadata_end;
+use crate::kernel::{MS, Phase, SECOND};
+use crate::machine::{DesiredState, LOG_DIRS, Machine, log_dirs};
+use crate::process::Exit;
+use crate::workload::TOPICS;
+use crate::world::World;
+
+/// The place of the second log directory while its disk is not mounted.
+pub(super) const HIDDEN_DIR: &str = "/unmounted";
+/// Time without faults in which a replaced process must stop, in nanoseconds.
+const STOP_TIMEOUT: u64 = 40 * SECOND;
+/// Distinguishes the incarnations of clones from those of their nodes.
+const CLONE_INCARNATIONS: u64 = 1 << 32;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// The disk is replaced with a backup.
+    Restore,
+    /// The node starts once without a disk.
+    HideDisk,
+    RemoveFiles,
+    /// The node starts once with other voters.
+    EditVoters,
+    /// The process is paused, another machine takes its id, and it resumes.
+    Replace,
+    /// A copy of the node runs as a cluster of its own, with the same remote storage.
+    Clone,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The process stops, and the other voters get all of its metadata.
+    Stopping,
+    /// The mistake is made, and lasts at least until this time.
+    Made(u64),
+    /// The process stops again, or the replaced one has resumed at this time.
+    Undoing(u64),
+}
+
+/// A mistake in progress.
+#[derive(Debug)]
+pub(super) struct Mistake {
+    pub node: usize,
+    kind: Kind,
+    stage: Stage,
+    /// Whether the node has declined to start.
+    is_rejected: bool,
+    hidden: Option<Hidden>,
+}
+
+struct Hidden(SimulatedDisk);
+
+impl std::fmt::Debug for Hidden {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("a disk")
+    }
+}
+
+impl World {
+    /// Returns `true` if the operator is idle, and the node serves and has no fault planned.
+    pub(crate) fn may_make_mistake(&self, index: usize) -> bool {
+        let machine = &self.machines[index];
+        let is_ready = machine.process.as_ref().is_some_and(|it| it.is_ready && !it.is_stopping);
+        self.operator.mistake.is_none() && is_ready && !machine.may_lose_data_soon()
+    }
+
+    pub(crate) fn begin_mistake(&mut self, node: usize) {
+        let sim = Rc::clone(&self.sim);
+        let kinds = [Kind::Restore, Kind::HideDisk, Kind::RemoveFiles, Kind::EditVoters, Kind::Replace];
+        let mut kinds = [&kinds[..], &[Kind::RemoveFiles, Kind::Replace]].concat();
+        kinds.extend([Kind::Clone; 2].into_iter().filter(|_| sim.tiering.is_some()));
+        kinds.retain(|kind| *kind != Kind::Restore || !self.operator.backups[node].is_empty());
+        let kind = kinds[sim.index(kinds.len())];
+        sim.log(|| format!("the operator begins {kind:?} on node {}", node + 1));
+        let mut stage = Stage::Stopping;
+        let machine = &mut self.machines[node];
+        machine.has_lost_data |= kind != Kind::Clone;
+        match kind {
+            Kind::Clone => {
+                self.start_clone(node);
+                stage = Stage::Made(sim.now() + sim.range(5 * SECOND, 40 * SECOND));
+            }
+            Kind::Replace => {
+                // The new machine must not inherit the faults that were planned for the old one.
+                machine.disk.clear_faults();
+                machine.planned_crash = None;
+                self.operator.twin = Some(Twin { machine: self.replace_machine(node), is_clone: false });
+            }
+            _ if sim.chance(500) => machine.hold(&sim),
+            _ => {
+                machine.desired_state = DesiredState::Held;
+                self.crash(node, CrashMode::ProcessKill, MS);
+            }
+        }
+        self.operator.mistake = Some(Mistake { node, kind, stage, is_rejected: false, hidden: None });
+    }
+
+    /// Pauses the node's process, and returns its machine. The node gets a new one, which does not start yet.
+    fn replace_machine(&mut self, node: usize) -> Machine {
+        let mut new = Machine::new(node, &self.sim, self.machines[node].cluster_config);
+        if self.sim.chance(500) {
+            new.disk = self.copy_of(&self.machines[node].disk);
+        }
+        (new.incarnations, new.has_lost_data, new.desired_state) =
+            (self.machines[node].incarnations, true, DesiredState::Held);
+        let mut old = std::mem::replace(&mut self.machines[node], new);
+        old.paused_until = self.sim.now() + SECOND;
+        old
+    }
+
+    fn start_clone(&mut self, node: usize) {
+        let sim = Rc::clone(&self.sim);
+        let backups = &self.operator.backups[node];
+        let backup = backups.get(sim.index(2 * backups.len() + 1)).map(|(_, disk)| disk);
+        let mut machine = Machine::new(node, &sim, self.machines[node].cluster_config);
+        machine.disk = self.copy_of(backup.unwrap_or(&self.machines[node].disk));
+        machine.incarnations = CLONE_INCARNATIONS + sim.now();
+        // A copy of a node that has no metadata yet cannot be recovered.
+        if machine.recover_quorum(&sim).is_ok() {
+            if let Err(reason) = machine.start(&sim) {
+                return self.context.history().fail("a recovered node starts", reason);
+            }
+            self.context.history().count("clones started", 1);
+            (self.operator.twin, self.operator.has_cloned) = (Some(Twin { machine, is_clone: true }), true);
+        }
+    }
+
+    pub(super) fn continue_mistake(&mut self) {
+        let sim = Rc::clone(&self.sim);
+        let Some(mut mistake) = self.operator.mistake.take() else { return };
+        let Mistake { node, kind, stage, is_rejected, .. } = mistake;
+        if let Some(twin) =
+            self.operator.twin.as_mut().filter(|it| !it.is_clone && !matches!(stage, Stage::Undoing(_)))
+        {
+            twin.machine.paused_until = sim.now() + SECOND;
+        }
+        let is_ready = self.machines[node].process.as_ref().is_some_and(|process| process.is_ready);
+        match (kind, stage) {
+            (_, Stage::Stopping) if self.stop_safely(node) => {
+                self.make(&mut mistake);
+                mistake.stage = Stage::Made(sim.now() + sim.range(0, 10 * SECOND));
+                self.machines[node].release(&sim);
+            }
+            (Kind::Clone, Stage::Made(until)) if until <= sim.now() => return self.stop_twin(),
+            (Kind::Restore | Kind::RemoveFiles, Stage::Made(_)) if is_ready => return,
+            (Kind::Replace, Stage::Made(_))
+                if is_ready && (self.unhealthy_reason().is_none() || sim.chance(100)) =>
+            {
+                sim.log(|| format!("the replaced process of node {} resumes", node + 1));
+                self.context.history().count("replaced processes resumed", 1);
+                mistake.stage = Stage::Undoing(sim.now());
+                // The successor then lacks whatever the replaced process acknowledges in its name.
+                if sim.phase() == Phase::Faults && sim.chance(600) {
+                    self.machines[node].paused_until = sim.now() + sim.range(2 * SECOND, 8 * SECOND);
+                }
+            }
+            (Kind::Replace, Stage::Undoing(_)) if self.operator.twin.is_none() => return,
+            (Kind::Replace, Stage::Undoing(_)) if sim.phase() == Phase::Faults => {
+                mistake.stage = Stage::Undoing(sim.now())
+            }
+            (Kind::Replace, Stage::Undoing(since)) if sim.now() > since + STOP_TIMEOUT => {
+                self.fail_early("a replaced process stops", format!("node {}", node + 1));
+                return self.stop_twin();
+            }
+            (Kind::Replace, _) => {}
+            (_, Stage::Made(until))
+                if is_rejected
+                    || (until <= sim.now() && matches!(kind, Kind::HideDisk | Kind::EditVoters)) =>
+            {
+                mistake.stage = Stage::Undoing(sim.now());
+            }
+            (_, Stage::Undoing(_)) if self.stop_safely(node) => {
+                self.undo(&mut mistake);
+                (mistake.kind, mistake.stage, mistake.is_rejected) = (Kind::Restore, Stage::Made(0), false);
+                self.machines[node].release(&sim);
+            }
+            _ => {}
+        }
+        self.operator.mistake = Some(mistake);
+    }
+
+    /// Stops a node. Returns `true` once it is down and the quorum does not need its disk: another node
+    /// leads, and both others have its metadata.
+    fn stop_safely(&mut self, node: usize) -> bool {
+        let machine = &mut self.machines[node];
+        machine.hold(&self.sim);
+        if machine.process.as_ref().is_some_and(|process| !process.is_ready) {
+            self.crash(node, CrashMode::ProcessKill, MS);
+        }
+        let committed = self.checker.committed_image().map(|image| image.provenance.last_contained_offset);
+        let others = || self.present().filter(|(index, _)| *index != node).map(|(_, machine)| machine);
+        self.machines[node].process.is_none()
+            && others().all(|machine| Some(synced_metadata_end(machine)) > committed)
+            && others()
+                .any(|machine| machine.process.as_ref().is_some_and(|it| it.quorum_leader_epoch().is_some()))
+    }
+
+    fn make(&mut self, mistake: &mut Mistake) {
+        let (sim, node) = (Rc::clone(&self.sim), mistake.node);
+        self.end_disk_faults(node);
+        let count = match mistake.kind {
+            Kind::Restore => "disks restored",
+            Kind::HideDisk => "disks hidden",
+            Kind::RemoveFiles => "removals of files",
+            Kind::EditVoters => "edits of the voters",
+            Kind::Replace | Kind::Clone => return,
+        };
+        self.context.history().count(count, 1);
+        match mistake.kind {
+            Kind::Restore => {
+                let backups = &self.operator.backups[node];
+                let (at, backup) = &backups[sim.index(backups.len())];
+                sim.log(|| format!("the operator restores node {} from second {}", node + 1, at / SECOND));
+                self.machines[node].disk = self.copy_of(backup);
+            }
+            Kind::HideDisk if log_dirs(&sim).len() > 1 => {
+                let (disk, mount_point) = (&self.machines[node].disk, Path::new(LOG_DIRS[1]));
+                let hidden = disk
+                    .rename(mount_point, Path::new(HIDDEN_DIR))
+                    .and_then(|()| disk.create_dir_all(mount_point));
+                hidden.and_then(|()| disk.sync_all(Path::new("/"))).expect("the disk has no faults");
+            }
+            Kind::HideDisk => {
+                let empty = Machine::new(node, &sim, self.machines[node].cluster_config).disk;
+                mistake.hidden = Some(Hidden(std::mem::replace(&mut self.machines[node].disk, empty)));
+            }
+            Kind::RemoveFiles => self.remove_files(node),
+            _ => {
+                let (own, other) = (node + 1, (node + 1) % 3 + 1);
+                self.machines[node].edited_voters =
+                    Some([vec![own], vec![own, other], vec![own, 4, 5]][sim.index(3)].clone());
+            }
+        }
+    }
+
+    fn undo(&mut self, mistake: &mut Mistake) {
+        let (sim, node) = (Rc::clone(&self.sim), mistake.node);
+        sim.log(|| format!("the operator undoes {:?} on node {}", mistake.kind, node + 1));
+        self.end_disk_faults(node);
+        let machine = &mut self.machines[node];
+        match (mistake.kind, mistake.hidden.take()) {
+            (_, Some(Hidden(disk))) => machine.disk = disk.copy(None),
+            (Kind::HideDisk, None) => {
+                let (disk, mount_point) = (&machine.disk, Path::new(LOG_DIRS[1]));
+                let mounted = disk
+                    .remove_dir_all(mount_point)
+                    .and_then(|_| disk.rename(Path::new(HIDDEN_DIR), mount_point));
+                mounted.and_then(|()| disk.sync_all(Path::new("/"))).expect("the disk has no faults");
+            }
+            (Kind::EditVoters, _) => machine.edited_voters = None,
+            // The guide's way out for a node that does not start.
+            _ => machine.disk = Machine::new(node, &sim, machine.cluster_config).disk,
+        }
+    }
+
+    /// Faults that were meant for the broker must not hit the operator.
+    pub(super) fn end_disk_faults(&mut self, node: usize) {
+        let machine = &mut self.machines[node];
+        (machine.planned_crash, machine.has_disk_fault, machine.has_lost_data) = (None, false, true);
+        machine.disk.crash(CrashMode::ProcessKill);
+        machine.disk.set_capacity(u64::MAX);
+    }
+
+    fn remove_files(&self, node: usize) {
+        let (sim, machine) = (&self.sim, &self.machines[node]);
+        let (topic, count) = TOPICS[sim.index(TOPICS.len())];
+        let replica = machine.replica_dir(topic, sim.index(count as usize) as i32);
+        let (log_dir, metadata) =
+            (PathBuf::from(LOG_DIRS[0]), Path::new(LOG_DIRS[0]).join(CLUSTER_METADATA_DIR));
+        let choices = [
+            (&metadata, ".log"),
+            (&metadata, ".log"),
+            (&metadata, ".checkpoint"),
+            (&metadata, ""),
+            (&log_dir, "-offset-checkpoint"),
+            (&log_dir, ".snapshot"),
+            (&log_dir, ".ottla_"),
+            (&replica, ".log"),
+            (&replica, ".log"),
+            (&replica, "index"),
+            (&replica, "leader-epoch-checkpoint"),
+        ];
+        let (dir, part) = choices[sim.index(choices.len())];
+        let mut names = machine.disk.names(dir);
+        names.retain(|name| name.ends_with(part) || name.starts_with(part));
+        names.sort_unstable();
+        // All of them, the oldest or the newest.
+        let kept = sim.index(names.len().max(1));
+        let names = [&names[..], &names[..names.len() - kept], &names[kept..]]
+            [if part == ".log" { sim.index(3) } else { 0 }];
+        sim.log(|| format!("the operator removes {names:?} in {} on node {}", dir.display(), node + 1));
+        let removed = names.iter().try_for_each(|name| machine.disk.remove_file(&dir.join(name)).map(drop));
+        removed.and_then(|()| machine.disk.sync_all(dir)).expect("the disk has no faults");
+    }
+
+    /// Returns `true` if the node may decline to start, because of the mistake that was made on it.
+    pub(crate) fn on_start_rejected(&mut self, index: usize, reason: &str) -> bool {
+        // Restored nodes that have run may have appended to the history of another node. The guide's way out:
+        if self.operator.recovered_voter().is_some_and(|it| it != index)
+            && reason.starts_with("cannot replay")
+        {
+            return self.machines[index]
+                .disk
+                .remove_dir_all(&Path::new(LOG_DIRS[0]).join(CLUSTER_METADATA_DIR))
+                .is_ok();
+        }
+        let is_forked = self.operator.has_forked_cluster();
+        let mistake = self.operator.mistake.as_mut().filter(|it| it.node == index);
+        let is_explained = |kind| match kind {
+            Kind::EditVoters => reason.contains("controller.quorum.voters"),
+            Kind::RemoveFiles => reason.contains("snapshot"),
+            _ => false,
+        };
+        let Some(mistake) = mistake.filter(|it| is_explained(it.kind)) else { return is_forked };
+        mistake.is_rejected = true;
+        self.context.history().count("starts rejected", 1);
+        true
+    }
+
+    /// Handles the exit of the twin, if its work has caused one.
+    pub(crate) fn after_twin_work(&mut self) {
+        let twin = self.operator.twin.as_ref().and_then(|twin| twin.machine.process.as_ref());
+        let Some(exit) = twin.and_then(|process| process.exit.clone()) else { return };
+        if !matches!(&exit, Exit::Failed(reason) if reason.contains("another process has registered")) {
+            self.context.history().fail("no fatal error without a disk fault", format!("a twin: {exit:?}"));
+        }
+        self.stop_twin();
+    }
+
+    fn stop_twin(&mut self) {
+        let Some(Twin { machine, .. }) = self.operator.twin.take() else { return };
+        self.sim.log(|| format!("the twin of node {} ends", machine.index() + 1));
+        self.end_connections(machine.index(), machine.incarnations, true);
+    }
+}

@@ -1,0 +1,112 @@
+//! Tests of the tokens that distinguish a broker from its copies.
+
+use std::cell::Cell;
+use std::path::Path;
+
+use super::super::backup::Owner;
+use super::super::writers::{Renewal, Writer};
+use super::*;
+use crate::io::simulated::SimulatedDisk;
+
+const DIR: &str = "/data";
+
+/// One process of a broker.
+struct Process {
+    storage: RemoteStorage,
+    disk: SimulatedDisk,
+    broker: i32,
+    incarnation: u128,
+    renewals: Cell<u128>,
+}
+
+impl Process {
+    fn start(store: &SimulatedStore, disk: &SimulatedDisk, broker: i32, incarnation: u128) -> Self {
+        disk.create_dir_all(Path::new(DIR)).unwrap();
+        let storage = RemoteStorage::new(Arc::new(store.clone()), PREFIX, 1 << 20);
+        storage.claim(&Owner::default()).unwrap();
+        Self { storage, disk: disk.clone(), broker, incarnation, renewals: Cell::new(0) }
+    }
+
+    /// Renews the token, with metadata in which the incarnations `peers` are registered too.
+    fn try_renew(&self, peers: &[u128]) -> Result<Renewal, RemoteError> {
+        let writer = Writer {
+            broker: BrokerId(self.broker),
+            incarnation: Uuid::from_u128(self.incarnation),
+            registered: peers.iter().chain([&self.incarnation]).copied().map(Uuid::from_u128).collect(),
+            probe: None,
+            token: Uuid::from_u128(self.incarnation << 64 | self.renewals.replace(self.renewals.get() + 1)),
+            disk: self.disk.shared(),
+            dir: DIR.into(),
+        };
+        self.storage.renew(&Owner::default(), &writer)
+    }
+
+    fn renew(&self) -> Renewal {
+        self.try_renew(&[]).unwrap()
+    }
+
+    fn may_write(&self) -> bool {
+        self.storage.check_may_write(&Owner::default()).is_ok()
+    }
+}
+
+fn running_broker() -> (SimulatedStore, Process) {
+    let store = SimulatedStore::new(1);
+    let original = Process::start(&store, &SimulatedDisk::new(1), 1, 10);
+    assert!(!original.may_write());
+    assert_eq!(original.renew(), Renewal::Confirmed);
+    (store, original)
+}
+
+#[test]
+fn restarted_broker_is_confirmed_after_any_failed_renewal() {
+    for fault in StoreFault::ALL {
+        let (store, before) = running_broker();
+        store.restrict_faults("1.json");
+        store.set_faults(&[fault], 100);
+        drop(before.try_renew(&[]));
+        store.set_faults(&[], 0);
+        let after = Process::start(&store, &before.disk, 1, 11);
+        assert_eq!(after.renew(), Renewal::Confirmed, "{fault:?}");
+        store.apply_late_writes();
+        assert!(after.renew() == Renewal::Confirmed && after.may_write(), "{fault:?}");
+    }
+}
+
+#[test]
+fn copy_of_the_files_only_reads_even_if_it_starts_first() {
+    let (store, original) = running_broker();
+    let copy = Process::start(&store, &original.disk.copy(Some(5)), 1, 11);
+    assert!(matches!(copy.renew(), Renewal::Unconfirmed(_)) && !copy.may_write());
+    assert!(original.renew() == Renewal::Confirmed && original.may_write());
+}
+
+#[test]
+fn snapshot_of_the_device_only_reads_once_the_original_has_run_on() {
+    let (store, original) = running_broker();
+    let snapshot = original.disk.copy(None);
+    original.renew();
+    let copy = Process::start(&store, &snapshot, 1, 11);
+    assert!(matches!(copy.renew(), Renewal::Unconfirmed(_)) && !copy.may_write());
+}
+
+#[test]
+fn original_notices_a_snapshot_that_has_the_newest_token() {
+    let (store, original) = running_broker();
+    let copy = Process::start(&store, &original.disk.copy(None), 1, 11);
+    assert_eq!(copy.renew(), Renewal::Confirmed);
+    assert!(!original.may_write());
+    assert_eq!(original.renew(), Renewal::Overtaken);
+    original.storage.contest(&Owner::default()).unwrap();
+    assert!(!copy.may_write());
+}
+
+#[test]
+fn broker_with_an_empty_disk_writes_once_a_peer_names_its_incarnation() {
+    let (store, peer) = running_broker();
+    let new = Process::start(&store, &SimulatedDisk::new(2), 2, 20);
+    peer.try_renew(&[21]).unwrap();
+    assert!(matches!(new.renew(), Renewal::Unconfirmed(_)));
+    peer.try_renew(&[20]).unwrap();
+    assert!(new.renew() == Renewal::Confirmed && new.may_write());
+}

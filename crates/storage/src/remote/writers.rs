@@ -1,0 +1,268 @@
+//! The tokens with which a broker shows that it is not a copy, and notices a second process with its id.
+//!
+//! ```text
+//! _ottla/<owner>/writers/<broker id>/<number>.json     created, never overwritten
+//! <metadata directory>/.ottla_remote_writer            the last two tokens, and the directory's birth time
+//! ```
+//!
+//! Each broker regularly stores a random token on its disk, and then creates the next object with it. So a
+//! backup or a clone is behind the store as soon as the original has run on, and of two processes with the
+//! same token only one creates the next object. A copy that was made file by file also has another birth
+//! time.
+//!
+//! A broker without the newest token writes only if another broker's object names its incarnation, which
+//! shows that both use the same controller. Otherwise an operator must confirm it (docs/decisions/0056).
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, MutexGuard, PoisonError};
+
+use ottla_protocol::types::{BrokerId, Uuid};
+use serde::{Deserialize, Serialize};
+
+use super::backup::{Owner, to_json};
+use super::{RemoteError, RemoteErrorKind, RemoteStorage};
+use crate::io::{Disk, read_file, replace_file};
+use crate::layout::REMOTE_WRITER;
+
+/// The cluster-wide config that holds [`Writer::probe`].
+pub const PROBE_ID_CONFIG: &str = "ottla.remote.storage.probe.id";
+const FILE_SIZE_MAX: u64 = 4096;
+
+/// A broker that renews its token.
+#[derive(Debug)]
+pub struct Writer {
+    /// Its id.
+    pub broker: BrokerId,
+    /// The incarnation id of its registration.
+    pub incarnation: Uuid,
+    /// The incarnation ids of all registered brokers.
+    pub registered: Vec<Uuid>,
+    /// A value by which a command recognizes the store that its cluster writes to.
+    pub probe: Option<String>,
+    /// A random value for the next token.
+    pub token: Uuid,
+    /// Its disk.
+    pub disk: Arc<dyn Disk>,
+    /// Its metadata directory.
+    pub dir: PathBuf,
+}
+
+/// The result of [`RemoteStorage::renew`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Renewal {
+    /// The broker may write.
+    Confirmed,
+    /// The broker may run on a copy, for this reason.
+    Unconfirmed(&'static str),
+    /// The broker was confirmed, and another process has since written a token with its id.
+    Overtaken,
+}
+
+/// The state of a confirmed broker.
+#[derive(Clone, Debug)]
+pub(super) struct Confirmed {
+    owner: Owner,
+    broker: BrokerId,
+    tokens: Tokens,
+}
+
+/// The content of the local file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Tokens {
+    /// The directory of the objects.
+    writers_dir: String,
+    /// The birth time of the metadata directory, if the file system records it.
+    created_ns: Option<i64>,
+    previous: Option<Token>,
+    /// Its object may not exist yet.
+    next: Token,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Token {
+    number: u64,
+    value: String,
+}
+
+/// The content of an object.
+#[derive(Serialize, Deserialize)]
+struct TokenObject {
+    token: String,
+    incarnations: Vec<String>,
+    probe: Option<String>,
+}
+
+impl Tokens {
+    /// Reads the file. One that is missing or corrupt proves nothing, and gives `None`.
+    fn read(writer: &Writer) -> Option<Self> {
+        let bytes = read_file(&*writer.disk, &writer.dir.join(REMOTE_WRITER), FILE_SIZE_MAX).ok()??;
+        serde_json::from_slice(&bytes).ok()
+    }
+
+    fn contains(&self, token: &Token) -> bool {
+        self.next == *token || self.previous.as_ref() == Some(token)
+    }
+}
+
+impl RemoteStorage {
+    /// Checks that the newest token of `writer` is its own, and writes the next one. Call it regularly, from
+    /// one thread, after the check of the owner.
+    ///
+    /// Errors: the store or the disk fails. A confirmed broker stays confirmed.
+    pub fn renew(&self, owner: &Owner, writer: &Writer) -> Result<Renewal, RemoteError> {
+        let (dir, broker) = (self.writers_dir(owner), writer.broker);
+        let numbers = self.list_tokens(&dir, "")?;
+        let own_numbers = numbers.get(&broker).map_or(&[][..], Vec::as_slice);
+        let newest = own_numbers.last().map(|number| self.get_token(&dir, broker, *number)).transpose()?;
+        let running = self.confirmed().clone().filter(|it| it.owner == *owner).map(|it| it.tokens);
+        let is_running = running.is_some();
+        let created_ns = writer.disk.origin(&writer.dir).and_then(|origin| origin.created_ns);
+        let stored = running.or_else(|| Tokens::read(writer)).filter(|it| it.writers_dir == dir);
+        let is_copy = !is_running && stored.as_ref().is_some_and(|it| it.created_ns != created_ns);
+        let is_current = |it: &Tokens| !is_copy && newest.as_ref().is_some_and(|newest| it.contains(newest));
+        let doubt = match &stored {
+            Some(stored) if is_current(stored) => None,
+            _ if numbers.is_empty() || (is_running && newest.is_none()) => None,
+            None => {
+                Some("this broker's data directory has never written to it, and no other broker confirms it")
+            }
+            Some(_) if is_copy => {
+                Some("this broker's data directory is a copy of the one that has written to it")
+            }
+            Some(_) => {
+                Some("it has newer writes than this broker's data directory, which is a backup or a clone")
+            }
+        };
+        let is_confirming = |peer, object: TokenObject| {
+            peer != broker && object.incarnations.contains(&writer.incarnation.to_string())
+        };
+        if let Some(doubt) = doubt
+            && (is_running || !self.any_newest(&dir, &numbers, is_confirming)?)
+        {
+            return Ok(self.lose_confirmation(is_running, doubt));
+        }
+
+        let confirm = |tokens: &Tokens| {
+            *self.confirmed() = Some(Confirmed { owner: owner.clone(), broker, tokens: tokens.clone() });
+        };
+        let tokens = match stored.clone().filter(|it| !is_copy && it.previous == newest) {
+            // An attempt that has timed out may still create this object.
+            Some(tokens) => tokens,
+            None => {
+                let number = newest.as_ref().map_or(0, |newest| newest.number.saturating_add(1));
+                let next = Token { number, value: writer.token.to_string() };
+                let tokens = Tokens { writers_dir: dir.clone(), created_ns, previous: newest.clone(), next };
+                if let Err(error) =
+                    replace_file(&*writer.disk, &writer.dir.join(REMOTE_WRITER), &to_json(&tokens))
+                {
+                    // A full disk must not stop the uploads that free it.
+                    let unavailable = || RemoteError::new(RemoteErrorKind::Unavailable, &dir, error);
+                    confirm(&stored.filter(is_current).ok_or_else(unavailable)?);
+                    return Ok(Renewal::Confirmed);
+                }
+                tokens
+            }
+        };
+        if is_running {
+            confirm(&tokens);
+        }
+        let incarnations = writer.registered.iter().map(Uuid::to_string).collect();
+        let (number, object) = (
+            tokens.next.number,
+            TokenObject { token: tokens.next.value.clone(), incarnations, probe: writer.probe.clone() },
+        );
+        if !self.store.create(&token_key(&dir, broker, number), to_json(&object))?
+            && self.get_token(&dir, broker, number)? != tokens.next
+        {
+            return Ok(
+                self.lose_confirmation(is_running, "another process writes to it with this broker's id")
+            );
+        }
+        confirm(&tokens);
+        // Another broker may be reading the previous one.
+        let outdated = own_numbers.iter().rev().skip(1).map(|number| token_key(&dir, broker, *number));
+        // The next renewal repeats a failed deletion.
+        drop(self.store.delete(&outdated.collect::<Vec<_>>()));
+        Ok(Renewal::Confirmed)
+    }
+
+    /// Checks that this broker is confirmed, and that no other process has written a later token with its id.
+    pub(super) fn check_confirmed(&self, owner: &Owner) -> Result<(), RemoteError> {
+        let dir = self.writers_dir(owner);
+        let own = || {
+            let confirmed = self.confirmed();
+            confirmed.as_ref().filter(|it| it.owner == *owner).map(|it| (it.broker, it.tokens.next.number))
+        };
+        let error = |reason| RemoteError::new(RemoteErrorKind::Unavailable, &dir, reason);
+        let (broker, _) = own().ok_or_else(|| error("this broker is not confirmed as a writer"))?;
+        let numbers = self.list_tokens(&dir, &format!("{broker}/"))?;
+        // A concurrent renewal raises the own number first.
+        if numbers.get(&broker).and_then(|it| it.last().copied()) > own().map(|(_, number)| number) {
+            return Err(error("another process writes with this broker's id"));
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if a confirmed broker of `owner` has written this [probe](Writer::probe) with its
+    /// newest token.
+    pub fn has_token_with(&self, owner: &Owner, probe: &str) -> Result<bool, RemoteError> {
+        let dir = self.writers_dir(owner);
+        self.any_newest(&dir, &self.list_tokens(&dir, "")?, |_, object| {
+            object.probe.as_deref() == Some(probe)
+        })
+    }
+
+    fn lose_confirmation(&self, was_confirmed: bool, reason: &'static str) -> Renewal {
+        *self.confirmed() = None;
+        if was_confirmed { Renewal::Overtaken } else { Renewal::Unconfirmed(reason) }
+    }
+
+    /// Returns `true` if the newest object of any broker satisfies `is_wanted`.
+    fn any_newest(
+        &self,
+        dir: &str,
+        numbers: &BTreeMap<BrokerId, Vec<u64>>,
+        is_wanted: impl Fn(BrokerId, TokenObject) -> bool,
+    ) -> Result<bool, RemoteError> {
+        for (broker, number) in numbers.iter().filter_map(|(id, numbers)| Some((*id, *numbers.last()?))) {
+            if is_wanted(broker, self.get_json(&token_key(dir, broker, number))?) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the ascending numbers of each broker's objects below `subdir`.
+    fn list_tokens(&self, dir: &str, subdir: &str) -> Result<BTreeMap<BrokerId, Vec<u64>>, RemoteError> {
+        let parse = |key: &str| {
+            let (broker, name) = key.strip_prefix(dir)?.split_once('/')?;
+            Some((BrokerId(broker.parse().ok()?), name.strip_suffix(".json")?.parse().ok()?))
+        };
+        let mut numbers = BTreeMap::<_, Vec<u64>>::new();
+        for (broker, number) in
+            self.store.list(&format!("{dir}{subdir}"))?.iter().filter_map(|it| parse(&it.key))
+        {
+            numbers.entry(broker).or_default().push(number);
+        }
+        numbers.values_mut().for_each(|numbers| numbers.sort_unstable());
+        Ok(numbers)
+    }
+
+    fn get_token(&self, dir: &str, broker: BrokerId, number: u64) -> Result<Token, RemoteError> {
+        let object: TokenObject = self.get_json(&token_key(dir, broker, number))?;
+        Ok(Token { number, value: object.token })
+    }
+
+    fn writers_dir(&self, owner: &Owner) -> String {
+        format!("{}writers/", self.owner_dir(owner))
+    }
+
+    fn confirmed(&self) -> MutexGuard<'_, Option<Confirmed>> {
+        self.confirmed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn token_key(dir: &str, broker: BrokerId, number: u64) -> String {
+    format!("{dir}{broker}/{number:020}.json")
+}
