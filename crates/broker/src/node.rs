@@ -470,7 +470,7 @@ impl Node {
 
     fn run_quorum_jobs(&mut self) {
         let now = self.now.mono;
-        while let Some(job) = self.control.as_mut().and_then(|control| control.metadata_log.poll_job(now)) {
+        while let Some(job) = self.control.as_mut().and_then(|control| control.poll_job(now)) {
             self.run(Work::Quorum(job));
         }
     }

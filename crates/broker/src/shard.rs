@@ -202,6 +202,7 @@ impl Shard {
             secrets: SecretRandom::new(setup.secret_seed),
             is_stopping: false,
             session_expires_at: Monotonic::NEVER,
+            pause_check_at: Some(Monotonic::NEVER),
         };
         let mut shard = Self {
             api: ApiState::new(&cx, setup.seed),
@@ -307,7 +308,7 @@ impl Shard {
                     replicas.set_stalled(cx, dir_index, is_stalled, now);
                 }
             }
-            ShardInput::SessionExpiresAt(time) => cx.session_expires_at = time,
+            ShardInput::SessionExpiresAt(time) => cx.renew_session(time, now),
             ShardInput::FromShard(envelope) => cx.rpc.receive(envelope),
             ShardInput::ConnectionHalfClosed(connection) => {
                 api::on_half_closed(&mut self.apis(), connection, now)
@@ -372,7 +373,9 @@ impl Shard {
         } else {
             Monotonic(0)
         };
-        requests.min(coordinators).min(remote).min(self.replicas.next_deadline(&self.cx))
+        let replicas =
+            self.replicas.next_deadline(&self.cx).min(self.cx.pause_check_at.unwrap_or(Monotonic::NEVER));
+        requests.min(coordinators).min(remote).min(replicas)
     }
 
     /// Removes and returns the client telemetry that waits for the monitor.
@@ -717,6 +720,7 @@ impl Shard {
     }
 
     fn tick(&mut self, now: Now) {
+        self.cx.check_pause(now);
         api::tick(&mut self.apis(), now);
         self.coordinators.tick(&mut self.cx, &mut self.replicas, now);
         self.share.tick(&mut self.cx, &mut self.replicas, now);

@@ -86,6 +86,8 @@ pub enum TieringEvent {
     FaultEnd,
     /// The store applies the writes that it has reported as failed.
     LateWrites,
+    /// A node is paused, so that the records of a deletion commit after tiered storage is enabled again.
+    PauseNode,
     /// The invariants are checked.
     Check,
 }
@@ -228,7 +230,12 @@ impl World {
         match event {
             TieringEvent::Fault(number) if sim.phase() == Phase::Faults => self.fail_store(tiering, number),
             TieringEvent::FaultEnd if sim.phase() == Phase::Faults => self.heal_store(),
-            TieringEvent::Fault(_) | TieringEvent::FaultEnd => {}
+            TieringEvent::PauseNode if sim.phase() == Phase::Faults && !self.fault_kinds.is_empty() => {
+                let present: Vec<usize> = self.present().map(|(index, _)| index).collect();
+                let machine = &mut self.machines[present[sim.index(present.len())]];
+                machine.paused_until = machine.paused_until.max(sim.now() + 8 * SECOND);
+            }
+            TieringEvent::Fault(_) | TieringEvent::FaultEnd | TieringEvent::PauseNode => {}
             TieringEvent::LateWrites => tiering.store.apply_late_writes(),
             // The restored cluster uses offsets again.
             TieringEvent::Check if sim.phase() == Phase::Disaster => {}

@@ -22,7 +22,8 @@ use serde_json::{Value, json};
 use crate::error::StorageError;
 use crate::io::{Disk, OpenMode, read_file};
 use crate::layout::{
-    HIGH_WATERMARK_CHECKPOINT, INCARNATION, LOCK, RECOVERY_POINT_CHECKPOINT, TEMPORARY_SUFFIX,
+    COMMITTED_METADATA, HIGH_WATERMARK_CHECKPOINT, INCARNATION, LOCK, RECOVERY_POINT_CHECKPOINT,
+    TEMPORARY_SUFFIX,
 };
 
 const FILE_SIZE_MAX: u64 = 64 << 10;
@@ -44,7 +45,10 @@ pub fn read_if_intact(disk: &dyn Disk, log_dir: &Path) -> Option<IncarnationFile
     // A tool such as rsync replaces only the files that differ from its backup, which the lock file never
     // does.
     let is_copy = |name: &str| disk.origin(&log_dir.join(name)).is_some_and(|origin| origin.is_copy);
-    if [INCARNATION, HIGH_WATERMARK_CHECKPOINT, RECOVERY_POINT_CHECKPOINT].into_iter().any(is_copy) {
+    if [INCARNATION, COMMITTED_METADATA, HIGH_WATERMARK_CHECKPOINT, RECOVERY_POINT_CHECKPOINT]
+        .into_iter()
+        .any(is_copy)
+    {
         return None;
     }
     let bytes = read_file(disk, &log_dir.join(INCARNATION), FILE_SIZE_MAX).ok()??;

@@ -33,7 +33,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Message;
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use ottla_protocol::random::Random;
-use ottla_protocol::time::{Now, Timestamp};
+use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, TopicId};
 use ottla_replication::quorum::{QuorumLimits, QuorumReplicaConfig, ReplicaKey, Voter, VoterSet};
 use ottla_storage::StorageError;
@@ -43,6 +43,7 @@ use ottla_storage::layout::BOOTSTRAP_CHECKPOINT;
 use super::boot::{BootError, Directories, Identity, NodeSetup, voter_endpoint};
 use super::format::KRAFT_VERSIONS;
 use super::lifecycle::registration;
+use super::metadata_log::QuorumJob;
 use super::status::ControllerCounters;
 use crate::node::metadata_log::{
     Appended, LoadedBatch, MetadataLog, MetadataLogOptions, QuorumError, TooLarge,
@@ -246,6 +247,14 @@ impl QuorumController {
             controller.backdate_session(predecessor, last_contact, now.mono);
         }
         Ok(controller)
+    }
+
+    /// Returns the next job of the metadata log.
+    pub(super) fn poll_job(&mut self, now: Monotonic) -> Option<QuorumJob> {
+        let mut job = self.metadata_log.poll_job(now)?;
+        let later = self.uncommitted.iter().flat_map(Uncommitted::with_provenance).map(|(_, record)| record);
+        self.metadata_log.prepare_job(&mut job, self.committed.latest(), later);
+        Some(job)
     }
 
     /// Records a batch that was fetched from the leader and appended to the log.

@@ -25,8 +25,9 @@ use ottla_protocol::messages::broker_registration_request::BrokerRegistrationReq
 use ottla_protocol::messages::broker_registration_response::BrokerRegistrationResponse;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::{Offset, Uuid};
+use ottla_protocol::types::{BrokerId, Offset, Uuid};
 
+use super::controller::duplicate_nodes::report_duplicate;
 use crate::log_event::{ForeignNode, LogEvent};
 use crate::log_throttle::LogThrottle;
 
@@ -442,6 +443,9 @@ impl Lifecycle {
         }
         self.is_epoch_rejected = false;
         self.failures = 0;
+        if let Ok(address) = response.ottla_duplicate_address.parse() {
+            report_duplicate(BrokerId(self.registration.broker_id), address);
+        }
         for directory in std::mem::take(&mut self.reported_dirs) {
             self.failure_deadlines.remove(&directory);
             let is_new = self.offline_dirs.insert(directory, true) == Some(false);

@@ -21,6 +21,7 @@
 mod batch;
 mod committed;
 mod follower;
+mod history;
 mod job;
 mod messages;
 mod offline;
@@ -153,6 +154,7 @@ pub(crate) struct MetadataLog {
     quorum: Quorum,
     snapshots: Snapshots,
     committed: CommittedFile,
+    history: history::HistoryCheck,
     /// The voters of a static quorum in `quorum-state`, when the log was opened.
     previous_voters: Vec<BrokerId>,
     /// See [`Self::take_bootstrap_records`].
@@ -441,7 +443,7 @@ impl MetadataLog {
                 self.quorum.handle(Input::SnapshotTaken { name, size: written.size() }, now);
                 self.snapshots.insert(written);
             }
-            QuorumJobDone::Received(received) => self.snapshot_received(received?, now),
+            QuorumJobDone::Received(received) => self.snapshot_received(received?, now)?,
             QuorumJobDone::Unlinked(result) => result?,
         }
         self.drain_effects(now)

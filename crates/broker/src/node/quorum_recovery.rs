@@ -32,7 +32,7 @@ use super::metadata_log::{OpenMetadataLogError, StoredMetadata, read_quorum_stat
 /// Number of quorum, leader and partition epochs that are skipped.
 const EPOCH_GAP: i32 = 100_000;
 /// Number of metadata offsets that are skipped. Broker epochs are offsets, so they keep increasing too.
-const OFFSET_GAP: i64 = 1_000_000_000;
+pub(super) const OFFSET_GAP: i64 = 1_000_000_000;
 /// Number of producer ids that are skipped.
 const PRODUCER_ID_GAP: i64 = 1_000_000_000;
 /// The first level of `metadata.version` that allows a dynamic quorum. Source: Kafka `KRaftVersion`.

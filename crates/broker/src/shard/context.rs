@@ -80,7 +80,15 @@ pub(crate) struct ShardContext {
     /// Expiry of the broker's session with the controller. Never, while this broker is the only node of its
     /// cluster.
     pub session_expires_at: Monotonic,
+    /// The time at which the shard must next run to show that it is not paused, or `None` if it was paused
+    /// since the last heartbeat.
+    pub pause_check_at: Option<Monotonic>,
 }
+
+/// Minimum delay of a [check](ShardContext::check_pause) that counts as a pause.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+/// Time that a heartbeat may take. Until then, no check is needed.
+const HEARTBEAT_LATENCY: Duration = Duration::from_millis(250);
 
 impl ShardContext {
     /// Returns the shard that owns a partition. The partitions of one topic are spread evenly.
@@ -139,6 +147,36 @@ impl ShardContext {
     /// Returns `true` if the controller may have fenced this broker.
     pub fn is_session_expired(&self, now: Now) -> bool {
         self.session_expires_at <= now.mono
+    }
+
+    /// Returns `true` if this process was paused since its last heartbeat, so that another one may have its
+    /// id. A broker that has only lost its controller keeps serving, as in Kafka.
+    pub fn may_be_replaced(&self, now: Now) -> bool {
+        self.pause_check_at.is_none_or(|at| now.mono > at && now.mono.since(at) >= PAUSE_MIN)
+    }
+
+    /// Handles a heartbeat response, after which the session expires at `time`.
+    pub fn renew_session(&mut self, time: Monotonic, now: Now) {
+        self.session_expires_at = time;
+        if time > now.mono {
+            self.schedule_pause_check(now);
+        }
+    }
+
+    /// Records whether the shard has missed `pause_check_at`.
+    pub fn check_pause(&mut self, now: Now) {
+        if self.may_be_replaced(now) {
+            self.pause_check_at = None;
+        } else if self.pause_check_at <= Some(now.mono) {
+            self.schedule_pause_check(now);
+        }
+    }
+
+    fn schedule_pause_check(&mut self, now: Now) {
+        let interval = Duration::from_millis(self.config.node.heartbeat_interval_ms.max(0) as u64);
+        let has_session = self.session_expires_at != Monotonic::NEVER;
+        self.pause_check_at =
+            Some(if has_session { now.mono + interval + HEARTBEAT_LATENCY } else { Monotonic::NEVER });
     }
 
     /// Returns the error for a client's offset or epoch beyond the end of a log, or `None` for the API's

@@ -75,6 +75,17 @@ impl PartitionRegistration {
         electable.find(|other| *other != id && self.directory(*other) != Some(DirectoryId::LOST))
     }
 
+    /// Returns `true` if the replica `id` may have the only copy of committed records: no other one is in
+    /// sync, and it is electable or none is. Another member of the ELR may have lost its disk too.
+    #[must_use]
+    pub fn depends_on(&self, id: BrokerId) -> bool {
+        self.replicas.contains(&id)
+            && self.isr.iter().all(|member| *member == id)
+            && (self.elr.contains(&id)
+                || self.isr.contains(&id)
+                || self.other_electable_replica(id).is_none())
+    }
+
     /// Returns `true` if the partition has a leader.
     #[must_use]
     pub fn has_leader(&self) -> bool {

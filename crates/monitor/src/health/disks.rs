@@ -44,7 +44,7 @@ fn of_disk(id: BrokerId, disk: &Disk) -> Option<Finding> {
     if report.is_offline {
         let evidence = "has failed, and its replicas are offline".to_owned();
         let remedy =
-            "Find the error in the broker's log, repair or replace the disk, and restart the broker.";
+            "Find the error in the broker's log, mount, repair or replace the disk, and restart the broker.";
         return Some(finding("disk_offline", Severity::Critical, "is offline", evidence, remedy));
     }
     if disk.is_stalled {

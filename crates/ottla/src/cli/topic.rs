@@ -148,7 +148,7 @@ pub struct TopicAlterOptions {
     /// Reassignment options, and the mode.
     #[command(flatten)]
     pub moves: MoveOptions,
-    /// Skip the confirmation of a config that can delete records, which is only requested on a terminal
+    /// Skip the confirmation of a change that cannot be undone, which is only requested on a terminal
     #[arg(long = "yes", short = 'y', conflicts_with = "is_dry_run")]
     pub is_confirmed: bool,
 }

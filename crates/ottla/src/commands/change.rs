@@ -11,8 +11,9 @@ use ottla_client::ConfigChange;
 use crate::cli::{Confirmation, Mode};
 
 /// The configs of topics and brokers whose change can delete records, each with a value that never does.
-const DELETING_CONFIGS: [(&str, &str); 9] = [
+const DELETING_CONFIGS: [(&str, &str); 10] = [
     ("cleanup.policy", ""),
+    ("delete.retention.ms", ""),
     ("log.cleanup.policy", ""),
     ("log.retention.bytes", "-1"),
     ("log.retention.ms", "-1"),

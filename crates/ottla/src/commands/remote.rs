@@ -48,7 +48,7 @@ async fn url_of_brokers(client: &Client) -> anyhow::Result<String> {
     let broker = cluster.brokers.iter().find(|broker| !broker.is_fenced).context("no broker is running")?;
     let configs = client.admin().describe_configs(&ConfigResource::Broker(broker.id)).await?;
     let url = configs.into_iter().find(|it| it.name == "ottla.remote.storage.url").and_then(|it| it.value);
-    url.context("the brokers have no ottla.remote.storage.url\n  If they use the configs of a plug-in, add --config FILE.")
+    url.context("tiered storage is not enabled: the brokers have no ottla.remote.storage.url\n  If they use the configs of a plug-in, add --config FILE.")
 }
 
 struct Remote<'a> {
@@ -59,6 +59,9 @@ struct Remote<'a> {
 
 impl Remote<'_> {
     fn survey(&self, topics: &[String]) -> anyhow::Result<Vec<UnknownPartition>> {
+        if self.admin.storage.owner()?.is_none() {
+            eprintln!("warning: no Ottla cluster has written to this remote storage; check the URL");
+        }
         let found = self.admin.survey(topics);
         self.bars.clear();
         let found = found?;
@@ -93,7 +96,7 @@ impl Remote<'_> {
             warnings?.iter().for_each(|warning| eprintln!("warning: {warning}"));
             if adoptable.iter().any(|it| it.relation == Relation::Continues) {
                 eprintln!(
-                    "`ottla txn find-hanging --older-than 0` shows the transactions that were open at the new ends"
+                    "if producers use transactions, check for hanging ones with `ottla txn find-hanging --older-than 0`"
                 );
             }
         }
@@ -238,7 +241,8 @@ const fn advice(relation: Relation) -> &'static str {
         Relation::Duplicate => "The partition has these records too. Adopt or delete the segments.",
         Relation::Continues => "These records follow the partition's end. `ottla remote adopt` appends them.",
         Relation::UnknownTopic => {
-            "The cluster lacks this partition. `ottla remote adopt TOPIC` creates its topic."
+            "The cluster lacks this partition. Restart all nodes with ottla.remote.storage.restore.enable=true; `ottla \
+             remote adopt TOPIC` then creates its topic."
         }
         Relation::AheadOfMetadata => {
             "Stop all nodes, run `ottla storage recover-quorum` on one, and start them; the segments can then be adopted."

@@ -188,12 +188,12 @@ impl Transactions {
         if self.is_json {
             print_json(&json!(Transaction::from(&described)))?;
         } else {
+            let outcome = match described.state.as_str() {
+                "Ongoing" => format!("{} its transaction in {partitions}", mode.select("aborted", "abort")),
+                state => format!("{} its last transaction as it is: {state}", mode.select("left", "leave")),
+            };
             let done = mode.select("fenced", "would fence");
-            writeln!(
-                std::io::stdout(),
-                "{done} the producer of {id}, whose transaction was {} in {partitions}",
-                described.state
-            )?;
+            writeln!(std::io::stdout(), "{done} the producer of {id}, and {outcome}")?;
         }
         mode.finish();
         Ok(ExitCode::SUCCESS)

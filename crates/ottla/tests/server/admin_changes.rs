@@ -71,6 +71,7 @@ async fn dry_runs_and_declined_confirmations_change_nothing() {
         ("topic delete orders", "orders"),
         ("topic alter orders --set retention.ms=1", "retention.ms"),
         ("broker alter 1 --set ottla.lost.log.dir.ids=AAAAAAAAAAAAAAAAAAAABw", "ottla.lost.log.dir.ids"),
+        ("topic alter orders --partitions 2", "orders"),
         ("group delete billing", "billing"),
         ("group delete-offsets billing --topic orders", "billing"),
         ("user delete alice", "alice"),
@@ -99,7 +100,7 @@ async fn live_transaction_is_only_ended_as_a_whole() {
     }
     cluster.shell.fails("txn abort orders --partition 0 --start-offset 0", "ottla txn terminate etl");
     assert!(on_terminal(&cluster, "txn terminate etl", "\n").contains("canceled"));
-    cluster.prints("txn terminate etl --dry-run", "Ongoing in 2 partitions");
+    cluster.prints("txn terminate etl --dry-run", "abort its transaction in 2 partitions");
     cluster.prints("txn terminate etl", "fenced the producer of etl");
     assert!(transaction.commit().await.is_err());
     for partition in 0..2 {

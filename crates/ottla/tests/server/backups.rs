@@ -2,6 +2,7 @@
 //! and the compat suite `guide` runs the procedures of docs/guide/backups.md.
 
 use std::fs;
+use std::path::PathBuf;
 
 use rustix::process::Signal;
 
@@ -15,10 +16,11 @@ const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 fn configured(id: i32, roles: &str, controller_port: Option<u16>) -> Server {
     let mut node = node();
     let (port, own) = (node.port, node.port + 1);
-    let mut listeners = format!("PLAINTEXT://127.0.0.1:{port}");
-    if roles.contains("controller") {
-        listeners += &format!(",CONTROLLER://127.0.0.1:{own}");
-    }
+    let listener = |role| match role {
+        "broker" => format!("PLAINTEXT://127.0.0.1:{port}"),
+        _ => format!("CONTROLLER://127.0.0.1:{own}"),
+    };
+    let listeners = roles.split(',').map(listener).collect::<Vec<_>>().join(",");
     node.arguments.splice(2..4, ["--cluster-id".into(), CLUSTER_ID.into()]);
     node.set("process.roles", roles)
         .set("node.id", &id.to_string())
@@ -83,15 +85,20 @@ async fn second_process_is_a_finding_and_replaced_process_stops() {
     let timed = |node: Server| {
         node.set("broker.session.timeout.ms", "3000").set("broker.heartbeat.interval.ms", "300")
     };
-    let cluster = Cluster::start([timed(configured(1, "broker,controller", None))]).await;
-    let [mut old, mut new] =
-        [(); 2].map(|()| timed(configured(2, "broker", Some(cluster.nodes[0].port + 1))));
-    old.start().await;
+    let mut controller = timed(configured(1, "controller", None));
+    let [old, mut new] = [(); 2].map(|()| timed(configured(2, "broker", Some(controller.port + 1))));
+    controller.start().await;
+    let mut cluster = with_orders(old).await;
     new.spawn();
     remedy(&cluster, "duplicate_node_id").await;
+    let old = &mut cluster.nodes[0];
     old.signal(Signal::STOP);
     new.wait_until_ready().await;
+    // The old process cannot learn of its successor yet.
+    controller.signal(Signal::STOP);
     old.signal(Signal::CONT);
+    cluster.shell.fails("produce orders --timeout 2", "NOT_LEADER_OR_FOLLOWER");
+    controller.signal(Signal::CONT);
     assert!(!old.wait_for_exit().await.success());
     assert!(old.output().contains("another process has registered as node 2") && new.is_running());
 }
@@ -117,4 +124,48 @@ async fn partition_of_an_unmounted_disk_stays_offline_until_it_is_given_up() {
     cluster.shell.prints(&format!("produce orders --partition {partition}"), "second\n", "").await;
     cluster.prints(&format!("consume orders --partition {partition} --from beginning --count 1"), "second");
     eventually("the disk is formatted", async || second.join("meta.properties").exists().then_some(())).await;
+}
+
+#[tokio::test]
+async fn broker_does_not_follow_an_emptied_controller_with_a_longer_log_in_the_same_epoch() {
+    let mut controller = configured(1, "controller", None);
+    let [first, second] = [2, 3].map(|id| configured(id, "broker", Some(controller.port + 1)));
+    controller.start().await;
+    let mut original = with_orders(first).await;
+    original.nodes[0].stop(Signal::KILL).await;
+    controller.stop(Signal::KILL).await;
+    fs::remove_dir_all(controller.path("data")).unwrap();
+    controller.start().await;
+    Cluster::start([second]).await.create("other", "--partitions 100").await;
+    original.nodes[0].fails_to_start("lacks committed metadata").await;
+    assert!(original.nodes[0].path("data/orders-0").exists());
+}
+
+#[tokio::test]
+async fn last_in_sync_replica_returns_with_its_disk() {
+    let mut controller = configured(1, "controller", None);
+    let [mut leader, mut follower] = [2, 3].map(|id| configured(id, "broker", Some(controller.port + 1)));
+    let (first, second) = (leader.path("data"), leader.path("second"));
+    let log_dirs = |dirs: &[&PathBuf]| {
+        let paths: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
+        ["--set".into(), format!("log.dirs={}", paths.join(","))]
+    };
+    leader.arguments.splice(0..2, log_dirs(&[&first, &second]));
+    controller.start().await;
+    follower.start().await;
+    let mut cluster = Cluster::start([leader]).await;
+    cluster.create("orders", "--partitions 2 --replication-factor 2").await;
+    follower.stop(Signal::TERM).await;
+    (0..2).for_each(|index| {
+        _ = cluster.shell.run(&format!("produce orders --partition {index}"), "only\n").unwrap()
+    });
+    for dirs in [&[&first][..], &[&first, &second]] {
+        cluster.nodes[0].stop(Signal::TERM).await;
+        cluster.nodes[0].arguments.splice(0..2, log_dirs(dirs));
+        cluster.nodes[0].start().await;
+        if dirs.len() == 1 {
+            remedy(&cluster, "missing_log_dir").await;
+        }
+    }
+    cluster.shell.prints("consume orders --from beginning", "", "only\nonly\n").await;
 }

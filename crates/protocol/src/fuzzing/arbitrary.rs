@@ -374,6 +374,7 @@ impl Arbitrary for messages::broker_heartbeat_response::BrokerHeartbeatResponse 
             is_caught_up: random.bool(),
             is_fenced: random.bool(),
             should_shut_down: random.bool(),
+            ottla_duplicate_address: if random.bool() { random.string() } else { String::new() },
         }
     }
 }

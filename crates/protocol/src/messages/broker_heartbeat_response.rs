@@ -22,6 +22,8 @@ pub struct BrokerHeartbeatResponse {
     pub is_fenced: bool,
     /// `ShouldShutDown`.
     pub should_shut_down: bool,
+    /// `OttlaDuplicateAddress`, tag 10000.
+    pub ottla_duplicate_address: String,
 }
 
 impl Default for BrokerHeartbeatResponse {
@@ -32,6 +34,7 @@ impl Default for BrokerHeartbeatResponse {
             is_caught_up: false,
             is_fenced: true,
             should_shut_down: false,
+            ottla_duplicate_address: String::new(),
         }
     }
 }
@@ -43,14 +46,22 @@ impl Message for BrokerHeartbeatResponse {
 
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         message::begin_decode::<Self>(reader, version)?;
-        let this = Self {
+        let mut this = Self {
             throttle_time_ms: reader.i32()?,
             error_code: reader.i16()?,
             is_caught_up: reader.bool()?,
             is_fenced: reader.bool()?,
             should_shut_down: reader.bool()?,
+            ottla_duplicate_address: String::new(),
         };
-        reader.skip_tagged_fields()?;
+        for _ in 0..reader.tagged_field_count()? {
+            let field = reader.tagged_field()?;
+            match field.tag {
+                10000 => this.ottla_duplicate_address = reader.string()?,
+                _ => reader.skip_tagged_field(&field),
+            }
+            reader.end_tagged_field(&field)?;
+        }
         Ok(this)
     }
 
@@ -61,7 +72,13 @@ impl Message for BrokerHeartbeatResponse {
         writer.bool(self.is_caught_up);
         writer.bool(self.is_fenced);
         writer.bool(self.should_shut_down);
-        writer.no_tagged_fields();
+        let has_ottla_duplicate_address = !self.ottla_duplicate_address.is_empty();
+        writer.unsigned_varint(u32::from(has_ottla_duplicate_address));
+        if has_ottla_duplicate_address {
+            let start = writer.begin_tagged_field(10000);
+            writer.string(&self.ottla_duplicate_address);
+            writer.end_tagged_field(start);
+        }
     }
 }
 

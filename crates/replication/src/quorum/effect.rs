@@ -153,9 +153,9 @@ pub enum Fault {
     /// The leader's log diverges from the local log below the high watermark.
     #[error(
         "the leader of epoch {epoch} lacks committed metadata: this node has it up to offset {high_watermark}, and \
-         the two logs differ from offset {offset} on. The other controllers were restored, emptied or added by \
-         editing the voters. Nothing was truncated. To keep this node's metadata, stop all nodes and run `ottla \
-         storage recover-quorum` on it; to give it up, see docs/guide/backups.md"
+         the two logs differ at offset {offset}. The other controllers were restored, emptied or added by editing \
+         the voters. Nothing was truncated. Stop all nodes, and run `ottla storage recover-quorum` on \
+         the metadata that you want to keep (docs/guide/backups.md)"
     )]
     TruncationBelowHighWatermark {
         /// The leader's epoch.

@@ -13,10 +13,11 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 
 use super::{ARCHIVE, ARCHIVE_PARTITIONS, admin, audited_topics, operator, producer, transactions};
 use crate::client::Client;
+use crate::event::Event;
 use crate::history::{ClientContext, Guarantee};
 use crate::kernel::{MS, SECOND};
 use crate::machine::LOG_DIRS;
-use crate::tiering::TieringConfig;
+use crate::tiering::{TieringConfig, TieringEvent};
 
 /// Starts the producers and the admin clients.
 pub fn start(context: &ClientContext, config: TieringConfig) {
@@ -81,12 +82,15 @@ async fn switch_tiering(context: ClientContext, config: TieringConfig) {
         }
         sim.sleep(sim.range(3 * SECOND, 20 * SECOND)).await;
         context.history().set_tiering_disabled(true);
+        if sim.chance(500) {
+            sim.after(0, Event::Tiering(TieringEvent::PauseNode));
+        }
         set_configs(&mut client, &switch(false)).await;
         context.history().count("tiering disabled", 1);
         sim.sleep([0, 20 * MS, SECOND, 10 * SECOND][sim.index(4)]).await;
         set_configs(&mut client, &switch(true)).await;
         context.history().set_tiering_disabled(false);
-        sim.sleep(2 * SECOND).await;
+        sim.sleep([0, 2 * SECOND][sim.index(2)]).await;
         set_configs(
             &mut client,
             &local_retention(config.local_retention_bytes as i64, config.local_retention_ms),

@@ -152,24 +152,16 @@ impl Log {
         log.load_topic_id(context.topic_id)?;
         let has_lost_indexes = log.load_segments(files, context.now.wall)?;
         let epochs_are_known = log.load_epochs()?;
-        report.lacks_oldest_segments = log.lacks_oldest_segments(&entries, context);
-        while report.lacks_oldest_segments
-            && context.on_corruption == OnCorruption::Truncate
-            && let Some(last) = log.segments.pop_back()
-        {
-            report.files_removed += log.remove_segment_files(last.base_offset)?;
-            report.started_over = true;
-        }
+        log.check_oldest_segments(&entries, context, &mut report)?;
         if log.segments.is_empty() {
             log.begin_at(context.log_start_offset, context.now.wall)?;
         }
-        let truncated_at = truncation_markers.first();
         log.truncation_markers = truncation_markers;
         let checkpointed_start = log.validated_log_start_offset(context.log_start_offset, &mut report);
-        let marked_start = log_start::marked(&entries).zip(log.epochs.entries().first());
-        let marked_start =
-            marked_start.map_or(Offset::ZERO, |(marked, first)| marked.min(first.start_offset));
-        let durable_to = truncated_at.map_or(context.recovery_point, |it| it.min(context.recovery_point));
+        let first_epoch = log.epochs.entries().first().map(|entry| entry.start_offset);
+        let marked_start = log_start::marked(&entries).min(first_epoch).unwrap_or(Offset::ZERO);
+        let durable_to =
+            context.recovery_point.min(log.truncation_markers.first().unwrap_or(Offset(i64::MAX)));
         let journaled = context.journaled.as_deref();
         let journaled = journaled.filter(|it| log.topic_id.is_none_or(|id| id == it.topic_id()));
         let context = &OpenContext {
@@ -214,13 +206,9 @@ impl Log {
         if report.segments_scanned == 0 {
             log.rebuild_producers(context.now.wall)?;
         }
-        // The missing files are the only sign of lost transaction indexes, and the first lookup replaces
-        // them.
-        if has_lost_indexes
-            && let Err(error) = log.restore_transaction_indexes()
-            && !error.is_corruption()
-        {
-            return Err(error.into());
+        if has_lost_indexes {
+            // The first lookup would replace the missing files, the only sign of lost transaction indexes.
+            log.restore_transaction_indexes().or_else(|it| it.is_corruption().then_some(()).ok_or(it))?;
         }
         log.producers.forget_replicated(log.log_start_offset);
         if let Some(journaled) = journaled.filter(|_| !has_bug(Bug::SkipJournalReplay)) {
@@ -244,10 +232,7 @@ impl Log {
         if extent != Extent::Whole && report == RecoveryReport::default() {
             log.opened_clean_at = Some(log.log_end_offset);
         }
-        debug_assert!(
-            log.log_start_offset <= log.log_end_offset,
-            "a recovered log ends at or after its start"
-        );
+        debug_assert!(log.log_start_offset <= log.log_end_offset, "a log ends at or after its start");
         debug_assert!(log.recovery_point() <= log.log_end_offset, "only existing records are synced");
         log.maybe_unmark_gapless();
         log.release_files();
@@ -362,6 +347,24 @@ impl Log {
             }
         }
         Ok(false)
+    }
+
+    /// Reports missing oldest segments, and removes the others if another replica can provide the whole log.
+    fn check_oldest_segments(
+        &mut self,
+        entries: &[Entry],
+        context: &OpenContext,
+        report: &mut RecoveryReport,
+    ) -> Result<(), StorageError> {
+        report.lacks_oldest_segments = self.lacks_oldest_segments(entries, context);
+        while report.lacks_oldest_segments
+            && context.on_corruption == OnCorruption::Truncate
+            && let Some(last) = self.segments.pop_back()
+        {
+            report.files_removed += self.remove_segment_files(last.base_offset)?;
+            report.started_over = true;
+        }
+        Ok(())
     }
 
     /// Returns `true` if the first segment begins after the log start offset that the other files show.

@@ -27,6 +27,9 @@ use crate::layout::REMOTE_WRITER;
 
 /// The cluster-wide config that holds [`Writer::probe`].
 pub const PROBE_ID_CONFIG: &str = "ottla.remote.storage.probe.id";
+/// The reason for which a new broker is [unconfirmed](Renewal::Unconfirmed) at first.
+pub const NEVER_WRITTEN: &str =
+    "this broker's data directory has never written to it, and no other broker confirms it";
 const FILE_SIZE_MAX: u64 = 4096;
 
 /// A broker that renews its token.
@@ -124,9 +127,7 @@ impl RemoteStorage {
         let doubt = match &stored {
             Some(stored) if is_current(stored) => None,
             _ if numbers.is_empty() || (is_running && newest.is_none()) => None,
-            None => {
-                Some("this broker's data directory has never written to it, and no other broker confirms it")
-            }
+            None => Some(NEVER_WRITTEN),
             Some(_) if is_copy => {
                 Some("this broker's data directory is a copy of the one that has written to it")
             }

@@ -60,12 +60,17 @@ impl Node {
 
     pub(super) fn broker_heartbeat(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
         let connection = request.request.connection;
-        let mut sender = None;
-        self.decide_mut(request, |controller, _, body: &BrokerHeartbeatRequest, context| {
-            let outcome = controller.broker_heartbeat(body, context);
+        let (mut sender, mut duplicates) = (None, std::mem::take(&mut self.duplicate_nodes));
+        let decided = self.decide_mut(request, |controller, _, body: &BrokerHeartbeatRequest, context| {
+            let mut outcome = controller.broker_heartbeat(body, context);
             sender = (outcome.response.error_code == 0).then_some(BrokerId(body.broker_id));
+            if let Some(address) = sender.and_then(|id| duplicates.take_unreported(id)) {
+                outcome.response.ottla_duplicate_address = address.to_string();
+            }
             outcome
-        })?;
+        });
+        self.duplicate_nodes = duplicates;
+        decided?;
         if let Some(broker) = sender {
             self.on_heartbeat(broker, connection);
             self.duplicate_nodes.on_heartbeat(broker, self.now.mono);

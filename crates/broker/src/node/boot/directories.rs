@@ -212,8 +212,7 @@ fn irreplaceable_replica(
         topic.partitions.iter().find_map(|(index, partition)| {
             let id = partition.directory(node_id).unwrap_or(DirectoryId::MIGRATING);
             let name = TopicPartition::new(&topic.name, *index);
-            let is_irreplaceable = partition.replicas.contains(&node_id)
-                && partition.other_electable_replica(node_id).is_none()
+            let is_irreplaceable = partition.depends_on(node_id)
                 && !(present.contains(&name) || present_ids.contains(&id))
                 && !given_up.contains(&id.to_string());
             is_irreplaceable.then_some((name, id))

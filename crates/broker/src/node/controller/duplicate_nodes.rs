@@ -27,6 +27,8 @@ struct Rejected {
     /// `true` if the registered process has sent a heartbeat since.
     is_duplicate: bool,
     log: LogThrottle,
+    /// Its address, until the registered process is notified.
+    unreported: Option<IpAddr>,
 }
 
 impl DuplicateNodes {
@@ -38,19 +40,26 @@ impl DuplicateNodes {
         address: IpAddr,
         now: Monotonic,
     ) {
-        let first = || Rejected { incarnation, since: now, is_duplicate: false, log: LogThrottle::default() };
+        let first = || Rejected {
+            incarnation,
+            since: now,
+            is_duplicate: false,
+            log: LogThrottle::default(),
+            unreported: None,
+        };
         let rejected = self.0.entry(id).or_insert_with(first);
         if rejected.incarnation != incarnation {
             *rejected = first();
         } else if rejected.is_duplicate && rejected.log.allow(now).is_some() {
-            tracing::error!(
-                event = LogEvent::DuplicateNode { id, address }.as_field(),
-                node_id = %id,
-                %address,
-                "two running nodes have the same id; the second one is rejected. Stop it, or give it an empty \
-                 data directory and another node.id"
-            );
+            rejected.unreported = Some(address);
+            report_duplicate(id, address);
         }
+    }
+
+    /// Returns the address of a duplicate of the broker `id` for its heartbeat response, once for each log
+    /// line. The diagnosis collects the findings of brokers, and not those of a separate controller.
+    pub(in crate::node) fn take_unreported(&mut self, id: BrokerId) -> Option<IpAddr> {
+        self.0.get_mut(&id)?.unreported.take()
     }
 
     /// Records a heartbeat of the registered process.
@@ -59,4 +68,15 @@ impl DuplicateNodes {
             rejected.is_duplicate |= now.since(rejected.since) >= IN_FLIGHT_TIME;
         }
     }
+}
+
+/// Logs that a process at `address` runs with the id of the registered broker `id`.
+pub(in crate::node) fn report_duplicate(id: BrokerId, address: IpAddr) {
+    tracing::error!(
+        event = LogEvent::DuplicateNode { id, address }.as_field(),
+        node_id = %id,
+        %address,
+        "two running nodes have the same id; the second one is rejected. Stop it, or give it an empty data \
+         directory and another node.id"
+    );
 }

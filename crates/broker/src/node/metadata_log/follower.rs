@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::record::MetadataRecord;
 use ottla_metadata::snapshot::{self, Snapshot};
 use ottla_protocol::record::{BatchView, batches};
 use ottla_protocol::time::Now;
@@ -17,6 +19,7 @@ use ottla_storage::io::{Disk, DiskFile, OpenMode, read_file};
 use ottla_storage::layout::{CHECKPOINT_SUFFIX, PART_SUFFIX, SnapshotName};
 use ottla_storage::log::Unlink;
 
+use super::history::Registrations;
 use super::open::snapshot_image;
 use super::snapshots::{SNAPSHOT_SIZE_MAX, SnapshotWritten};
 use super::{MetadataLog, QuorumError, QuorumEvent, QuorumJob};
@@ -38,6 +41,7 @@ pub(crate) struct ReceivedTask {
     name: SnapshotName,
     part: PathBuf,
     file: Arc<dyn DiskFile>,
+    known: Registrations,
 }
 
 /// A fetched snapshot that is on disk under its final name.
@@ -46,12 +50,14 @@ pub(crate) struct Received {
     name: SnapshotName,
     /// `None` if the snapshot was invalid and has been deleted.
     content: Option<(SnapshotWritten, Box<Snapshot>)>,
+    /// The offset at which it contradicts committed records, so that it was deleted.
+    conflict: Option<Offset>,
 }
 
 impl ReceivedTask {
     /// Syncs the file, decodes it and renames it. Blocks on disk I/O.
     pub(crate) fn run(self) -> Result<Received, StorageError> {
-        let Self { disk, dir, name, part, file } = self;
+        let Self { disk, dir, name, part, file, known } = self;
         file.sync_data()?;
         drop(file);
         let bytes = read_file(&*disk, &part, SNAPSHOT_SIZE_MAX)?.unwrap_or_default();
@@ -60,13 +66,17 @@ impl ReceivedTask {
             Err(error) => {
                 tracing::warn!(%name, %error, "fetched snapshot is invalid; deleting it");
                 disk.remove_file(&part)?;
-                return Ok(Received { name, content: None });
+                return Ok(Received { name, content: None, conflict: None });
             }
         };
+        if let Some(offset) = known.conflict(&snapshot.records, name.offset) {
+            disk.remove_file(&part)?;
+            return Ok(Received { name, content: None, conflict: Some(offset) });
+        }
         disk.rename(&part, &dir.join(name.to_string()))?;
         disk.sync_dir(&dir)?;
         let written = SnapshotWritten::new(name, bytes.len() as u64, snapshot.last_contained_log_timestamp);
-        Ok(Received { name, content: Some((written, Box::new(snapshot))) })
+        Ok(Received { name, content: Some((written, Box::new(snapshot))), conflict: None })
     }
 }
 
@@ -148,14 +158,31 @@ impl MetadataLog {
         file.write_at(&[IoSlice::new(bytes)], position)?;
         if is_last && let Some(Receiving { name, part, file }) = self.receiving.take() {
             let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
-            self.jobs.push_back(QuorumJob::Received(ReceivedTask { disk, dir, name, part, file }));
+            let task = ReceivedTask { disk, dir, name, part, file, known: Registrations::default() };
+            self.jobs.push_back(QuorumJob::Received(task));
         }
         Ok(())
     }
 
+    /// Gives a job that completes a fetched snapshot the state of the local log: `image`, and the `later` records.
+    pub(crate) fn prepare_job<'a>(
+        &self,
+        job: &mut QuorumJob,
+        image: &MetadataImage,
+        later: impl Iterator<Item = &'a MetadataRecord>,
+    ) {
+        if let QuorumJob::Received(task) = job {
+            task.known =
+                Registrations::new(image, later, self.committed.end().offset.min(self.log.log_end_offset()));
+        }
+    }
+
     /// Handles a completed [`ReceivedTask`].
-    pub(super) fn snapshot_received(&mut self, received: Received, now: Now) {
-        let Received { name, content } = received;
+    pub(super) fn snapshot_received(&mut self, received: Received, now: Now) -> Result<(), QuorumError> {
+        let Received { name, content, conflict } = received;
+        if let Some(offset) = conflict {
+            return Err(self.lacks_committed(offset).into());
+        }
         let control = content.as_ref().map(|(_, snapshot)| membership_of(snapshot));
         if let Some((written, snapshot)) = content {
             self.snapshots.insert(written);
@@ -163,6 +190,7 @@ impl MetadataLog {
         }
         let name = super::snapshots::offset_and_epoch(name);
         self.quorum.handle(Input::SnapshotFetched { name, control }, now);
+        Ok(())
     }
 
     /// Restarts the log at the end of a fetched snapshot, and reloads the image from it.

@@ -64,10 +64,11 @@ impl MetadataLog {
     /// Handles the response to one of the quorum's requests.
     pub(crate) fn on_peer_response(&mut self, response: &PeerResponse, now: Now) -> Result<(), QuorumError> {
         let destination = self.destinations.remove(&response.id);
+        let checked = self.history.in_flight.remove(&response.id);
         if self.is_paused() {
             return Ok(());
         }
-        let result = match &response.result {
+        let mut result = match &response.result {
             Ok(body) => {
                 let mut reader = Reader::shared(&body.body).trusted();
                 let decoded = Response::decode(body.api_key, &mut reader, body.version);
@@ -81,11 +82,19 @@ impl MetadataLog {
         {
             self.mismatches.rejected_by(&destination, now.mono);
         }
+        match &mut result {
+            Ok(Response::Fetch(fetched)) => self.on_fetch_response(checked, fetched, now.mono)?,
+            Ok(_) => {}
+            Err(_) => self.history.is_done = false,
+        }
         self.quorum.handle(Input::Response { correlation_id: CorrelationId(response.id), result }, now);
         self.drain_effects(now)
     }
 
-    pub(super) fn send(&mut self, to: Destination, correlation_id: CorrelationId, request: Request) {
+    pub(super) fn send(&mut self, to: Destination, correlation_id: CorrelationId, mut request: Request) {
+        if let Request::Fetch(fetch) = &mut request {
+            self.maybe_check_history(correlation_id.0, fetch);
+        }
         let is_pre_vote = matches!(&request, Request::Vote(vote) if vote.topics.iter().flat_map(|topic| &topic.partitions)
                 .any(|partition| partition.pre_vote));
         let api = request.api_key();

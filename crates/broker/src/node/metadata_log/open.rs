@@ -80,7 +80,7 @@ pub enum OpenMetadataLogError {
     #[error(
         "the metadata log in {dir} ends at offset {end}, but its records were committed up to offset {committed}: \
          its files were deleted or replaced. Put them back. If they are lost, `ottla storage recover-quorum` \
-         continues with the older metadata (docs/guide/backups.md)",
+         continues with the older metadata of a remaining snapshot or of a backup (docs/guide/backups.md)",
         dir = dir.display()
     )]
     LostRecords {
@@ -175,6 +175,7 @@ impl MetadataLog {
             quorum,
             snapshots,
             committed,
+            history: Default::default(),
             previous_voters: current_voters,
             bootstrap_records,
             config: options.config,

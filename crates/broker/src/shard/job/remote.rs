@@ -186,7 +186,7 @@ impl RemoteJob {
                 let result = storage.check_exists(&segment);
                 RemoteOutcome::Audited(segment, result)
             }
-            RemoteWork::Write(storage, owner, write) => write.run(&storage, owner),
+            RemoteWork::Write(storage, owner, write) => write.run(&storage, &owner),
         })
     }
 }
@@ -217,11 +217,11 @@ impl ClaimStep {
 }
 
 impl Write {
-    fn run(self, storage: &RemoteStorage, owner: Owner) -> RemoteOutcome {
+    fn run(self, storage: &RemoteStorage, owner: &Owner) -> RemoteOutcome {
         // A restore may take the prefix over while this cluster still runs.
         let check = || match has_bug(Bug::SweepUnknownSegments) {
-            true => storage.check_claimed(&owner),
-            false => storage.check_may_write(&owner),
+            true => storage.check_claimed(owner),
+            false => storage.check_may_write(owner),
         };
         match self {
             Self::Rescue { source, copy } => {
@@ -249,13 +249,13 @@ impl Write {
                 } else {
                     let name = (Series::Cluster, image.provenance.last_contained_offset.0);
                     let dated = ClusterBackup { timestamp_ms: now.0, ..backup.clone() };
-                    check().and_then(|()| storage.put_backup(&owner, name, &dated))
+                    check().and_then(|()| storage.put_backup(owner, name, &dated))
                 };
                 RemoteOutcome::ClusterBackedUp(result.map(|()| Arc::new(backup)))
             }
             Self::OffsetsBackup { partition, end, backup } => {
                 let name = (Series::Offsets(partition), end.0);
-                let result = check().and_then(|()| storage.put_backup(&owner, name, &backup));
+                let result = check().and_then(|()| storage.put_backup(owner, name, &backup));
                 RemoteOutcome::OffsetsBackedUp(partition, end, result)
             }
         }

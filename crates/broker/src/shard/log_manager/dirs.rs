@@ -80,13 +80,15 @@ pub struct LogDirs {
     missing: BTreeMap<(String, i32), Offset>,
     /// The preferred log directories of replicas that do not exist yet.
     preferred: BTreeMap<(String, i32), usize>,
+    was_used: bool,
 }
 
 impl LogDirs {
     /// Creates the list from the directories that the control plane opened.
     #[must_use]
     pub fn new(booted: &[BootedLogDir]) -> Self {
-        let mut dirs = Self::default();
+        let was_used = booted.iter().any(|dir| dir.clean_shutdown || !dir.replicas.is_empty());
+        let mut dirs = Self { was_used, ..Self::default() };
         for (dir_index, dir) in booted.iter().enumerate() {
             dirs.dirs.push(LogDirState {
                 index: dir.index,
@@ -209,6 +211,12 @@ impl LogDirs {
         let unnamed = [DirectoryId::UNASSIGNED, DirectoryId::LOST, DirectoryId::MIGRATING];
         assigned
             .is_some_and(|id| !unnamed.contains(&id) && self.dirs.iter().all(|dir| dir.directory_id != id))
+    }
+
+    /// Returns `true` if the broker has run on one of the directories before this start.
+    #[must_use]
+    pub fn was_used(&self) -> bool {
+        self.was_used
     }
 
     /// Cordons exactly the directories with these paths; `*` matches all.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_storage::remote::backup::Owner;
-use ottla_storage::remote::writers::{Renewal, Writer};
+use ottla_storage::remote::writers::{NEVER_WRITTEN, Renewal, Writer};
 use ottla_storage::remote::{RemoteError, RemoteErrorKind};
 
 use super::{RemoteLogManager, SETUP_INTERVAL, start_job};
@@ -104,7 +104,12 @@ impl RemoteLogManager {
             is_contested: false,
         });
         if self.claim.owner != owner {
-            self.claim = Claim { owner, is_in_flight: self.claim.is_in_flight, ..Claim::new(now.mono) };
+            let previous = std::mem::replace(&mut self.claim, Claim { owner, ..Claim::new(now.mono) });
+            self.claim.is_in_flight = previous.is_in_flight;
+            if previous.owner.is_some() {
+                // `ottla remote claim` changes the store a moment after the metadata.
+                self.claim.conflict_log.allow(now.mono);
+            }
             self.backups.forget_written(now);
         }
     }
@@ -185,10 +190,12 @@ impl RemoteLogManager {
                 return;
             }
             (Ok(Renewal::Unconfirmed(reason)), state) => {
+                let is_new = reason == NEVER_WRITTEN;
                 let reason = format!("the broker only reads the prefix, because {reason}");
                 claim.give_up(&reason, now);
                 let has_peer = cx.image.cluster.brokers.values().any(|it| it.id != cx.identity.node_id);
-                if has_peer
+                if is_new
+                    && has_peer
                     && matches!(state, State::Missing { since } if now.mono.since(since) < CONFIRMATION_TIME)
                 {
                     return;
@@ -217,7 +224,7 @@ impl RemoteLogManager {
             tracing::error!(
                 reason = conflict,
                 "nothing is uploaded to the remote storage or deleted from it. If no other copy of this cluster \
-                 runs, confirm this one with `ottla remote claim` (docs/guide/backups.md)"
+                 runs, run `ottla remote list`, `adopt` and `claim`, in this order (docs/guide/backups.md)"
             );
         }
         claim.conflict = Some(conflict.into());

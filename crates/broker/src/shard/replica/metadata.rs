@@ -61,12 +61,15 @@ impl ReplicaManager {
         }
         self.apply_configs(cx, changes, now);
         if changes.has_broker_configs() {
-            self.recreate_given_up_replicas(cx, now);
+            self.release_lost_replicas(cx, self.partitions.keys().copied().collect::<Vec<_>>(), now);
         }
 
         for (id, changed) in &changes.topics {
             if let Some(topic) = image.topics.by_id(*id) {
                 self.apply_partitions(cx, topic, changed.partitions.iter(), removal, now);
+                let ids =
+                    changed.partitions.iter().map(|index| PartitionId { topic_id: *id, partition: *index });
+                self.release_lost_replicas(cx, ids, now);
             }
         }
         if !changes.brokers.is_empty() {
@@ -235,7 +238,7 @@ impl ReplicaManager {
             tracing::error!(
                 partition = format!("{}-{}", topic.name, id.partition),
                 directory_id = %registration.directory(cx.identity.node_id).unwrap_or(DirectoryId::LOST),
-                "the only replica is offline: its log directory is missing. Mount the disk and restart the \
+                "the only current replica is offline: its log directory is missing. Mount the disk and restart the \
                  broker, or give its records up by adding the id to the broker config ottla.lost.log.dir.ids"
             );
         }
@@ -256,26 +259,32 @@ impl ReplicaManager {
         partition
     }
 
-    /// Returns `true` if the partition has no other replica, and this one is in a log directory that the
-    /// broker lacks and that no operator has given up. An empty log would reuse the offsets of that one.
+    /// Returns `true` if the partition depends on this replica, which is in a log directory that the broker
+    /// lacks and that no operator has given up. An empty log would take the place of that one. A node that is
+    /// replaced as a whole has no disk that could return, and holds only the partitions that have no other
+    /// replica.
     fn awaits_lost_directory(&self, cx: &ShardContext, registration: &PartitionRegistration) -> bool {
-        let assigned = registration.directory(cx.identity.node_id);
-        registration.replicas.len() == 1
-            && self.logs.dirs().has_lost(assigned)
+        let (dirs, node_id) = (self.logs.dirs(), cx.identity.node_id);
+        let assigned = registration.directory(node_id);
+        dirs.has_lost(assigned)
+            && (registration.replicas.len() == 1 || (dirs.was_used() && registration.depends_on(node_id)))
             && !assigned.is_some_and(|id| cx.config.node.lost_log_dir_ids.contains(&id.to_string()))
     }
 
-    /// Creates empty logs for the replicas whose lost directories an operator has just given up.
-    fn recreate_given_up_replicas(&mut self, cx: &mut ShardContext, now: Now) {
+    /// Creates empty logs for the replicas of lost directories that an operator has given up, or whose
+    /// partitions have another leader now.
+    fn release_lost_replicas(
+        &mut self,
+        cx: &mut ShardContext,
+        ids: impl IntoIterator<Item = PartitionId>,
+        now: Now,
+    ) {
         let image = Arc::clone(&cx.image);
-        let offline = self.partitions.values().filter(|it| it.has_lost_log() && !it.is_online());
-        for id in offline.map(Partition::id).collect::<Vec<_>>() {
-            let (Some(topic), Some(registration)) =
-                (image.topics.by_id(id.topic_id), image.topics.partition(id))
-            else {
-                continue;
-            };
-            if self.logs.dirs().has_lost(registration.directory(cx.identity.node_id))
+        for id in ids {
+            if self.partitions.get(&id).is_some_and(|it| it.has_lost_log() && !it.is_online())
+                && let Some(topic) = image.topics.by_id(id.topic_id)
+                && let Some(registration) = topic.partition(id.partition)
+                && self.logs.dirs().has_lost(registration.directory(cx.identity.node_id))
                 && !self.awaits_lost_directory(cx, registration)
             {
                 self.drop_partition(cx, id, Removal::Stray, now);

@@ -70,9 +70,19 @@ fn offsets_beyond_log_get_retriable_error_while_session_is_expired() {
 }
 
 #[test]
+fn paused_leader_accepts_no_record_until_its_next_heartbeat() {
+    let mut host = start();
+    host.advance(SESSION / 2);
+    host.advance(Duration::from_millis(1));
+    assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["c"])))).0, RETRIABLE);
+    renew_session(&mut host);
+    assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["c"])))), (0, 2));
+}
+
+#[test]
 fn leader_with_expired_session_keeps_serving_its_log() {
     let mut host = start();
-    host.advance(SESSION);
+    (0..9).for_each(|_| host.advance(SESSION / 9));
     assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["c"])))), (0, 2));
     assert!(fetched_bytes(&host.call(&fetch(0, 0, 1))) > 0);
     assert_eq!(fetched(&host.call(&fetch(3, 0, 1))).error_code, 0);

@@ -1,8 +1,8 @@
-//! The rule for partitions whose only replica is in a log directory that their broker does not have.
+//! The rule for partitions whose only current replica is in a log directory that their broker does not have.
 
 use std::collections::BTreeSet;
 
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, DirectoryId};
 
 use crate::health::affected::Affected;
 use crate::report::{Finding, Severity, Subject};
@@ -12,8 +12,10 @@ pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
     let broker = viewer.image.cluster.broker(node)?;
     let (mut affected, mut ids) = (Affected::default(), BTreeSet::new());
     for topic in viewer.image.topics.iter().filter(|topic| viewer.sees_topic(&topic.name)) {
-        for (index, partition) in topic.partitions.iter().filter(|(_, it)| it.replicas[..] == [node]) {
-            if let Some(id) = partition.directory(node).filter(|id| !broker.has_online_dir(*id)) {
+        for (index, partition) in topic.partitions.iter().filter(|(_, it)| it.depends_on(node)) {
+            if let Some(id) =
+                partition.directory(node).filter(|id| *id != DirectoryId::LOST && !broker.has_online_dir(*id))
+            {
                 affected.add(Some(&topic.name), *index);
                 ids.insert(id.to_string());
             }
@@ -25,14 +27,14 @@ pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
         severity: Severity::Critical,
         subject: Subject::Broker(node.0),
         summary: format!(
-            "The only replicas of {} are in a log directory of broker {node} that is missing or has failed.",
+            "The only current replicas of {} are in a log directory of broker {node} that is missing or has failed.",
             affected.total()
         ),
         evidence: vec![affected.evidence(), format!("The directory id is {ids}.")],
         remedy: format!(
             "Mount the disk, check `log.dirs`, and restart the broker. If the disk is lost, give its records up with \
              `ottla broker alter {node} --set ottla.lost.log.dir.ids={ids}`, and restart the broker; the partitions \
-             then begin again at offset 0."
+             without another replica then begin again at offset 0."
         ),
     })
 }

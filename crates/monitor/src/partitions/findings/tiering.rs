@@ -34,8 +34,9 @@ pub(super) fn foreign_prefix(config: &BrokerConfig, replicas: &Replicas) -> Opti
         (Severity::Warning, "Run `ottla restore`, which takes the prefix over.")
     } else {
         let remedy = "If another copy of this cluster is in use, stop this one, or give it its own \
-                      `ottla.remote.storage.url`. If this is the one to keep, stop the others and run `ottla \
-                      remote claim`; `ottla remote list` then shows the segments that this one does not know.";
+                      `ottla.remote.storage.url`. If this is the one to keep, stop the others and the \
+                      producers, and run `ottla remote list`, `ottla remote adopt` and `ottla remote claim`, in this \
+                      order.";
         (Severity::Critical, remedy)
     };
     Some(Finding {

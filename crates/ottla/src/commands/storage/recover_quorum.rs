@@ -35,6 +35,9 @@ pub(super) fn run(options: RecoverQuorumOptions) -> anyhow::Result<ExitCode> {
     let mut out = std::io::stdout().lock();
     describe(&mut out, &recovery)?;
     if confirmation.mode.is_dry_run {
+        if let Err(error) = check_configuration(&config) {
+            eprintln!("warning: {error}");
+        }
         writeln!(out, "dry run: nothing was changed")?;
         return Ok(ExitCode::SUCCESS);
     }

@@ -32,7 +32,7 @@ impl Topics {
         );
         // Validate everything first, so that a rejection leaves nothing half changed.
         let (resource, mode) = (ConfigResource::Topic(topic.clone()), moves.mode);
-        lookup::topic(self.admin.client(), topic).await?;
+        let current = lookup::topic(self.admin.client(), topic).await?;
         lookup::config_keys(self.admin.client(), &resource, delete).await?;
         if !changes.is_empty() {
             self.admin.validate_configs(&resource, &changes).await?;
@@ -40,7 +40,18 @@ impl Topics {
         if let Some(total) = *partitions {
             self.admin.validate_partitions(topic, total).await?;
         }
-        Confirmation { mode, is_confirmed: *is_confirmed }.confirm_configs(&changes)?;
+        let confirmation = Confirmation { mode, is_confirmed: *is_confirmed };
+        confirmation.confirm_configs(&changes)?;
+        if let Some(factor) = replication_factor.map(usize::from)
+            && current.partitions.iter().any(|it| it.replicas.len() > factor)
+        {
+            confirmation
+                .confirm(&format!("Delete replicas of {topic}, and keep {factor} of each partition?"))?;
+        }
+        if partitions.is_some() {
+            confirmation
+                .confirm(&format!("Add partitions to {topic}? That moves keys, and cannot be undone."))?;
+        }
         let mut json = json!({ "topic": topic, "configs_changed": changes.len(), "partitions": partitions });
         // The replicas come first: new partitions get the new factor, and a higher `min.insync.replicas` does
         // not block producers while the new replicas catch up.

@@ -80,7 +80,7 @@ fn append_to(
     let verifies = apis.cx.config.transactions.is_partition_verification_enabled;
     let missing = apis.cx.missing_partition_error(id);
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
-    if !partition.is_leader() {
+    if !partition.is_leader() || apis.cx.may_be_replaced(now) {
         return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
     let (topic_config, log_dir) = (Arc::clone(partition.topic_config()), partition.log_dir());

@@ -1,0 +1,153 @@
+//! The check that the leader's log has the same history as this node's committed records.
+//!
+//! Raft compares only offsets and epochs. Controllers that were emptied or restored from a backup use both
+//! again, so the first fetch after a start or a lost connection is replaced by one for the last committed
+//! batch, whose checksum must match (docs/decisions/0056).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::record::MetadataRecord;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::fetch_request::FetchRequest;
+use ottla_protocol::messages::fetch_response::{FetchResponse, PartitionData};
+use ottla_protocol::record::BatchHeader;
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::{BrokerId, Offset};
+use ottla_replication::quorum::Fault;
+use ottla_storage::log::ReadRequest;
+
+use super::MetadataLog;
+use crate::log_throttle::LogThrottle;
+use crate::node::quorum_recovery::OFFSET_GAP;
+
+/// Time for which a deposed leader may not know its successor's epoch.
+const STALE_LEADER_TIME: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct HistoryCheck {
+    pub(super) is_done: bool,
+    /// The batch that each check in flight must return, by correlation id.
+    pub(super) in_flight: BTreeMap<u64, BatchHeader>,
+    /// The time since which a leader responds with a lower epoch than this node's.
+    ahead_since: Option<Monotonic>,
+    ahead_log: LogThrottle,
+}
+
+/// The committed registrations of brokers, with which a fetched snapshot must agree. A broker epoch is the
+/// offset of its record.
+#[derive(Debug, Default)]
+pub(super) struct Registrations {
+    epochs: BTreeMap<BrokerId, i64>,
+    committed: Offset,
+}
+
+impl Registrations {
+    /// Returns those of `image` and of the `later` records of the local log.
+    pub(super) fn new<'a>(
+        image: &MetadataImage,
+        later: impl Iterator<Item = &'a MetadataRecord>,
+        committed: Offset,
+    ) -> Self {
+        let later = later.filter_map(|record| match record {
+            MetadataRecord::RegisterBroker(it) => Some((BrokerId(it.broker_id), it.broker_epoch)),
+            _ => None,
+        });
+        Self {
+            epochs: image.cluster.brokers.values().map(|it| (it.id, it.epoch.0)).chain(later).collect(),
+            committed,
+        }
+    }
+
+    /// Returns an offset at which the history of a snapshot that ends at `end` has another record, if that
+    /// shows. The snapshot of a recovered quorum may have any history.
+    pub(super) fn conflict(&self, records: &[MetadataRecord], end: Offset) -> Option<Offset> {
+        let is_recovered = end.0 - self.committed.0 > OFFSET_GAP / 2;
+        let conflict = |record: &MetadataRecord| {
+            let MetadataRecord::RegisterBroker(broker) = record else { return None };
+            let own = self.epochs.get(&BrokerId(broker.broker_id));
+            let differs = own.is_none_or(|own| *own != broker.broker_epoch && *own < self.committed.0);
+            (differs && broker.broker_epoch < self.committed.0).then_some(Offset(broker.broker_epoch))
+        };
+        records.iter().find_map(conflict).filter(|_| !is_recovered)
+    }
+}
+
+impl MetadataLog {
+    /// Turns `request` into the check, if one is due.
+    pub(super) fn maybe_check_history(&mut self, id: u64, request: &mut FetchRequest) {
+        if self.history.is_done {
+            return;
+        }
+        let partition = request.topics.first_mut().and_then(|topic| topic.partitions.first_mut());
+        let (Some(batch), Some(partition)) = (self.last_committed_batch(), partition) else {
+            self.history.is_done = true;
+            return;
+        };
+        (partition.fetch_offset, partition.last_fetched_epoch) = (batch.base_offset.0, batch.leader_epoch.0);
+        // The leader must not count the request as this replica's progress.
+        (request.replica_id, request.replica_state.replica_id) = (-1, -1);
+        (request.max_wait_ms, request.max_bytes) = (0, i32::try_from(batch.size_bytes).unwrap_or(i32::MAX));
+        self.history.in_flight.insert(id, batch);
+    }
+
+    /// Examines the response to a fetch. That of a check for the batch `own` becomes one without any news for
+    /// the quorum.
+    ///
+    /// Errors: the leader has another batch.
+    pub(super) fn on_fetch_response(
+        &mut self,
+        own: Option<BatchHeader>,
+        response: &mut FetchResponse,
+        now: Monotonic,
+    ) -> Result<(), Fault> {
+        let Some(partition) = response.responses.first_mut().and_then(|it| it.partitions.first_mut()) else {
+            return Ok(());
+        };
+        self.report_lower_epoch(partition, now);
+        let Some(own) = own.filter(|_| partition.error_code == 0) else { return Ok(()) };
+        // The next fetch shows whether a log without the batch has diverged, or has a snapshot instead.
+        if let Some(other) = partition.records.as_deref().and_then(|it| BatchHeader::parse(it).ok())
+            && (other.base_offset, other.crc) != (own.base_offset, own.crc)
+        {
+            return Err(self.lacks_committed(own.base_offset));
+        }
+        self.history.is_done = true;
+        let current_leader = std::mem::take(&mut partition.current_leader);
+        *partition = PartitionData { current_leader, high_watermark: -1, ..PartitionData::default() };
+        Ok(())
+    }
+
+    /// Returns the fault of a leader whose log has another record at `offset`.
+    pub(super) fn lacks_committed(&self, offset: Offset) -> Fault {
+        let (epoch, high_watermark) = (self.quorum.epoch(), self.committed.end().offset);
+        Fault::TruncationBelowHighWatermark { epoch, offset, high_watermark }
+    }
+
+    fn last_committed_batch(&mut self) -> Option<BatchHeader> {
+        let upper_bound = self.committed.end().offset.min(self.log.log_end_offset());
+        let offset = Some(upper_bound.plus(-1)).filter(|last| *last >= self.log.log_start_offset())?;
+        let mut bytes = Vec::new();
+        self.read_into(&ReadRequest { offset, upper_bound, max_bytes: 1, min_one_batch: true }, &mut bytes)
+            .ok()?;
+        BatchHeader::parse(&bytes).ok()
+    }
+
+    /// Logs that the leader rejects this node's epoch, if it has done so for long.
+    fn report_lower_epoch(&mut self, partition: &PartitionData, now: Monotonic) {
+        let (history, leader) = (&mut self.history, &partition.current_leader);
+        if ErrorCode::from(partition.error_code) != ErrorCode::UNKNOWN_LEADER_EPOCH || leader.leader_id < 0 {
+            history.ahead_since = None;
+        } else if now.since(*history.ahead_since.get_or_insert(now)) > STALE_LEADER_TIME
+            && history.ahead_log.allow(now).is_some()
+        {
+            tracing::error!(
+                leader_epoch = leader.leader_epoch,
+                own_epoch = %self.quorum.epoch(),
+                "the active controller has a lower epoch than this node's metadata, so the controllers were restored \
+                 or emptied; this node waits (docs/guide/backups.md)"
+            );
+        }
+    }
+}
