@@ -1,7 +1,7 @@
 //! A simulated machine: a disk that outlives its processes, a wall clock that may be wrong, and a supervisor
 //! that restarts the broker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -147,6 +147,8 @@ pub struct Machine {
     pub directory_id: Uuid,
     /// The node ids with which an operator has replaced those of `controller.quorum.voters`.
     pub edited_voters: Option<Vec<usize>>,
+    /// The ids of the log directories that an operator has given up.
+    pub lost_dir_ids: BTreeSet<String>,
 }
 
 impl Machine {
@@ -182,6 +184,7 @@ impl Machine {
             desired_state: DesiredState::Running,
             directory_id,
             edited_voters: None,
+            lost_dir_ids: BTreeSet::new(),
         }
     }
 
@@ -400,6 +403,7 @@ impl Machine {
             (key, voters.join(",")),
             ("controller.quorum.election.timeout.ms", election_timeout_ms.to_string()),
             ("controller.quorum.auto.join.enable", joins.to_string()),
+            ("ottla.lost.log.dir.ids", Vec::from_iter(self.lost_dir_ids.clone()).join(",")),
         ];
         if has_short_metadata_log {
             let keys = [

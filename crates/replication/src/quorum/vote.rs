@@ -59,7 +59,7 @@ impl Quorum {
             return Err(ErrorCode::INVALID_VOTER_KEY);
         }
         let candidate = ReplicaKey::from_wire(request.replica_id, request.replica_directory_id);
-        let is_up_to_date = self.is_up_to_date(last);
+        let is_up_to_date = self.is_up_to_date(last) && !self.may_be_replaced();
         if request.pre_vote {
             return Ok(is_up_to_date && !self.has_live_leader());
         }
@@ -69,6 +69,12 @@ impl Quorum {
             self.reset_election_timeout(now);
         }
         Ok(is_granted)
+    }
+
+    /// Returns `true` if another process has led with this replica's id while this one ran, and this log
+    /// lacks the records that it has committed.
+    fn may_be_replaced(&self) -> bool {
+        self.is_caught_up && self.foreign_epoch.is_some_and(|(epoch, _)| self.log.end().epoch < epoch)
     }
 
     /// Returns `true` if a log that ends at `last` is at least as up to date as the local one.

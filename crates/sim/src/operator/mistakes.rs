@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use ottla_protocol::types::BrokerId;
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::layout::CLUSTER_METADATA_DIR;
@@ -111,6 +112,7 @@ impl World {
         if self.sim.chance(500) {
             new.disk = self.copy_of(&self.machines[node].disk);
         }
+        new.lost_dir_ids.clone_from(&self.machines[node].lost_dir_ids);
         (new.incarnations, new.has_lost_data, new.desired_state) =
             (self.machines[node].incarnations, true, DesiredState::Held);
         let mut old = std::mem::replace(&mut self.machines[node], new);
@@ -181,6 +183,7 @@ impl World {
             }
             (_, Stage::Undoing(_)) if self.stop_safely(node) => {
                 self.undo(&mut mistake);
+                self.give_up_missing_dirs(node);
                 (mistake.kind, mistake.stage, mistake.is_rejected) = (Kind::Restore, Stage::Made(0), false);
                 self.machines[node].release(&sim);
             }
@@ -222,6 +225,7 @@ impl World {
                 let (at, backup) = &backups[sim.index(backups.len())];
                 sim.log(|| format!("the operator restores node {} from second {}", node + 1, at / SECOND));
                 self.machines[node].disk = self.copy_of(backup);
+                self.give_up_missing_dirs(node);
             }
             Kind::HideDisk if log_dirs(&sim).len() > 1 => {
                 let (disk, mount_point) = (&self.machines[node].disk, Path::new(LOG_DIRS[1]));
@@ -261,6 +265,17 @@ impl World {
             // The guide's way out for a node that does not start.
             _ => machine.disk = Machine::new(node, &sim, machine.cluster_config).disk,
         }
+    }
+
+    /// Gives up the directories that the metadata names for a node, and that the operator has discarded.
+    fn give_up_missing_dirs(&mut self, node: usize) {
+        let Some(image) = self.newest_image().cloned() else { return };
+        let (machine, id) = (&mut self.machines[node], BrokerId(node as i32 + 1));
+        let present = LOG_DIRS.map(|dir| machine.disk.contents(&Path::new(dir).join("meta.properties")));
+        let present = String::from_utf8_lossy(&present.map(Option::unwrap_or_default).concat()).into_owned();
+        let partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+        let named = partitions.filter_map(|it| it.directory(id));
+        machine.lost_dir_ids.extend(named.map(|it| it.to_string()).filter(|it| !present.contains(it)));
     }
 
     /// Faults that were meant for the broker must not hit the operator.

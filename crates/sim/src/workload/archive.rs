@@ -82,15 +82,17 @@ async fn switch_tiering(context: ClientContext, config: TieringConfig) {
         }
         sim.sleep(sim.range(3 * SECOND, 20 * SECOND)).await;
         context.history().set_tiering_disabled(true);
-        if sim.chance(500) {
+        let mut disabled_time = [0, 20 * MS, SECOND, 10 * SECOND][sim.index(4)];
+        if sim.chance(600) {
             sim.after(0, Event::Tiering(TieringEvent::PauseNode));
+            disabled_time = SECOND;
         }
         set_configs(&mut client, &switch(false)).await;
         context.history().count("tiering disabled", 1);
-        sim.sleep([0, 20 * MS, SECOND, 10 * SECOND][sim.index(4)]).await;
+        sim.sleep(disabled_time).await;
         set_configs(&mut client, &switch(true)).await;
         context.history().set_tiering_disabled(false);
-        sim.sleep([0, 2 * SECOND][sim.index(2)]).await;
+        sim.sleep(2 * SECOND).await;
         set_configs(
             &mut client,
             &local_retention(config.local_retention_bytes as i64, config.local_retention_ms),

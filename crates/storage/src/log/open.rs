@@ -23,7 +23,8 @@ use crate::error::{Operation, StorageError};
 use crate::io::{Disk, Entry, OpenMode};
 use crate::journal::JournaledBatches;
 use crate::layout::{
-    DELETED_SUFFIX, FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, parse_roll_marker,
+    DELETED_SUFFIX, FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA,
+    parse_roll_marker,
 };
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_metadata::{self, PartitionMetadata};
@@ -375,7 +376,17 @@ impl Log {
         };
         let is_deleted =
             |entry: &Entry| entry.name.strip_suffix(DELETED_SUFFIX).is_some_and(|it| it.ends_with(".log"));
-        first.start_offset.max(context.log_start_offset) < self.implied_log_start()
+        let local_start = self.segments[0].base_offset;
+        // A tiered log may begin anywhere, but it keeps no index without its segment.
+        let is_orphan = |entry: &Entry| {
+            FileName::parse(&entry.name).is_some_and(|name| {
+                name.kind == FileKind::OffsetIndex
+                    && name.state == FileState::Live
+                    && name.offset < local_start
+            })
+        };
+        first.start_offset.max(context.log_start_offset) < local_start
+            && (!self.is_tiered() || entries.iter().any(is_orphan))
             && !(self.config.cleanup_policy.compact || context.was_compacted)
             && !entries.iter().any(is_deleted)
     }

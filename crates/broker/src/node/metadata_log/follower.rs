@@ -164,7 +164,8 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Gives a job that completes a fetched snapshot the state of the local log: `image`, and the `later` records.
+    /// Gives a job that completes a fetched snapshot the state of the local log: `image`, and the `later`
+    /// records.
     pub(crate) fn prepare_job<'a>(
         &self,
         job: &mut QuorumJob,

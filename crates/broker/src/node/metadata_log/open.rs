@@ -95,8 +95,8 @@ pub enum OpenMetadataLogError {
     #[error(
         "controller.quorum.voters has the nodes {configured:?}, but this node has run with the voters {previous:?}, \
          and the new ones could elect a leader without its metadata. Set the previous value again, and empty the data \
-         directories of the added nodes. Then upgrade kraft.version, and add voters with `ottla cluster quorum \
-         add-voter` (docs/guide/backups.md)"
+         directories of the added nodes. Then upgrade kraft.version, and change the voters with `ottla cluster \
+         quorum` (docs/guide/backups.md)"
     )]
     VotersChanged {
         /// The ids in `quorum-state`.
@@ -209,7 +209,9 @@ impl MetadataLog {
         let previous: BTreeSet<_> = self.previous_voters.iter().map(|id| id.0).collect();
         let was_voter = previous.contains(&self.quorum.local().key.id.0) && self.next_offset > Offset::ZERO;
         let is_static = membership.kraft_version() == KRaftVersion::Static && !configured.is_empty();
-        if was_voter && is_static && configured.symmetric_difference(&previous).count() > 1 {
+        // The last voter that remains would commit alone, whatever the others do.
+        let changes_max = usize::from(configured.len() > 1);
+        if was_voter && is_static && configured.symmetric_difference(&previous).count() > changes_max {
             let (previous, configured) = (previous.into_iter().collect(), configured.into_iter().collect());
             return Err(OpenMetadataLogError::VotersChanged { previous, configured });
         }

@@ -55,7 +55,10 @@ impl RemoteLogManager {
         // Segments are also unknown if their records were lost, so the store must confirm their deletion.
         let listing = task.sweep.listing.filter(|_| self.segment_to_rescue(partition, task).is_none());
         let unlisted_end = listing.filter(|_| !self.consumer.is_incomplete()).map(|it| it.first_unknown);
-        let confirmed = listing.map(|it| it.start.offset).max(unlisted_end);
+        // This replica may have lost segments that were never copied, and the others would delete theirs.
+        let has_followers = cx.image.topics.partition(id).is_some_and(|it| it.replicas.len() > 1);
+        let deleted_end = if has_followers { self.segments.deleted_end(id) } else { Offset(i64::MAX) };
+        let confirmed = listing.map(|it| it.start.offset).max(unlisted_end.min(Some(deleted_end)));
         let available = available_start(partition).min(confirmed);
         let start = retained.max(available).max(marked_start(partition, task));
         let start = start.map(|start| start.min(partition.high_watermark()));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_protocol::types::{PartitionId, Uuid};
+use ottla_protocol::types::{Offset, PartitionId, Uuid};
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 use ottla_storage::remote::{RemotePartition, RemoteSegment};
 
@@ -21,6 +21,8 @@ struct PartitionSegments {
     by_id: BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>,
     /// The finished segments of `by_id`, unless they have changed since the last request for them.
     finished: Option<Arc<[Arc<RemoteSegment>]>>,
+    /// The highest end offset of the segments whose deletion this process has read.
+    deleted_end: Offset,
 }
 
 impl Segments {
@@ -36,7 +38,9 @@ impl Segments {
                 self.count += usize::from(is_new);
             }
             SegmentEvent::Update { id: segment_id, state, custom_metadata, .. } => {
-                let Some(PartitionSegments { by_id, finished, .. }) = self.partitions.get_mut(&id) else {
+                let Some(PartitionSegments { by_id, finished, deleted_end, .. }) =
+                    self.partitions.get_mut(&id)
+                else {
                     return;
                 };
                 let Some((segment, current)) = by_id.get_mut(&segment_id).filter(|it| it.1 < state) else {
@@ -46,6 +50,9 @@ impl Segments {
                     *finished = None;
                 }
                 *current = state;
+                if state >= SegmentState::DeleteStarted {
+                    *deleted_end = segment.end_offset.max(*deleted_end);
+                }
                 if custom_metadata.is_some() && custom_metadata != segment.custom_metadata {
                     Arc::make_mut(segment).custom_metadata = custom_metadata;
                 }
@@ -59,8 +66,12 @@ impl Segments {
     }
 
     fn entry(&mut self, partition: &RemotePartition) -> &mut PartitionSegments {
-        let empty =
-            || PartitionSegments { partition: partition.clone(), by_id: BTreeMap::new(), finished: None };
+        let empty = || PartitionSegments {
+            partition: partition.clone(),
+            by_id: BTreeMap::new(),
+            finished: None,
+            deleted_end: Offset::ZERO,
+        };
         self.partitions.entry(partition.id).or_insert_with(empty)
     }
 
@@ -92,6 +103,11 @@ impl Segments {
 
     pub fn state(&self, id: PartitionId, segment: Uuid) -> Option<SegmentState> {
         Some(self.partitions.get(&id)?.by_id.get(&segment)?.1)
+    }
+
+    /// Returns the offset up to which records are known to have deleted the partition's segments.
+    pub fn deleted_end(&self, id: PartitionId) -> Offset {
+        self.partitions.get(&id).map_or(Offset::ZERO, |it| it.deleted_end)
     }
 
     /// Returns the readable segments of a tiered partition.
