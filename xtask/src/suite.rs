@@ -151,7 +151,8 @@ fn run_suite(
         let mut on_line = |text: &str| {
             print(text);
             counts = case_counts(text).or(counts);
-            if text.trim_start().starts_with("FAIL") && report.failure_lines.len() < FAILURE_LINES_MAX {
+            let is_failure = text.trim_start().starts_with("FAIL") || text.ends_with("... FAILED");
+            if is_failure && report.failure_lines.len() < FAILURE_LINES_MAX {
                 report.failure_lines.push(text.trim().to_owned());
             }
         };
