@@ -8,6 +8,7 @@
 //!
 //! At all times, each acknowledged record must have a copy, unless the operator has removed all of them.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use copies::Copies;
@@ -118,6 +119,10 @@ impl World {
         {
             self.begin_claim();
         }
+        // The disk of the only broker that has written was discarded, so that none can confirm the others.
+        if sim.phase() == Phase::Finishing && self.operator.claim.0 == 0 && self.writer_count() == 1 {
+            self.begin_claim();
+        }
         self.continue_claim();
         self.elect_stranded_leaders();
         if self.operator.next_check <= sim.now() {
@@ -168,6 +173,14 @@ impl World {
                 );
             }
         }
+    }
+
+    /// Returns the number of brokers that have a token in the store.
+    fn writer_count(&self) -> usize {
+        let objects = self.sim.tiering.as_ref().map(|tiering| tiering.store.objects()).unwrap_or_default();
+        let brokers =
+            objects.keys().filter_map(|key| Some(key.split_once("/writers/")?.1.split_once('/')?.0));
+        brokers.collect::<BTreeSet<_>>().len()
     }
 
     fn prefix_owner(&self) -> Option<Owner> {

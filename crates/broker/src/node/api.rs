@@ -179,6 +179,13 @@ fn response_frame<M: Message>(request: &NodeRequest, response: &M) -> Option<Vec
 
 impl Node {
     pub(super) fn request(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
+        // After a pause, the controller must resign before old fetches or a stale decision can precede that.
+        if let Some(control) = self.control.as_mut().filter(|it| it.is_active())
+            && control.metadata_log.poll_deadline() <= self.now.mono
+        {
+            control.metadata_log.tick(self.now)?;
+            self.drain_quorum_events()?;
+        }
         let api = request.context.api_key;
         let is_on_controller_listener =
             self.controller_listeners.iter().any(|name| **name == *request.context.listener);

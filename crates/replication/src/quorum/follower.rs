@@ -265,7 +265,8 @@ impl Quorum {
 
     /// Truncates the log to the point at which it diverges from the leader's.
     fn truncate_to_leader(&mut self, leader_end: EpochEnd) {
-        let offset = self.log.truncation_offset(leader_end);
+        // If the logs diverge within the local snapshot, no truncation of the log helps.
+        let offset = self.log.truncation_offset(leader_end).min(self.log.end_offset().plus(-1));
         planted_bug_hook!(self.faulty_truncate(offset));
         self.truncate(offset);
     }

@@ -37,6 +37,8 @@ enum Stage {
     Recovering,
     /// The others start, and offline partitions get leaders.
     Electing,
+    /// The new leaders take over.
+    Settling,
     Adopting,
     Claiming,
     /// Clients write and read, and the leaders sweep.
@@ -77,6 +79,7 @@ impl World {
         }
         sim.enter(Phase::Disaster);
         self.stop_all();
+        self.machines.iter_mut().for_each(|machine| machine.replica_to_remove = None);
         let (kind, intact) = (sim.index(5), sim.index(VOTERS_MAX));
         let (name, restores_all) =
             [("all nodes restored", true), ("majorities restored", false), ("majorities lost", false)]
@@ -132,7 +135,8 @@ impl World {
                 self.machines.iter_mut().for_each(|machine| machine.release(&sim));
                 Stage::Electing
             }
-            Stage::Electing if self.has_all_leaders() && !sim.has_unfinished() => {
+            Stage::Electing if self.has_all_leaders() && !sim.has_unfinished() => Stage::Settling,
+            Stage::Settling if self.has_all_leaders() && elapsed > ADOPTION_TIME => {
                 if sim.tiering.is_some() {
                     sim.spawn("adopt", recovered::adopt(self.context.clone(), self.segment_events()));
                 }
@@ -248,8 +252,8 @@ impl World {
         Some(objects)
     }
 
-    /// Returns the records of the segments in the store, up to the first one of each partition that differs
-    /// from a replica.
+    /// Returns the records of the segments in the store, except for those that differ from a replica, and
+    /// those that would continue one of these.
     fn segment_events(&self) -> Vec<SegmentEvent> {
         let (Some(tiering), Some(image)) = (&self.sim.tiering, self.newest_image()) else {
             return Vec::new();
@@ -272,8 +276,11 @@ impl World {
             let is_same =
                 |(offset, checksum): (Offset, u32)| local.get(&offset).is_none_or(|it| *it == checksum);
             let complete = listed.segments.iter().filter(|it| it.is_complete());
-            let same = complete.take_while(|it| {
-                checksums(&objects[&format!("{}.log", it.key_stem)]).into_iter().all(is_same)
+            let (local_start, mut has_diverged) = (local.keys().next().copied(), false);
+            let same = complete.filter(|it| {
+                let differs = !checksums(&objects[&format!("{}.log", it.key_stem)]).into_iter().all(is_same);
+                has_diverged |= differs;
+                !has_diverged || (!differs && Some(it.start_offset) < local_start)
             });
             for segment in
                 same.filter_map(|it| storage.describe(&partition, it).ok()).map(Arc::<RemoteSegment>::new)

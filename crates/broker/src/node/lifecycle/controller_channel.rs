@@ -24,7 +24,7 @@ use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use ottla_protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::{BrokerId, LeaderEpoch, ProducerId};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId};
 use ottla_protocol::wire::Reader;
 use ottla_storage::StorageError;
 use ottla_storage::clean_shutdown::CleanShutdown;
@@ -204,7 +204,15 @@ impl Node {
             }
         }
         let Some((_, to)) = channel.active.clone() else { return };
-        let metadata_offset = self.published.provenance.last_contained_offset;
+        let mut metadata_offset = self.published.provenance.last_contained_offset;
+        // Metadata of another history may reach the offset of this process's registration without having it.
+        if let Some(broker) = &channel.broker
+            && let (Some(epoch), Some(registered)) =
+                (broker.broker_epoch(), self.published.cluster.broker(self.identity.node_id))
+            && registered.incarnation_id != broker.incarnation_id()
+        {
+            metadata_offset = metadata_offset.min(Offset(epoch - 1));
+        }
         let send = |peer_channel, id, body, timeout| {
             NodeEffect::SendToPeer(PeerRequest { to: to.clone(), channel: peer_channel, id, body, timeout })
         };

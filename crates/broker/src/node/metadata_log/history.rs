@@ -95,7 +95,7 @@ impl MetadataLog {
     /// Examines the response to a fetch. That of a check for the batch `own` becomes one without any news for
     /// the quorum.
     ///
-    /// Errors: the leader has another batch.
+    /// Errors: the leader has another batch, or none.
     pub(super) fn on_fetch_response(
         &mut self,
         own: Option<BatchHeader>,
@@ -107,10 +107,9 @@ impl MetadataLog {
         };
         self.report_lower_epoch(partition, now);
         let Some(own) = own.filter(|_| partition.error_code == 0) else { return Ok(()) };
-        // The next fetch shows whether a log without the batch has diverged, or has a snapshot instead.
-        if let Some(other) = partition.records.as_deref().and_then(|it| BatchHeader::parse(it).ok())
-            && (other.base_offset, other.crc) != (own.base_offset, own.crc)
-        {
+        let other = partition.records.as_deref().and_then(|it| BatchHeader::parse(it).ok());
+        let is_in_snapshot = partition.snapshot_id.epoch >= 0;
+        if !is_in_snapshot && other.is_none_or(|it| (it.base_offset, it.crc) != (own.base_offset, own.crc)) {
             return Err(self.lacks_committed(own.base_offset));
         }
         self.history.is_done = true;

@@ -78,8 +78,8 @@ pub enum OpenMetadataLogError {
     },
     /// The log of the only voter lacks committed records.
     #[error(
-        "the metadata log in {dir} ends at offset {end}, but its records were committed up to offset {committed}: \
-         its files were deleted or replaced. Put them back. If they are lost, `ottla storage recover-quorum` \
+        "the metadata log is missing records: {dir} ends at offset {end}, but they were committed up to offset \
+         {committed}, so its files were deleted or replaced. Put them back. If they are lost, `ottla storage recover-quorum` \
          continues with the older metadata of a remaining snapshot or of a backup (docs/guide/backups.md)",
         dir = dir.display()
     )]

@@ -299,6 +299,10 @@ impl Session {
     fn update(&mut self, target: FetchTarget) {
         let key = (target.topic.clone(), target.partition);
         if let Some(partition) = self.positions.get(&key).and_then(|position| self.order.get_mut(position)) {
+            if partition.target.current_leader_epoch != target.current_leader_epoch {
+                // The client has discarded the responses to its requests in the previous epoch.
+                partition.reported = None;
+            }
             partition.target = target;
             return;
         }

@@ -351,7 +351,8 @@ impl MetadataConsumer {
                     tracing::error!(partition = index, %position, %offset, "__remote_log_metadata has lost records; reading it from its start");
                     self.is_incomplete |= offset > position;
                     rewound.push(index);
-                    *cursor = Cursor { position: offset, wanted: self.last_barrier, ..Cursor::default() };
+                    let (wanted, next_fetch) = (self.last_barrier, now.mono + RETRY_BACKOFF);
+                    *cursor = Cursor { position: offset, wanted, next_fetch, ..Cursor::default() };
                 }
                 None => {}
             }

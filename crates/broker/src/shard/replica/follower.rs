@@ -312,6 +312,12 @@ impl ReplicaManager {
                     self.append_failed(cx, id, &error);
                     next = Next::Wait;
                 }
+                // A restored cluster has used the leader epoch again, for other batches.
+                Err(AppendError::UnexpectedOffset { expected, got })
+                    if expected == position.offset && (Offset::ZERO..expected).contains(&got) =>
+                {
+                    return self.truncate(cx, id, Truncation::To(got), now);
+                }
                 Err(error) => {
                     tracing::error!(partition = name(), %error, "failed to append fetched records; retrying");
                     next = Next::Wait;

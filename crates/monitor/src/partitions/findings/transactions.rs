@@ -58,8 +58,8 @@ pub(super) fn hung(
                 evidence: vec![evidence],
                 remedy: format!(
                     "`ottla txn list --producer-id {producer}` shows the producer's transactional id. If \
-                     that transaction is ongoing, restart the application, or run `ottla txn terminate` with \
-                     that id. Otherwise run \
+                     that transaction is ongoing, restart the application, or run `ottla txn terminate ID` \
+                     with that id. Otherwise run \
                      `ottla txn abort {name} --partition {index} --start-offset {offset}`."
                 ),
             });

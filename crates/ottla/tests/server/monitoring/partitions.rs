@@ -228,7 +228,7 @@ async fn hung_transaction_is_found_and_the_command_in_its_remedy_clears_it() {
     let shell = Shell::default().with("OTTLA_BOOTSTRAP", nodes[0].address());
     let commands: Vec<_> = finding.remedy.split('`').filter_map(|part| part.strip_prefix("ottla ")).collect();
     shell.prints(commands[0], "", "app").await;
-    shell.run(commands[1], "").unwrap();
+    shell.run(&commands[1].replace("ID", "app --yes"), "").unwrap();
     assert_eq!(wait_for_kinds(&cluster, &["single_node"]).await[0].severity, Severity::Notice);
     wait_for_series(&nodes, &[(held_back, &[0.0]), ("ottla_oldest_open_transaction_age_seconds", &[0.0])])
         .await;
