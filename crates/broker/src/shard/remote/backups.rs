@@ -2,7 +2,7 @@
 //!
 //! The leader of the first metadata partition writes the cluster's, and each group coordinator its own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::remote::RemoteError;
-use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup};
+use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner};
 
 use super::{RemoteLogManager, SETUP_INTERVAL, start_write};
 use crate::config::internal_topics::CONSUMER_OFFSETS;
@@ -25,12 +25,13 @@ pub(super) struct Backups {
     next_run: Monotonic,
     /// The last backup of the cluster that this shard wrote. An equal one is skipped.
     cluster: Option<Arc<ClusterBackup>>,
-    is_cluster_in_flight: bool,
+    /// The owner under which a backup of the cluster is being written.
+    cluster_in_flight: Option<Owner>,
     /// `true` if the coordinators' offsets should be collected.
     are_offsets_due: bool,
     /// The end of the last backup of each partition of `__consumer_offsets`.
     offsets: BTreeMap<i32, Offset>,
-    offsets_in_flight: BTreeSet<i32>,
+    offsets_in_flight: BTreeMap<i32, Owner>,
 }
 
 impl Backups {
@@ -39,7 +40,7 @@ impl Backups {
         Self {
             next_run,
             cluster: None,
-            is_cluster_in_flight: false,
+            cluster_in_flight: None,
             are_offsets_due: false,
             offsets,
             offsets_in_flight,
@@ -74,7 +75,8 @@ impl RemoteLogManager {
         backups.are_offsets_due = true;
         if cx.id.0 != 0 || !cx.led_partitions(REMOTE_LOG_METADATA).contains(&0) {
             backups.cluster = None;
-        } else if !std::mem::replace(&mut backups.is_cluster_in_flight, true) {
+        } else if backups.cluster_in_flight.is_none() {
+            backups.cluster_in_flight = Some(owner.clone());
             let (image, previous) = (Arc::clone(&cx.image), backups.cluster.clone());
             let defaults = Box::new(cx.config.topic_config.clone());
             start_write(cx, owner, Write::ClusterBackup { image, defaults, previous, now: now.wall });
@@ -82,9 +84,10 @@ impl RemoteLogManager {
     }
 
     pub(super) fn on_cluster_backed_up(&mut self, result: Result<Arc<ClusterBackup>, RemoteError>, now: Now) {
-        self.backups.is_cluster_in_flight = false;
-        self.backups.cluster =
-            result.inspect_err(|it| self.on_write_failed("back up the metadata", it, now)).ok();
+        // A backup under the previous owner is not in the directory of the current one.
+        let is_current = self.backups.cluster_in_flight.take().is_some_and(|owner| self.claim.is_of(&owner));
+        let written = result.inspect_err(|it| self.on_write_failed("back up the metadata", it, now));
+        self.backups.cluster = written.ok().filter(|_| is_current);
     }
 
     /// Returns the partitions of `__consumer_offsets` whose backup is due.
@@ -101,7 +104,7 @@ impl RemoteLogManager {
         let led = local.filter(|it| it.is_leader() && it.is_high_watermark_current());
         let is_due = |(index, end): &(i32, Offset)| {
             *end > backups.offsets.get(index).copied().unwrap_or(Offset::ZERO)
-                && !backups.offsets_in_flight.contains(index)
+                && !backups.offsets_in_flight.contains_key(index)
         };
         led.map(|partition| (partition.id().partition, partition.high_watermark()))
             .filter(is_due)
@@ -118,7 +121,7 @@ impl RemoteLogManager {
         now: Now,
     ) {
         if let Some(owner) = self.owner(cx, now) {
-            self.backups.offsets_in_flight.insert(partition);
+            self.backups.offsets_in_flight.insert(partition, owner.clone());
             let backup = OffsetsBackup { timestamp_ms: now.wall.0, ..backup };
             start_write(cx, owner, Write::OffsetsBackup { partition, end, backup });
         }
@@ -131,9 +134,10 @@ impl RemoteLogManager {
         result: Result<(), RemoteError>,
         now: Now,
     ) {
-        self.backups.offsets_in_flight.remove(&partition);
+        let is_current =
+            self.backups.offsets_in_flight.remove(&partition).is_some_and(|it| self.claim.is_of(&it));
         match result {
-            Ok(()) => self.backups.offsets.extend([(partition, end)]),
+            Ok(()) => self.backups.offsets.extend(is_current.then_some((partition, end))),
             Err(error) => self.on_write_failed("back up group offsets", &error, now),
         }
     }

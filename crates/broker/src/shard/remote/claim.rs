@@ -70,6 +70,10 @@ impl Claim {
         if self.is_in_flight { Monotonic::NEVER } else { self.next_run }
     }
 
+    pub fn is_of(&self, owner: &Owner) -> bool {
+        self.owner.as_ref() == Some(owner)
+    }
+
     pub fn failure(&self) -> Option<Arc<str>> {
         self.failure.clone()
     }
@@ -167,7 +171,7 @@ impl RemoteLogManager {
     ) {
         let claim = &mut self.claim;
         claim.is_in_flight = false;
-        if claim.owner.as_ref() != Some(owner) {
+        if !claim.is_of(owner) {
             return;
         }
         let interval = cx.config.remote_storage.task_interval.clamp(SETUP_INTERVAL, RENEWAL_INTERVAL_MAX);
