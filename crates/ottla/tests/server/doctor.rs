@@ -96,7 +96,19 @@ fn chmod(root: &Path, path: &str, mode: u32) {
     fs::set_permissions(root.join(path), Permissions::from_mode(mode)).unwrap();
 }
 
+/// Copies a replica to the other log directory, and makes the metadata name neither.
 fn duplicate_replicas(root: &Path) {
+    let (log, name) = (fs::read(root.join(METADATA_LOG)).unwrap(), string("orders"));
+    let topic_id = &log[log.windows(name.len()).position(|it| it == name).unwrap() + name.len()..][..16];
+    let (node, no_nodes, epoch) = ([2, 0, 0, 0, 1], [1], 9_i32.to_be_bytes());
+    for partition in [0, 1].map(i32::to_be_bytes) {
+        // Version 0 of a PartitionRecord has no directories.
+        append(
+            root,
+            3,
+            &[&partition, topic_id, &node, &node, &no_nodes, &no_nodes, &node[1..], &epoch, &epoch],
+        );
+    }
     let replica = ["a/orders-0", "a/orders-1"].into_iter().find(|path| root.join(path).exists());
     copy(root, replica.unwrap(), "b");
 }
