@@ -68,6 +68,12 @@ def test_config_values_are_written_in_the_syntax_of_properties():
     assert re.findall(r"^ +((?:\w|min\.insync\.replicas)=.*)", text, re.MULTILINE) == expected * 3
 
 
+def test_network_policy_for_clients_covers_the_console():
+    policy = {"enabled": True, "clients": [{"podSelector": {"matchLabels": {"app": "shop"}}}]}
+    manifest = template("--show-only=templates/network-policy.yaml", values={"networkPolicy": policy})
+    assert "app: shop" in programs.output(manifest).split("port: 9404")[1]
+
+
 def test_default_image_has_the_version_of_the_workspace():
     with open(os.path.join(paths.ROOT, "Cargo.toml"), "rb") as file:
         version = tomllib.load(file)["workspace"]["package"]["version"]

@@ -132,9 +132,9 @@ metrics:
 networkPolicy:
   # Restricts the controller and inter-broker ports to the pods of this release.
   enabled: false
-  # The peers that may use the client port, and those that may use the console and the metrics. An empty list
-  # allows all.
+  # The peers that may use the client port. An empty list allows all.
   clients: []
+  # The peers that may use the console, which shows records, and the metrics. An empty list means `clients`.
   http: []
 
 podDisruptionBudget:

@@ -18,7 +18,7 @@ spec:
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
     - ports: [{ port: 9404 }]
-      {{- with .Values.networkPolicy.http }}
+      {{- with (.Values.networkPolicy.http | default .Values.networkPolicy.clients) }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
     {{- if .Values.external.enabled }}
