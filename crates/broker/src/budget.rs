@@ -2,7 +2,8 @@
 //!
 //! A limit that is divided among the shards starves a busy shard, and a limit that each shard has in full
 //! grows with the number of CPUs. So usage is counted once per broker. The counters are atomic or locked
-//! only briefly; on the simulator's single thread they are deterministic.
+//! only briefly; on the simulator's single thread they are deterministic. Each tenant has a share of
+//! each [`Budget`] (docs/decisions/0057).
 
 use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::budget::Budget;
@@ -13,6 +14,7 @@ use crate::quota::replication::{ReplicationQuota, ReplicationQuotas};
 use crate::telemetry::instances::ClientInstances;
 
 pub(crate) mod cleaner_threads;
+pub(crate) mod fair_queue;
 
 /// The budgets of one broker. Clones share their counters: create one value and give a clone to every shard.
 #[derive(Clone, Debug, Default)]
@@ -39,11 +41,17 @@ pub struct BrokerBudgets {
     /// (`remote.log.reader.max.pending.tasks`).
     pub remote_reads: Budget,
     /// Number of share sessions (`group.share.max.share.sessions`).
-    pub(crate) share_sessions: Budget,
+    pub share_sessions: Budget,
     /// Memory available to the process. The default limits of the memory budgets derive from it.
     pub process_memory: ProcessMemory,
     /// Estimated bytes of memory that requests in progress need (docs/decisions/0032).
     pub request_bytes: Budget,
+    /// Number of clients' requests that the control plane or the monitor has not completed.
+    pub(crate) control_requests: Budget,
+    /// Bytes that the connections of the data shards hold (docs/decisions/0025).
+    pub connection_bytes: Budget,
+    /// Estimated bytes of the cluster metadata, while this node is the active controller.
+    pub metadata_bytes: Budget,
     /// Bytes of responses in memory that clients have not read.
     pub response_bytes: Budget,
     /// Bytes of produced batches that are queued for validation by a job.
@@ -66,6 +74,65 @@ impl BrokerBudgets {
     pub fn new(process_memory: ProcessMemory) -> Self {
         Self { process_memory, ..Self::default() }
     }
+
+    /// Returns the budgets that clients can fill, with their limits under `config`.
+    #[must_use]
+    pub fn table(&self, config: &BrokerConfig) -> Vec<NamedBudget<'_>> {
+        let (memory, count) = (self.process_memory, |value: i32| usize::try_from(value).unwrap_or(0));
+        let (slots, share_slots) =
+            (config.network.fetch_session_cache_slots, config.share_groups.sessions_max);
+        let table = [
+            (
+                "coordinator_bytes",
+                &self.coordinator_state,
+                memory.for_coordinators(config),
+                Some("ottla.coordinator.memory.max.bytes"),
+            ),
+            ("metadata_bytes", &self.metadata_bytes, memory.for_metadata(), None),
+            ("producer_ids", &self.producer_entries, memory.for_producers(), None),
+            ("request_bytes", &self.request_bytes, memory.for_requests(), None),
+            (
+                "connection_bytes",
+                &self.connection_bytes,
+                memory.for_connections(config) / 2,
+                Some("ottla.memory.max.bytes"),
+            ),
+            ("response_bytes", &self.response_bytes, memory.for_responses(), None),
+            ("validation_bytes", &self.validation_queue_bytes, memory.for_validation(), None),
+            (
+                "session_bytes",
+                &self.session_bytes,
+                memory.for_sessions(config),
+                Some("ottla.memory.max.bytes"),
+            ),
+            (
+                "fetch_sessions",
+                &self.fetch_sessions,
+                count(slots),
+                Some("max.incremental.fetch.session.cache.slots"),
+            ),
+            (
+                "share_sessions",
+                &self.share_sessions,
+                count(share_slots),
+                Some("group.share.max.share.sessions"),
+            ),
+        ];
+        table.into_iter().map(|(name, budget, limit, key)| NamedBudget { name, budget, limit, key }).collect()
+    }
+}
+
+/// A budget as the metrics and the diagnosis show it.
+#[derive(Debug)]
+pub struct NamedBudget<'a> {
+    /// The name, which ends with the unit.
+    pub name: &'static str,
+    /// The usage.
+    pub budget: &'a Budget,
+    /// The usage at which the largest user is refused.
+    pub limit: usize,
+    /// The config that sets the limit, or `None` if only the memory of the process does.
+    pub key: Option<&'static str>,
 }
 
 /// Memory that the process may use, in bytes.
@@ -89,6 +156,26 @@ impl ProcessMemory {
     /// Largest estimate of a request that is served, in bytes: 768 MiB, or 40 % of a smaller memory.
     pub(crate) fn for_one_request(self) -> usize {
         (self.0 / 5 * 2).min(768 << 20)
+    }
+
+    /// Limit of [`BrokerBudgets::request_bytes`] for large requests.
+    pub(crate) fn for_requests(self) -> usize {
+        (self.0 / 4).max(self.for_one_request())
+    }
+
+    /// Limit of [`BrokerBudgets::validation_queue_bytes`].
+    pub(crate) fn for_validation(self) -> usize {
+        self.0 / 8
+    }
+
+    /// Limit of [`BrokerBudgets::producer_entries`]: an eighth of the memory, at 320 bytes for each.
+    pub(crate) fn for_producers(self) -> usize {
+        self.0 / 8 / 320
+    }
+
+    /// Limit of [`BrokerBudgets::metadata_bytes`]. A node holds several copies during a snapshot.
+    pub(crate) fn for_metadata(self) -> usize {
+        self.0 / 16
     }
 
     /// Limit of [`BrokerBudgets::response_bytes`].

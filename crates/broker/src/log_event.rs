@@ -18,6 +18,9 @@ pub enum LogEvent {
     /// Records in remote storage are missing or corrupt.
     #[error("corrupt remote log")]
     CorruptRemoteLog(FailedRead),
+    /// A coordinator cannot load its log, because it cannot decode a record.
+    #[error("unreadable record")]
+    UnreadableRecord(FailedRead),
     /// This node has contacted a node of another cluster.
     #[error("cluster id mismatch")]
     ClusterIdMismatch {

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::types::{DirectoryId, Offset, PartitionId, ProducerId};
 use ottla_storage::journal::Journal;
 use ottla_storage::layout::TopicPartition;
 
+use crate::request::route::{Quota, route};
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
 
 /// A request for the control plane: it changes the cluster's metadata, or reads state that the image lacks.
@@ -24,6 +26,14 @@ pub struct NodeRequest {
     /// The context of the Envelope, if another broker forwarded the request. The response is then wrapped
     /// too.
     pub envelope: Option<Box<RequestContext>>,
+}
+
+impl NodeRequest {
+    /// Returns `false` for the APIs with which nodes run the cluster, and for an Envelope.
+    pub(crate) fn is_from_client(&self) -> bool {
+        let api = self.context.api_key;
+        api != ApiKey::Fetch && route(api).quota != Quota::Exempt
+    }
 }
 
 /// The control plane's response to a [`NodeRequest`].

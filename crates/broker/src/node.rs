@@ -25,33 +25,8 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use ottla_metadata::config::{BrokerConfig, check_startup};
-use ottla_metadata::controller::Outcome;
-use ottla_metadata::delta::MetadataChanges;
-use ottla_metadata::features::MetadataVersion;
-use ottla_metadata::image::MetadataImage;
-use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
-use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use ottla_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
-use ottla_protocol::messages::create_topics_request::CreatableTopic;
-use ottla_protocol::planted::{Bug, has_bug};
-use ottla_protocol::random::Random;
-use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{DirectoryId, LeaderEpoch, Offset, ProducerId};
-use ottla_replication::quorum::Role;
-use ottla_storage::StorageError;
-use ottla_storage::clean_shutdown::CleanShutdown;
-use ottla_storage::io::Disk;
-
-use crate::config::log_levels::LogLevels;
-use crate::kraft_level::KRaftLevel;
-use crate::message::{BootedLogDir, NodeMessage, ProducerIdBlock};
-use crate::peer::{PeerChannel, PeerResponse};
-use crate::quota::mutation::MutationQuotas;
-use crate::request::ShardId;
-use crate::security::authorizer::Authorizer;
 use api::DelayedResponse;
 use api::tls_validation::TlsValidations;
 use boot::{
@@ -68,6 +43,35 @@ use event_log::EventLog;
 use job::{Work, WorkDone};
 use lifecycle::controller_channel::{self, ControllerChannel, RegistrationInfo};
 use metadata_log::{QuorumEvent, QuorumJobDone};
+use ottla_metadata::config::{BrokerConfig, QuotaWindows, check_startup};
+use ottla_metadata::controller::Outcome;
+use ottla_metadata::delta::MetadataChanges;
+use ottla_metadata::features::MetadataVersion;
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::budget::Tenant;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
+use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use ottla_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
+use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::random::Random;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{DirectoryId, LeaderEpoch, Offset, ProducerId};
+use ottla_replication::quorum::Role;
+use ottla_storage::StorageError;
+use ottla_storage::clean_shutdown::CleanShutdown;
+use ottla_storage::io::Disk;
+
+use crate::budget::BrokerBudgets;
+use crate::config::log_levels::LogLevels;
+use crate::kraft_level::KRaftLevel;
+use crate::message::{BootedLogDir, NodeMessage, ProducerIdBlock};
+use crate::peer::{PeerChannel, PeerResponse};
+use crate::quota::client::{Meter, QuotaAccount};
+use crate::quota::mutation::MutationQuotas;
+use crate::request::ShardId;
+use crate::security::authorizer::Authorizer;
 
 mod api;
 mod boot;
@@ -169,7 +173,12 @@ pub struct Node {
     /// See [`NodeInput::Stalled`].
     is_stalled: bool,
     snapshots: SnapshotSchedule,
+    budgets: BrokerBudgets,
     size_limit: MetadataSizeLimit,
+    /// The windows of `request_percentage`.
+    quota_windows: QuotaWindows,
+    /// The request quota of the client whose request is the current input.
+    time_account: Option<QuotaAccount>,
     mutation_quotas: MutationQuotas,
     failure_detector: FailureDetector,
     duplicate_nodes: DuplicateNodes,
@@ -204,6 +213,7 @@ impl Node {
             ..
         } = parts;
         let NodeParts { shard_count, metadata_dir, .. } = parts;
+        let budgets = BrokerBudgets::new(parts.process_memory);
         let bytes_after_snapshot = control.bytes_after_snapshot();
         let authorizer = Authorizer::unloaded(&config).with_local_acls(|| control.local_acls());
         let phase = if controller_channel.is_some() { Phase::Joining } else { Phase::Starting };
@@ -233,7 +243,10 @@ impl Node {
                 last: now.mono,
                 clean_at: Monotonic::NEVER,
             },
-            size_limit: MetadataSizeLimit::new(parts.process_memory),
+            size_limit: MetadataSizeLimit::new(&budgets),
+            budgets,
+            quota_windows: config.quotas.client_windows,
+            time_account: None,
             mutation_quotas: MutationQuotas::new(config.quotas.mutation_windows),
             failure_detector: FailureDetector::default(),
             duplicate_nodes: DuplicateNodes::default(),
@@ -328,6 +341,15 @@ impl Node {
             self.run(Work::RemoveDirs { disk, dirs: to_remove });
         }
         Ok(booted)
+    }
+
+    /// Like [`Self::handle`], for a host that measures request time. `elapsed` returns the time since `now`,
+    /// and is called only for a request to which a `request_percentage` quota applies.
+    pub fn handle_timed(&mut self, input: NodeInput, now: Now, elapsed: impl FnOnce() -> Duration) {
+        self.handle(input, now);
+        if let Some(account) = self.time_account.take() {
+            self.meter().record_request_time(account, elapsed());
+        }
     }
 
     /// Handles one input. Call [`Self::poll_effect`] afterwards; all inputs handled before that call share
@@ -457,6 +479,16 @@ impl Node {
     pub fn quorum_leader_epoch(&self) -> Option<LeaderEpoch> {
         let quorum = self.control.as_ref()?.metadata_log.quorum();
         quorum.is_leader().then(|| quorum.epoch())
+    }
+
+    /// Returns the budgets of the process. Its shards must use the same ones.
+    #[must_use]
+    pub fn budgets(&self) -> &BrokerBudgets {
+        &self.budgets
+    }
+
+    fn meter(&self) -> Meter<'_> {
+        Meter { usage: &self.budgets.client_quotas, windows: self.quota_windows, now: self.now.mono }
     }
 
     fn control(&mut self) -> &mut QuorumController {
@@ -598,6 +630,7 @@ impl Node {
         if control.is_active() {
             tracing::info!(%epoch, "resigned as the active controller");
             control.resign(end);
+            self.size_limit.reset();
             // The quorum has grown, and another node is about to lead it.
             self.enter_cluster_mode();
             for delayed in std::mem::take(&mut self.delayed) {
@@ -665,7 +698,6 @@ impl Node {
     fn publish(&mut self, committed: Committed) -> Result<(), NodeFailure> {
         self.check_not_replaced(&committed.image)?;
         self.snapshots.bytes_since += committed.bytes;
-        self.size_limit.add_committed(committed.bytes);
         let image = Arc::new(committed.image);
         if !committed.changes.is_empty() {
             self.count_isr_changes(&image, &committed.changes);
@@ -690,8 +722,15 @@ impl Node {
 
     /// Appends the records of a controller decision. Returns `None` if they do not fit one batch.
     fn append<R>(&mut self, outcome: Outcome<R>) -> Option<(R, Offset)> {
-        let now = self.now.wall;
-        let appended = self.control().append(outcome, now);
+        self.append_for(&Tenant::Unknown, outcome)
+    }
+
+    /// Like [`Self::append`], and charges the metadata that the records add to `sender`.
+    fn append_for<R>(&mut self, sender: &Tenant, outcome: Outcome<R>) -> Option<(R, Offset)> {
+        let control = self.control.as_mut().expect("the metadata log is open");
+        let changed = self.size_limit.changed(&outcome.records, control.controller.image());
+        let appended = control.append(outcome, self.now.wall);
+        self.size_limit.measure(changed, sender, control.controller.image());
         appended.inspect_err(|error| tracing::error!(%error, "metadata change rejected")).ok()
     }
 
@@ -702,6 +741,7 @@ impl Node {
             return Err(error.into());
         }
         tracing::error!(%error, "failed to write the metadata log; rejecting pending changes");
+        self.size_limit.reset();
         let end = self.control().metadata_log.next_offset();
         for delayed in std::mem::take(&mut self.delayed) {
             if delayed.end_offset <= end {

@@ -13,6 +13,7 @@ use ottla_protocol::wire::{DecodeError, Footprint, Reader};
 use crate::security::Principal;
 
 pub mod connection;
+pub(crate) mod controller_limits;
 pub(crate) mod describe_cluster;
 pub(crate) mod error_codes;
 pub(crate) mod error_response;

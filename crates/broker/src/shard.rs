@@ -19,10 +19,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::{ApiState, Apis, delayed};
+use context::ShardContext;
+use coordinator::group_pages::OffsetsCollector;
+use coordinator::{CoordinatorEvent, CoordinatorRuntime};
+use job::remote::RemoteReader;
+use job::{Job, JobDone};
 use ottla_coordinator::share_state::{SharePartitionKey, StateSummary};
 use ottla_metadata::config::StaticConfigError;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
 use ottla_protocol::messages::alter_partition_request::AlterPartitionRequest;
@@ -35,6 +42,12 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, TopicId};
 use ottla_storage::io::Disk;
 use ottla_storage::remote::RemoteStorage;
+use remote::RemoteLogManager;
+use replica::{ReplicaEvent, ReplicaManager};
+use rpc::fan_out::{FanOutPurpose, SubRequest};
+use rpc::outbound::{OutboundRequestKind, decode_response};
+use rpc::{InterShardMessage, Rpc, RpcEvent};
+use share::{ShareEvent, SharePartitionManager};
 
 use crate::budget::BrokerBudgets;
 use crate::config::source::ConfigResolver;
@@ -47,18 +60,6 @@ use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
 use crate::security::authorizer::Authorizer;
 use crate::security::sasl::SaslListener;
 use crate::telemetry::TelemetryQueue;
-use api::{ApiState, Apis, delayed};
-use context::ShardContext;
-use coordinator::group_pages::OffsetsCollector;
-use coordinator::{CoordinatorEvent, CoordinatorRuntime};
-use job::remote::RemoteReader;
-use job::{Job, JobDone};
-use remote::RemoteLogManager;
-use replica::{ReplicaEvent, ReplicaManager};
-use rpc::fan_out::{FanOutPurpose, SubRequest};
-use rpc::outbound::{OutboundRequestKind, decode_response};
-use rpc::{InterShardMessage, Rpc, RpcEvent};
-use share::{ShareEvent, SharePartitionManager};
 
 pub(crate) mod api;
 mod context;
@@ -271,11 +272,12 @@ impl Shard {
     }
 
     /// Like [`Self::handle`], for a host that measures request time. `elapsed` returns the time since `now`,
-    /// and is called only for a part of a request to which a `request_percentage` quota applies.
+    /// and is called only for a delayed request, or a part of one, to which a `request_percentage` quota
+    /// applies.
     pub fn handle_timed(&mut self, input: ShardInput, now: Now, elapsed: impl FnOnce() -> Duration) {
         let account = if let ShardInput::FromShard(envelope) = &input { envelope.account() } else { None };
         self.handle(input, now);
-        if let Some(account) = account {
+        if let Some(account) = account.or(self.api.metered.resumed.take()) {
             api::throttling::record_sub_request(&self.cx, account, elapsed(), now.mono);
         }
     }
@@ -428,6 +430,12 @@ impl Shard {
         self.cx.topic_metrics.after(after)
     }
 
+    /// Returns the tenant to which the memory of a connection is charged.
+    #[must_use]
+    pub fn tenant(&self, connection: &ConnectionState) -> Tenant {
+        self.cx.authorizer.tenant(connection.principal(), connection.remote_addr().ip())
+    }
+
     /// Returns `true` if another broker has replicated or sent heartbeats on this connection.
     #[must_use]
     pub fn is_inter_broker(&self, connection: ConnectionId) -> bool {
@@ -548,8 +556,15 @@ impl Shard {
                         now,
                     );
                 }
-                SubRequest::Coordinator { partition, request } => {
-                    apis.coordinators.handle_request(apis.cx, apis.replicas, id, partition, request, now);
+                SubRequest::Coordinator { sender, partition, request } => {
+                    apis.coordinators.handle_request(
+                        apis.cx,
+                        apis.replicas,
+                        (id, sender),
+                        partition,
+                        request,
+                        now,
+                    );
                 }
                 SubRequest::ShareRead(read) => apis.share.read_records(apis.cx, apis.replicas, id, read, now),
                 SubRequest::ShareAcknowledge(request) => {
@@ -726,6 +741,7 @@ impl Shard {
         self.share.tick(&mut self.cx, &mut self.replicas, now);
         if self.replicas.tick(&mut self.cx, now) && !self.cx.is_stopping {
             api::evict_idle(&mut self.apis(), now);
+            self.coordinators.evict_members(&self.cx, now);
         }
         self.remote.run(&mut self.cx, &mut self.replicas, now);
         if self.offsets_collector.queue.is_empty() {

@@ -10,7 +10,7 @@ use ottla_metadata::config::{
 };
 use ottla_metadata::image::ConfigResourceType;
 use ottla_migration::settings::old_key;
-use ottla_security::hide_passwords;
+use ottla_protocol::passwords::hide_passwords;
 
 use super::listeners;
 use super::settings::{Setting, Settings, Source};

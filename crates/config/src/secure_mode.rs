@@ -166,9 +166,15 @@ impl SecureMode {
     ///
     /// Errors: a file cannot be read or written, or the join file is missing or belongs to another cluster.
     pub fn prepare_files(&self, config: &BrokerConfig) -> anyhow::Result<()> {
+        let (authority, node) = (self.authority()?, &config.node);
+        for dir in node.log_dirs.iter().chain([&node.metadata_log_dir]).map(Path::new) {
+            // A directory that is missing at a later start may be a disk that is not mounted.
+            if self.is_new || dir.exists() {
+                files::create_private_dir(dir)?;
+            }
+        }
         // The operator has moved the CA's key to a safer place. The node keeps its certificate.
-        let Some(authority) = self.authority()? else { return Ok(()) };
-        let node = &config.node;
+        let Some(authority) = authority else { return Ok(()) };
         let listeners = [&node.listeners, &node.advertised_listeners, &node.advertised_controller_listeners];
         let hosts = listeners.into_iter().flatten().map(advertised_host);
         // The seeds of `--join` may name this machine differently than its listeners do.
@@ -176,9 +182,6 @@ impl SecureMode {
         let console = configured_hosts(config).filter(|host| !matches!(&**host, "" | "*" | "0.0.0.0" | "::"));
         let names: BTreeSet<_> = hosts.chain(local).chain(console).collect();
         let certificate = authority.issue_node_certificate(names.into_iter().collect())?;
-        if self.is_new {
-            files::create_private_dir(&self.dir)?;
-        }
         files::write(&self.dir.join(JOIN_FILE), &authority.to_pem(), files::OWNER_ONLY)?;
         files::write(&self.dir.join(CA_FILE), authority.certificate(), files::PUBLIC)?;
         files::write(&self.dir.join(NODE_FILE), &certificate, files::OWNER_ONLY)?;

@@ -2,7 +2,7 @@
 
 use ottla_metadata::config::{ConfigDef, broker_defs};
 use ottla_migration::settings::{OldKey, old_key};
-use ottla_security::hide_passwords;
+use ottla_protocol::passwords::hide_passwords;
 
 use crate::remote_storage::plugin::PluginKeys;
 use crate::{Configuration, Source, review};

@@ -16,6 +16,7 @@ mod interface;
 mod member_ids;
 mod modern;
 mod offsets;
+mod ownership;
 mod rebalances;
 mod records;
 mod share;

@@ -3,8 +3,11 @@
 //! Every group, member, offset, transaction and share partition holds a reservation for its estimated size.
 //! Replay always succeeds, because a log must load whatever its size. Requests that would add state check the
 //! limit first.
+//!
+//! A group or a transactional id is charged to the tenant that created it. Records name no owner, so after a
+//! load it is charged to the first tenant that uses it (docs/decisions/0057).
 
-use ottla_protocol::budget::{Budget, Reservation};
+use ottla_protocol::budget::{Budget, Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 
 /// The error for a request that would exceed the budget. Clients retry it.
@@ -30,7 +33,7 @@ pub struct MemoryBudget {
 pub(crate) enum Growth {
     /// A new group, member, subscription or transactional id.
     New,
-    /// Assignments, offsets and partitions of admitted clients. They may exceed the limit by a quarter, so
+    /// Assignments, offsets and partitions of admitted clients. They may exceed the limit by an eighth, so
     /// that a flood of new groups does not stop running ones.
     Existing,
 }
@@ -49,17 +52,30 @@ impl MemoryBudget {
 
     /// Returns `true` if state may grow by `size` bytes. State that does not grow is always admitted.
     pub(crate) fn admits(&self, size: usize, growth: Growth) -> bool {
-        let limit = match growth {
-            Growth::New => self.limit,
-            Growth::Existing => self.limit.saturating_add(self.limit / 4),
-        };
-        size == 0 || self.usage.used().saturating_add(size) <= limit
+        size == 0 || self.usage.admits(size, self.limit_of(growth))
     }
 
-    /// Returns `true` if usage has reached the limit for `growth`.
+    /// Returns `true` if the owner of `reservation` has reached its limit for `growth`.
+    pub(crate) fn is_full_for(&self, reservation: &Reservation, growth: Growth) -> bool {
+        !reservation.budget().admits(1, self.limit_of(growth))
+    }
+
+    fn limit_of(&self, growth: Growth) -> usize {
+        match growth {
+            Growth::New => self.limit,
+            Growth::Existing => self.limit.saturating_add(self.limit / 8),
+        }
+    }
+
+    /// Returns `true` if the tenant has reached its limit for `growth`.
     pub(crate) fn is_full(&self, growth: Growth) -> bool {
         !self.admits(1, growth)
     }
+}
+
+/// Returns `true` if `sender` becomes the owner of the state that has `reservation`.
+pub(crate) fn is_adopted(reservation: &Reservation, sender: &Tenant) -> bool {
+    *reservation.budget().tenant() == Tenant::Unknown && !matches!(sender, Tenant::Unknown | Tenant::Cluster)
 }
 
 /// Grows `reservation` by `added` bytes and shrinks it by `removed` bytes.

@@ -26,6 +26,11 @@ impl Timer {
     pub(crate) fn is_set(&self) -> bool {
         self.deadline.is_some()
     }
+
+    /// Returns `true` if the timer is running, and expires before `time`.
+    pub(crate) fn expires_before(&self, time: Monotonic) -> bool {
+        self.deadline.is_some_and(|deadline| deadline < time)
+    }
 }
 
 /// The queue of all timers of a coordinator. `K` identifies the owner of an entry.

@@ -2,9 +2,11 @@
 //!
 //! Source: Kafka `Topic`.
 
-/// Maximum length of a topic name in bytes. The directory name `<name>-<partition>.<32 characters>-delete`
-/// must fit the file system's limit.
+/// Maximum length of a topic name in bytes. It leaves room for 100,000 partitions in a directory name.
 pub const NAME_LENGTH_MAX: usize = 249;
+
+/// Maximum length of a file name in bytes.
+pub(crate) const FILE_NAME_LENGTH_MAX: usize = 255;
 
 /// Names of Kafka's internal topics, to which clients may not produce.
 pub const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
@@ -55,6 +57,21 @@ pub fn validate(name: &str) -> Result<(), String> {
     Err(format!("Topic name is invalid: {reason}"))
 }
 
+/// Checks that each of `count` partitions of a topic can have a directory, `<name>-<partition>`.
+///
+/// Errors: the last one's name is too long. Kafka creates such a partition, and fails the log directory.
+pub fn validate_partition_count(name: &str, count: usize) -> Result<(), String> {
+    let digits = count.saturating_sub(1).to_string().len();
+    if name.len() + 1 + digits <= FILE_NAME_LENGTH_MAX {
+        return Ok(());
+    }
+    Err(format!(
+        "A topic whose name has {} characters cannot have {count} partitions: the names of their directories \
+         would be too long.",
+        name.len()
+    ))
+}
+
 /// Returns `true` if the name contains `.` or `_`, which are indistinguishable in metric names.
 #[must_use]
 pub fn has_collision_chars(name: &str) -> bool {
@@ -87,6 +104,15 @@ mod tests {
         }
         assert!(
             validate(&"x".repeat(250)).unwrap_err().ends_with("is longer than the max allowed length 249")
+        );
+    }
+
+    #[test]
+    fn partition_count_is_limited_by_the_length_of_directory_names() {
+        let is_valid = |length, count| validate_partition_count(&"x".repeat(length), count).is_ok();
+        assert_eq!(
+            [is_valid(249, 100_000), is_valid(249, 100_001), is_valid(248, 100_001)],
+            [true, false, true]
         );
     }
 

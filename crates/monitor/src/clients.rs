@@ -3,7 +3,7 @@
 mod otlp;
 mod table;
 mod telemetry;
-mod throttling;
+pub(crate) mod throttling;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -10,6 +10,7 @@
 //! A [`Monitor`] runs on each node, and reaches the node's threads only through a [`Host`]. A [`Cluster`] is
 //! the other end: a client that queries the monitors of all nodes.
 
+mod budgets;
 mod clients;
 mod cluster;
 pub mod control_plane;

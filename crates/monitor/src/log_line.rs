@@ -130,7 +130,7 @@ impl Value {
 /// Formats `arguments` without passwords, and with at most `TEXT_SIZE_MAX` bytes.
 pub(crate) fn truncated(arguments: fmt::Arguments<'_>) -> String {
     let mut text = arguments.to_string();
-    if let Cow::Owned(hidden) = ottla_security::hide_passwords(&text) {
+    if let Cow::Owned(hidden) = ottla_protocol::passwords::hide_passwords(&text) {
         text = hidden;
     }
     if text.len() <= TEXT_SIZE_MAX {

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use ottla_broker::log_event::{FailedRead, ForeignNode, LogEvent};
 use ottla_client::Address;
 use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::image::ConfigResource;
 use ottla_protocol::types::BrokerId;
 
 use crate::format::{duration, plural};
@@ -20,6 +21,8 @@ use crate::viewer::Viewer;
 const CORRUPTION_AGE_MAX: f64 = 24.0 * 3_600.0;
 /// Time for which a request to or from another cluster is reported, in seconds. Nodes repeat such requests.
 const MISMATCH_AGE_MAX: f64 = 60.0;
+/// Time for which a failed load of a coordinator is reported, in seconds. It is retried at least every 64 s.
+const LOAD_FAILURE_AGE_MAX: f64 = 70.0;
 /// Maximum number of sentences of evidence.
 const EVIDENCE_MAX: usize = 10;
 
@@ -28,6 +31,7 @@ pub(crate) fn findings(node: BrokerId, viewer: &Viewer<'_>) -> Vec<Finding> {
     let rules = [
         corrupt_log,
         corrupt_remote_log,
+        unreadable_record,
         lost_records,
         stray_replica,
         duplicate_node_id,
@@ -77,6 +81,36 @@ fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) 
                  `__remote_log_metadata` has unlimited retention. If the records are lost, move the \
                  consumers past them with `ottla group reset` or `ottla topic delete-records`."
             .to_owned(),
+    })
+}
+
+fn unreadable_record(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
+    viewer.check_cluster(AclOperation::Describe).ok()?;
+    let cluster_configs = viewer.image.configs.get_or_empty(&ConfigResource::cluster_default());
+    let skipped = cluster_configs.get("ottla.coordinator.skip.unreadable").map_or("", |it| it);
+    let skipped: Vec<_> = skipped.split(',').map(str::trim).filter(|it| !it.is_empty()).collect();
+    let mut partitions = BTreeMap::new();
+    for line in lines.iter().filter(|line| age(line) < LOAD_FAILURE_AGE_MAX) {
+        if let Some(LogEvent::UnreadableRecord(FailedRead { topic, partition, cause, .. })) = &line.event {
+            partitions.insert(format!("{topic}-{partition}"), cause);
+        }
+    }
+    partitions.retain(|name, _| !skipped.contains(&name.as_str()));
+    let all =
+        skipped.iter().copied().chain(partitions.keys().map(String::as_str)).collect::<Vec<_>>().join(",");
+    (!partitions.is_empty()).then(|| Finding {
+        kind: "unreadable_record".to_owned(),
+        severity: Severity::Critical,
+        subject: Subject::Broker(node.0),
+        summary: format!(
+            "Broker {node} cannot load {}, whose groups or transactions are unavailable.",
+            plural(partitions.len(), "coordinator")
+        ),
+        evidence: partitions.iter().take(EVIDENCE_MAX).map(|(name, cause)| format!("{name}: {cause}.")).collect(),
+        remedy: format!(
+            "Find out what has written the record, and stop it. Then skip the records that cannot be decoded: \
+             `ottla broker alter --all --set ottla.coordinator.skip.unreadable={all}`."
+        ),
     })
 }
 

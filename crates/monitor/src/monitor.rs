@@ -20,7 +20,7 @@ use crate::report::{
 use crate::result_size::{RESULT_SIZE_MAX, to_json};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
-use crate::{clients, events, groups, logged_errors, partitions, probes, traffic};
+use crate::{budgets, clients, events, groups, logged_errors, partitions, probes, traffic};
 
 /// The samples of a node. Each part replaces its own state when it has taken a sample.
 pub struct Monitor {
@@ -137,6 +137,7 @@ impl Monitor {
                     partitions.findings(self, viewer),
                     groups.findings(self, viewer),
                     clients.findings(self, viewer),
+                    budgets::findings(&self.sources, viewer),
                     logged_errors::findings(self.sources.config.node.id, viewer),
                 ];
                 json(query, &findings.concat())

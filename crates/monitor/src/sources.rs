@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::message::NodeResponse;
 use ottla_broker::node::status::NodeStatus;
@@ -24,6 +25,8 @@ pub struct Sources {
     pub config: BrokerConfig,
     /// The source of the dynamic configs.
     pub config_resolver: ConfigResolver,
+    /// The budgets that the node's clients share.
+    pub budgets: BrokerBudgets,
     /// The id of the cluster.
     pub cluster_id: String,
     /// The clocks, credentials and threads of the node.

@@ -29,6 +29,7 @@ pub mod quota;
 pub mod remote;
 pub mod restore;
 pub mod storage;
+pub mod terminal;
 mod tiering;
 pub mod time;
 pub mod topic;

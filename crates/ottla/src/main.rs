@@ -1,10 +1,11 @@
 //! The `ottla` binary: the command line for running a broker, and for administering and using a cluster.
 
-/// Replaces the standard macro, which panics if the reader of standard error has exited (`2>&1 | head`).
+/// Replaces the standard macro, which panics if the reader of standard error has exited (`2>&1 | head`),
+/// and prints control characters.
 macro_rules! eprintln {
     ($($argument:tt)*) => {{
         let line = format!($($argument)*) + "\n";
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
+        let _ = std::io::Write::write_all(&mut crate::commands::terminal::stderr(), line.as_bytes());
     }};
 }
 
@@ -27,7 +28,7 @@ fn main() -> ExitCode {
         command => commands::run(command),
     };
     result.unwrap_or_else(|error| {
-        eprintln!("error: {}", ottla_security::hide_passwords(&logging::error_message(&error)));
+        eprintln!("error: {}", ottla_protocol::passwords::hide_passwords(&logging::error_message(&error)));
         ExitCode::FAILURE
     })
 }

@@ -1,25 +1,163 @@
-//! Usage counters with reservations, for the resource limits that all threads of a broker share.
+//! Usage counters with reservations, for the resource limits that all threads of a broker share, and each
+//! tenant's share of them (docs/decisions/0057).
+//!
+//! Up to its limit, a budget admits everyone. Above it is a *headroom* of a quarter, which admits a tenant
+//! only while another one uses more, and only up to four times what then remains. So the largest user is the
+//! first to be refused, and no number of large users leaves nothing for a small one.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Usage counter of one resource, in the resource's own unit (bytes, sessions, file descriptors). Clones
-/// share the counter.
+/// The party to which usage is charged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Tenant {
+    /// The unknown owner of state that was loaded from a log, or replicated.
+    #[default]
+    Unknown,
+    /// The nodes of the cluster, and its ACLs, quotas and credentials. It never has to yield.
+    Cluster,
+    /// A user in `super.users`.
+    SuperUser(Arc<str>),
+    /// Any other user that has logged in.
+    User(Arc<str>),
+    /// The clients without a login at this address.
+    Address(IpAddr),
+    /// All share groups, for what brokers store and read on their behalf.
+    ShareGroups,
+}
+
+impl Tenant {
+    /// Returns the amount that the tenant may use of a budget with this `limit`, whatever the others use.
+    fn reserve(&self, limit: usize) -> usize {
+        match self {
+            Self::Cluster => limit / 4,
+            Self::SuperUser(_) => limit / 16,
+            _ => 0,
+        }
+    }
+}
+
+impl fmt::Display for Tenant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown => f.write_str("state that was loaded or replicated"),
+            Self::Cluster => f.write_str("the cluster itself"),
+            Self::SuperUser(name) | Self::User(name) => write!(f, "User:{name}"),
+            Self::Address(address) => write!(f, "address {address}"),
+            Self::ShareGroups => f.write_str("the share groups"),
+        }
+    }
+}
+
+/// One tenant's access to the usage counter of a resource, in the resource's own unit (bytes, sessions, file
+/// descriptors). The default is a new counter, for [`Tenant::Unknown`]. Clones share the counter.
 ///
 /// The limit is an argument of each reservation, so a dynamic config change applies at once.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone)]
 pub struct Budget {
-    used: Arc<AtomicUsize>,
+    total: Arc<Total>,
+    share: Arc<Share>,
+}
+
+#[derive(Default)]
+struct Total {
+    used: AtomicUsize,
+    /// An upper bound of the usage of each share, so that most refusals need no search.
+    share_bound: AtomicUsize,
+    unknown: Arc<Share>,
+    shares: Mutex<Shares>,
+}
+
+#[derive(Default)]
+struct Shares {
+    by_tenant: BTreeMap<Tenant, Arc<Share>>,
+    /// The size of `by_tenant` at which the shares that no [`Budget`] refers to are removed.
+    sweep_at: usize,
+}
+
+#[derive(Default)]
+struct Share {
+    tenant: Tenant,
+    used: AtomicUsize,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        let total = Arc::<Total>::default();
+        Self { share: Arc::clone(&total.unknown), total }
+    }
+}
+
+impl fmt::Debug for Budget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} for {}", self.own(), self.used(), self.tenant())
+    }
 }
 
 impl Budget {
+    /// Returns the same budget, for `tenant`.
+    #[must_use]
+    pub fn of(&self, tenant: &Tenant) -> Self {
+        let total = Arc::clone(&self.total);
+        if *tenant == Tenant::Unknown {
+            return Self { share: Arc::clone(&total.unknown), total };
+        }
+        let Shares { by_tenant, sweep_at } = &mut *self.shares();
+        if by_tenant.len() >= *sweep_at {
+            by_tenant.retain(|_, share| Arc::strong_count(share) > 1);
+            *sweep_at = 2 * by_tenant.len() + 64;
+        }
+        let new = || Arc::new(Share { tenant: tenant.clone(), used: AtomicUsize::new(0) });
+        Self { share: Arc::clone(by_tenant.entry(tenant.clone()).or_insert_with(new)), total }
+    }
+
+    /// The tenant to which reservations are charged.
+    #[must_use]
+    pub fn tenant(&self) -> &Tenant {
+        &self.share.tenant
+    }
+
     /// The sum of all live reservations.
     #[must_use]
     pub fn used(&self) -> usize {
-        self.used.load(Ordering::Relaxed)
+        self.total.used.load(Relaxed)
     }
 
-    /// Reserves `amount`. Returns `None`, and reserves nothing, if usage would exceed `limit`.
+    /// The sum of the tenant's live reservations.
+    #[must_use]
+    pub fn own(&self) -> usize {
+        self.share.used.load(Relaxed)
+    }
+
+    /// Returns `true` if the tenant may use `amount` more, in a budget with this `limit`.
+    #[must_use]
+    pub fn admits(&self, amount: usize, limit: usize) -> bool {
+        self.used().checked_add(amount).is_some_and(|total| self.allows(total, self.own() + amount, limit))
+    }
+
+    /// Returns the budget of the client that uses the most, if any does. O(tenants).
+    #[must_use]
+    pub fn largest(&self) -> Option<Self> {
+        let shares = self.shares();
+        let clients = shares.by_tenant.values().filter(|it| it.tenant != Tenant::Cluster);
+        let largest =
+            clients.max_by_key(|it| it.used.load(Relaxed)).filter(|it| it.used.load(Relaxed) > 0)?;
+        Some(Self { total: Arc::clone(&self.total), share: Arc::clone(largest) })
+    }
+
+    /// Returns the tenant that must give up what it can recreate, while usage is above `limit`: the largest
+    /// client, unless it is small beside the unowned state or the cluster's.
+    #[must_use]
+    pub fn yielding(&self, limit: usize) -> Option<Tenant> {
+        let largest = (self.used() > limit).then(|| self.largest()).flatten()?;
+        (!largest.admits(0, limit)).then(|| largest.tenant().clone())
+    }
+
+    /// Reserves `amount`. Returns `None`, and reserves nothing, unless the budget [admits](Self::admits) it.
     #[must_use]
     pub fn try_reserve(&self, amount: usize, limit: usize) -> Option<Reservation> {
         let mut reservation = self.reserve(0);
@@ -33,6 +171,51 @@ impl Budget {
         let mut reservation = Reservation { budget: self.clone(), amount: 0 };
         reservation.resize(amount);
         reservation
+    }
+
+    /// Returns `true` if usage may be `total`, of which the tenant has `own`.
+    fn allows(&self, total: usize, own: usize, limit: usize) -> bool {
+        if total <= limit || own <= self.tenant().reserve(limit) {
+            return true;
+        }
+        let end = limit.saturating_add(limit / 4);
+        if own <= end.saturating_sub(total).saturating_mul(4) {
+            return self.has_larger_user(own);
+        }
+        // Loaded state may exceed any limit, and must not lock out the small users.
+        own <= limit / 64 && self.has_larger_user(own) && {
+            let unknown = self.total.unknown.used.load(Relaxed);
+            let excess = self.largest().map_or(0, |largest| largest.own().saturating_sub(limit));
+            total.saturating_sub(unknown + excess) <= end.saturating_add(limit / 16)
+        }
+    }
+
+    fn has_larger_user(&self, own: usize) -> bool {
+        let bound = self.total.share_bound.load(Relaxed);
+        if bound <= own {
+            return false;
+        }
+        let (shares, mut largest) = (self.shares(), 0);
+        for share in shares.by_tenant.values().chain([&self.total.unknown]) {
+            largest = largest.max(share.used.load(Relaxed));
+            if largest > own && !Arc::ptr_eq(share, &self.share) {
+                return true;
+            }
+        }
+        let _ = self.total.share_bound.compare_exchange(bound, largest, Relaxed, Relaxed);
+        false
+    }
+
+    /// Adds `difference` to the share. Atomic addition wraps, so one operation serves both directions.
+    fn add_to_share(&self, difference: usize) {
+        let used = self.share.used.fetch_add(difference, Relaxed).wrapping_add(difference);
+        if used > self.total.share_bound.load(Relaxed) {
+            self.total.share_bound.fetch_max(used, Relaxed);
+        }
+    }
+
+    fn shares(&self) -> MutexGuard<'_, Shares> {
+        self.total.shares.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -50,17 +233,28 @@ impl Reservation {
         self.amount
     }
 
-    /// Changes the reserved amount. Returns `false`, and changes nothing, if growing would take usage above
-    /// `limit`. Shrinking always succeeds.
+    /// The budget, for the tenant that has the reservation.
+    #[must_use]
+    pub fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    /// Changes the reserved amount. Returns `false`, and changes nothing, unless the budget
+    /// [admits](Budget::admits) the growth. Shrinking always succeeds.
     #[must_use]
     pub fn try_resize(&mut self, amount: usize, limit: usize) -> bool {
         if amount <= self.amount {
             self.resize(amount);
             return true;
         }
-        let grow = |used: usize| used.checked_add(amount - self.amount).filter(|&used| used <= limit);
-        let fits = self.budget.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grow).is_ok();
+        let (budget, more) = (&self.budget, amount - self.amount);
+        let grow = |used: usize| {
+            used.checked_add(more)
+                .filter(|total| budget.allows(*total, budget.own().saturating_add(more), limit))
+        };
+        let fits = budget.total.used.fetch_update(Relaxed, Relaxed, grow).is_ok();
         if fits {
+            budget.add_to_share(more);
             self.amount = amount;
         }
         fits
@@ -68,9 +262,18 @@ impl Reservation {
 
     /// Changes the reserved amount regardless of any limit.
     pub fn resize(&mut self, amount: usize) {
-        // Atomic addition wraps, so one operation serves both directions.
-        self.budget.used.fetch_add(amount.wrapping_sub(self.amount), Ordering::Relaxed);
-        self.amount = amount;
+        let difference = amount.wrapping_sub(std::mem::replace(&mut self.amount, amount));
+        if difference != 0 {
+            self.budget.total.used.fetch_add(difference, Relaxed);
+            self.budget.add_to_share(difference);
+        }
+    }
+
+    /// Charges the reservation to the tenant of `budget` instead, regardless of any limit.
+    pub fn transfer(&mut self, budget: &Budget) {
+        self.budget.add_to_share(self.amount.wrapping_neg());
+        self.budget.clone_from(budget);
+        self.budget.add_to_share(self.amount);
     }
 }
 
@@ -82,7 +285,59 @@ impl Drop for Reservation {
 
 #[cfg(test)]
 mod tests {
-    use super::Budget;
+    use super::*;
+
+    const LIMIT: usize = 6_400;
+
+    /// Reserves as much as the budget admits.
+    fn fill(budget: &Budget, tenant: &Tenant) -> Reservation {
+        let mut held = budget.of(tenant).reserve(0);
+        while held.try_resize(held.amount() + 1, LIMIT) {}
+        held
+    }
+
+    fn user(name: impl fmt::Display) -> Tenant {
+        Tenant::User(format!("{name}").into())
+    }
+
+    #[test]
+    fn sole_user_gets_the_limit_and_yields_to_later_ones() {
+        let budget = Budget::default();
+        let first = fill(&budget, &user("a"));
+        assert_eq!((first.amount(), budget.yielding(LIMIT)), (LIMIT, None));
+        let held = ["b", "c", "d"].map(|name| fill(&budget, &user(name)));
+        assert_eq!(held.each_ref().map(Reservation::amount), [1_280, 256, 100]);
+        assert_eq!(budget.yielding(LIMIT), Some(user("a")));
+        drop((first, held));
+        let _held = [budget.reserve(2 * LIMIT), budget.of(&user("small")).reserve(1)];
+        assert_eq!(budget.yielding(LIMIT), None, "loaded state is not the small user's fault");
+    }
+
+    #[test]
+    fn any_number_of_users_stays_bounded_and_leaves_the_reserves() {
+        let budget = Budget::default();
+        let _held: Vec<_> = (0..1_000).map(|name| fill(&budget, &user(name))).collect();
+        assert_eq!(budget.used(), LIMIT + LIMIT / 4 + LIMIT / 16);
+        assert_eq!(fill(&budget, &Tenant::SuperUser("admin".into())).amount(), LIMIT / 16);
+        assert_eq!(fill(&budget, &Tenant::Cluster).amount(), LIMIT / 4);
+    }
+
+    #[test]
+    fn equal_users_do_not_exceed_the_limit() {
+        let budget = Budget::default();
+        let held: Vec<_> = (0..200).filter_map(|name| budget.of(&user(name)).try_reserve(1, 100)).collect();
+        assert_eq!(held.len(), 100);
+    }
+
+    #[test]
+    fn loaded_state_above_the_limit_locks_out_only_its_owner() {
+        let budget = Budget::default();
+        let mut loaded = budget.reserve(3 * LIMIT);
+        assert_eq!(fill(&budget, &user("a")).amount(), LIMIT / 64);
+        loaded.transfer(&budget.of(&user("a")));
+        assert_eq!((fill(&budget, &user("a")).amount(), budget.own()), (0, 0));
+        assert_eq!(fill(&budget, &user("b")).amount(), LIMIT / 64);
+    }
 
     #[test]
     fn clones_share_one_limit_and_dropping_releases() {

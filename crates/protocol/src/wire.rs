@@ -156,14 +156,11 @@ mod tests {
     }
 
     #[test]
-    fn string_that_grows_by_replacement_is_unchanged_when_written_and_read_again() {
-        for malformed in [1, 10_921, 10_922, 10_923, 0x7fff] {
-            let mut bytes = [&[0x7f, 0xff][..], &vec![0xff; malformed]].concat();
-            bytes.resize(2 + 0x7fff, b'a');
-            let text = Reader::new(&bytes).string().unwrap();
-            assert!(text.len() > STRING_BYTES_MAX - 3);
-            assert_eq!(Reader::new(&written(|writer| writer.string(&text))).string(), Ok(text));
-        }
+    fn string_that_outgrows_the_limit_by_replacement_is_rejected() {
+        let read =
+            |count: u16| Reader::new(&[&count.to_be_bytes(), &*vec![0xff; count.into()]].concat()).string();
+        assert_eq!(read(10_922).unwrap().len(), STRING_BYTES_MAX - 1);
+        assert_eq!(read(10_923), Err(DecodeError::StringTooLong { position: 0, length: 32_769 }));
     }
 
     #[test]

@@ -5,8 +5,6 @@ pub mod http;
 pub mod jaas;
 mod java_regex;
 pub mod kerberos;
-mod passwords;
 pub mod tls;
 
 pub use configs::{Config, Configs};
-pub use passwords::hide_passwords;

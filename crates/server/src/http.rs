@@ -11,6 +11,7 @@
 mod browser;
 mod clusters;
 mod connections;
+mod failed_logins;
 mod gate;
 mod health;
 mod limits;

@@ -131,6 +131,12 @@ impl StorageError {
             || (self.is_full() && !matches!(self.operation, Operation::Sync | Operation::SyncDir))
     }
 
+    /// Returns `true` if the file system rejects the path as too long. The disk itself works.
+    #[must_use]
+    pub fn is_name_too_long(&self) -> bool {
+        self.source.kind() == io::ErrorKind::InvalidFilename
+    }
+
     /// Returns `true` if a file is corrupt. The disk itself works, and only the corrupt data is lost.
     #[must_use]
     pub fn is_corruption(&self) -> bool {

@@ -98,6 +98,9 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError>;
     /// Creates a directory and its missing parents. Succeeds if it exists.
     fn create_dir_all(&self, path: &Path) -> Result<(), StorageError>;
+    /// Removes the permissions of other users from a file or directory. A failure is logged: a mounted volume
+    /// may belong to another user. Only a real file system has permissions.
+    fn make_private(&self, _path: &Path) {}
     /// Renames a file or directory; an existing file at `to` is replaced atomically.
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError>;
     /// Removes a file. Returns `false` if it does not exist.

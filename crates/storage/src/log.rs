@@ -317,6 +317,12 @@ impl Log {
         self.producers.evict_oldest(count);
     }
 
+    /// Expires the producers that only a marker has added. They detect no duplicates, and the coordinator
+    /// fences their old epochs too. O(producers).
+    pub fn evict_producers_without_batches(&mut self) {
+        self.producers.evict_without_batches();
+    }
+
     /// Expires the producers that have been idle for `producer.id.expiration.ms`. Call it every 10 minutes.
     pub fn expire_producers(&mut self, now: Timestamp) {
         self.producers.expire(now, self.config.producer_id_expiration_ms);

@@ -303,6 +303,15 @@ impl ProducerStates {
         self.producers.len()
     }
 
+    /// Removes the producers of which only a marker is known: they have neither a batch nor an open
+    /// transaction.
+    pub(crate) fn evict_without_batches(&mut self) {
+        let is_bare =
+            |entry: &&ProducerEntry| entry.transaction_first_offset.is_none() && entry.last_batch().is_none();
+        // They count as the oldest.
+        self.evict_oldest(self.producers.values().filter(is_bare).count());
+    }
+
     /// Removes up to `count` producers without an open transaction, those with the oldest last batch first.
     pub(crate) fn evict_oldest(&mut self, count: usize) {
         let evictable = self.producers.iter().filter(|(_, entry)| entry.transaction_first_offset.is_none());

@@ -7,7 +7,6 @@ mod cluster;
 mod configs;
 mod delegation_tokens;
 mod features;
-mod limits;
 mod quorum;
 mod reassignments;
 pub(super) mod tls_validation;
@@ -16,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::controller::{Controller, Outcome, RequestContext};
+use ottla_metadata::image::ClientQuotaType;
 use ottla_protocol::api::{ApiKey, Listener};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame;
@@ -38,9 +38,10 @@ use super::controller::{QuorumController, with_context};
 use super::{Node, NodeEffect, NodeFailure, Phase};
 use crate::message::{NodeRequest, NodeResponse, ProducerIdBlock};
 use crate::node::forward::envelope;
+use crate::quota::client::QuotaAccount;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::route::{Handler, NodeApi, is_served_by_node, route};
-use crate::request::{ShardId, error_response};
+use crate::request::{ShardId, controller_limits, error_response};
 use crate::security::scram;
 
 /// Commit timeout of a request that has no timeout field.
@@ -187,6 +188,9 @@ impl Node {
             self.drain_quorum_events()?;
         }
         let api = request.context.api_key;
+        self.time_account =
+            QuotaAccount::find(&self.published.client_quotas, ClientQuotaType::Request, &request.context)
+                .filter(|_| request.is_from_client());
         let is_on_controller_listener =
             self.controller_listeners.iter().any(|name| **name == *request.context.listener);
         let Some(is_active) = self.control.as_ref().map(QuorumController::is_active) else {
@@ -200,7 +204,13 @@ impl Node {
             self.effects.push_back(respond(&request, error_frame(&request, code)));
             return Ok(());
         }
-        if limits::is_too_large(&request, &mut self.rejection_log, self.now.mono) {
+        if controller_limits::is_too_large(
+            &request.context,
+            &request.body,
+            false,
+            &mut self.rejection_log,
+            self.now.mono,
+        ) {
             let frame = error_frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
@@ -469,15 +479,23 @@ impl Node {
             return Ok(());
         };
         let (now, seed) = (self.now, self.random.next_u64());
-        let mut quota = self.mutation_quotas.of(&self.published.client_quotas, &request.context, now.mono);
+        let sender = self.authorizer.tenant(&request.context.principal, request.context.client_address);
+        let restricted = Some(&sender).filter(|_| self.authorizer.is_restricted(&request.context));
+        let mut quota =
+            self.mutation_quotas.of(&self.published.client_quotas, &request.context, restricted, now.mono);
         let access = self.access(&request);
         let controller = &self.control().controller;
         let mut outcome = with_context(now, seed, version, |context| {
             decide(controller, &body, &mut RequestContext { access: &access, quota: &mut quota, ..*context })
         });
-        outcome.response.set_throttle_time_ms(quota.throttle_time_ms());
-        let is_allowed = self.size_limit.allows(&outcome.records, &self.published);
-        let Some((response, end_offset)) = is_allowed.then(|| self.append(outcome)).flatten() else {
+        // The broker of a forwarded request learns only from the response how much time its client has used.
+        let throttle = self.time_account.map(|it| self.meter().record_request_time(it, Duration::ZERO));
+        let throttle_ms = i32::try_from(throttle.unwrap_or_default().as_millis()).unwrap_or(i32::MAX);
+        outcome.response.set_throttle_time_ms(quota.throttle_time_ms().max(throttle_ms));
+        let latest = self.control.as_ref().expect("the metadata log is open").controller.image();
+        let is_allowed = self.size_limit.allows(&outcome.records, &sender, latest, now.mono);
+        let Some((response, end_offset)) = is_allowed.then(|| self.append_for(&sender, outcome)).flatten()
+        else {
             let frame = error_frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));
             return Ok(());

@@ -247,6 +247,7 @@ pub(crate) fn format_dirs(
         // `--initial-controllers` gives a directory the id that it had before it was emptied.
         disk.remove_file(&dir.path().join(COMMITTED_METADATA))?;
         replace_file(&*disk, &dir.path().join(BOOTSTRAP_CHECKPOINT), &bootstrap)?;
+        disk.make_private(&dir.path().join(BOOTSTRAP_CHECKPOINT));
         if matches!(kind, DirectoryKind::DynamicMetadata | DirectoryKind::DynamicMetadataVoter)
             && let Some(voters) = initial_voters(options, directory_id)
         {
@@ -403,6 +404,7 @@ fn write_first_snapshot(
     };
     let dir = log_dir.join(CLUSTER_METADATA_DIR);
     disk.create_dir_all(&dir)?;
+    disk.make_private(&dir);
     let bytes = snapshot::encode(&snapshot, LeaderEpoch(BOOTSTRAP_SNAPSHOT.epoch), now);
     replace_file(disk, &dir.join(BOOTSTRAP_SNAPSHOT.to_string()), &bytes)
 }

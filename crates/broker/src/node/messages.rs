@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_metadata::config::ConfigLayers;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::BrokerId;
@@ -184,5 +185,15 @@ fn registration_hint(code: ErrorCode) -> &'static str {
              metadata, see docs/guide/backups.md"
         }
         _ => "",
+    }
+}
+
+impl NodeInput {
+    /// Returns `true` for a client's request. A host handles all other inputs first, so that no number of
+    /// requests delays the quorum or the brokers' heartbeats by more than one of them.
+    #[must_use]
+    pub fn is_client_request(&self) -> bool {
+        let Self::FromShard(NodeMessage::Request(request)) = self else { return false };
+        request.is_from_client() || request.context.api_key == ApiKey::Envelope
     }
 }

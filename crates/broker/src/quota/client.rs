@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use ottla_metadata::config::QuotaWindows;
 use ottla_metadata::image::{ClientQuota, ClientQuotaType, ClientQuotasImage, EntityMatch};
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::time::Monotonic;
 
-use super::buckets::{BucketKey, Buckets};
+use super::buckets::{Bucket, BucketKey, Buckets};
 use super::rate::SampledRate;
 use crate::request::RequestContext;
 use crate::security::Principal;
@@ -53,6 +54,37 @@ pub(crate) struct ClientQuotaUsage {
     produced_bytes: Buckets<SampledRate>,
     fetched_bytes: Buckets<SampledRate>,
     request_time: Buckets<SampledRate>,
+    large_requests: Buckets<Pace>,
+}
+
+/// The time at which the cost of a tenant's large requests has elapsed.
+#[derive(Debug, Default)]
+struct Pace(Monotonic);
+
+impl Bucket for Pace {
+    fn is_unused(&self, now: Monotonic) -> bool {
+        self.0 <= now
+    }
+}
+
+impl ClientQuotaUsage {
+    /// Returns `true` if `start` was called and has succeeded. It is not called until the `cost` of the
+    /// tenant's previous requests has elapsed, unless all of them together cost less than a second.
+    pub fn pace(
+        &self,
+        tenant: &Tenant,
+        cost: Duration,
+        now: Monotonic,
+        start: impl FnOnce() -> bool,
+    ) -> bool {
+        self.large_requests.update(BucketKey::new(Some(tenant), None::<()>, false), now, |pace| {
+            let has_started = pace.0 <= now + Duration::from_secs(1).saturating_sub(cost) && start();
+            if has_started {
+                pace.0 = pace.0.max(now) + cost;
+            }
+            has_started
+        })
+    }
 }
 
 /// Access to the usage of client quotas at one point in time. Its methods return throttle times.
@@ -66,12 +98,12 @@ pub(crate) struct Meter<'a> {
 impl Meter<'_> {
     /// Records a Produce request of `size` bytes.
     pub fn record_produce(self, account: QuotaAccount, size: u64) -> Duration {
-        self.record(&self.usage.produced_bytes, account, size as f64)
+        self.record(&self.usage.produced_bytes, account, size as f64, Duration::MAX)
     }
 
     /// Records `size` bytes of a response to a consumer.
     pub fn record_fetch(self, account: QuotaAccount, size: u64) -> Duration {
-        self.record(&self.usage.fetched_bytes, account, size as f64)
+        self.record(&self.usage.fetched_bytes, account, size as f64, Duration::MAX)
     }
 
     /// Like [`Self::record_fetch`], for records that can be withheld.
@@ -83,6 +115,9 @@ impl Meter<'_> {
         self.usage.fetched_bytes.update(account.key, now, |rate| {
             let checked = size.min(account.burst(windows));
             let throttle = rate.throttle_time(checked as f64, account.limit, windows, now);
+            // The samples of a batch that was larger than the burst expire before its throttle time ends.
+            let throttle =
+                if throttle.is_zero() { rate.throttled_until(account.limit).since(now) } else { throttle };
             if !throttle.is_zero() {
                 return Err(throttle);
             }
@@ -94,13 +129,39 @@ impl Meter<'_> {
     /// Records the time that a thread spent on a request. The throttle time is at most one window, so that
     /// one pause of the process does not mute a client for long.
     pub fn record_request_time(self, account: QuotaAccount, time: Duration) -> Duration {
-        self.record(&self.usage.request_time, account, 100.0 * time.as_secs_f64()).min(self.windows.size)
+        self.record(&self.usage.request_time, account, 100.0 * time.as_secs_f64(), self.windows.size)
     }
 
-    fn record(self, buckets: &Buckets<SampledRate>, account: QuotaAccount, amount: f64) -> Duration {
+    /// Returns the latest end of a throttle time of the account, on any connection.
+    pub fn throttled_until(self, quota_type: ClientQuotaType, account: QuotaAccount) -> Monotonic {
+        let buckets = match quota_type {
+            ClientQuotaType::Produce => &self.usage.produced_bytes,
+            ClientQuotaType::Fetch => &self.usage.fetched_bytes,
+            ClientQuotaType::Request | ClientQuotaType::ControllerMutation => &self.usage.request_time,
+        };
+        buckets.update(account.key, self.now, |rate| rate.throttled_until(account.limit))
+    }
+
+    /// Records a throttle time that the active controller has set for the account's request time.
+    pub fn record_controller_throttle(self, account: QuotaAccount, throttle: Duration) {
+        let until = self.now + throttle.min(self.windows.size);
+        self.usage.request_time.update(account.key, self.now, |rate| rate.throttle(until, account.limit));
+    }
+
+    fn record(
+        self,
+        buckets: &Buckets<SampledRate>,
+        account: QuotaAccount,
+        amount: f64,
+        max: Duration,
+    ) -> Duration {
         buckets.update(account.key, self.now, |rate| {
             rate.record(amount, self.windows, self.now);
-            rate.throttle_time(0.0, account.limit, self.windows, self.now)
+            let throttle = rate.throttle_time(0.0, account.limit, self.windows, self.now).min(max);
+            if !throttle.is_zero() {
+                rate.throttle(self.now + throttle, account.limit);
+            }
+            throttle
         })
     }
 }

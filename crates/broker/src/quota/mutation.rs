@@ -1,5 +1,7 @@
 //! `controller_mutation_rate`: a token bucket for the partitions that a client creates and deletes.
 //!
+//! A restricted user without that quota has a default one (docs/decisions/0057).
+//!
 //! Source: KIP-599; Kafka `ControllerMutationQuotaManager`, `TokenBucket`.
 
 use std::time::Duration;
@@ -8,12 +10,22 @@ use ottla_metadata::config::QuotaWindows;
 use ottla_metadata::controller::{MutationQuota, QuotaExceeded};
 use ottla_metadata::image::{ClientQuotaType, ClientQuotasImage};
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::time::Monotonic;
 
-use super::buckets::{Bucket, Buckets};
+use super::buckets::{Bucket, BucketKey, Buckets};
 use super::client::QuotaAccount;
 use super::rate::throttle_time;
 use crate::request::RequestContext;
+
+/// Partitions per second of the default quota.
+const DEFAULT_RATE: f64 = 50.0;
+/// Partitions that the default quota allows at once: as many as the largest request creates.
+const DEFAULT_BURST: f64 = 10_000.0;
+/// Maximum number of topics that one request changes under the default quota, and the throttle time of the
+/// others. The controller needs 0.1 ms for each.
+const DEFAULT_TOPICS_MAX: usize = 1_000;
+const NEXT_TOPICS_DELAY: Duration = Duration::from_millis(100);
 
 /// The usage of the mutation quotas on one controller.
 #[derive(Debug)]
@@ -39,6 +51,8 @@ pub(crate) struct RequestMutationQuota {
     burst: Duration,
     /// Set if the client understands `THROTTLING_QUOTA_EXCEEDED`. Other clients are only throttled.
     is_strict: bool,
+    /// The number of topics that the request may still change, if the quota is the default one.
+    topics_left: Option<usize>,
     now: Monotonic,
     throttle_time_ms: i32,
 }
@@ -49,10 +63,12 @@ impl MutationQuotas {
     }
 
     /// Returns the quota of a request. The `context` of a forwarded request is that of its client.
+    /// `restricted` is its tenant, if that is a restricted user.
     pub fn of(
         &self,
         quotas: &ClientQuotasImage,
         context: &RequestContext,
+        restricted: Option<&Tenant>,
         now: Monotonic,
     ) -> RequestMutationQuota {
         let strict_from = match context.api_key {
@@ -62,8 +78,13 @@ impl MutationQuotas {
             _ => 0,
         };
         let account = QuotaAccount::find(quotas, ClientQuotaType::ControllerMutation, context);
+        let default = restricted.filter(|_| account.is_none()).map(|tenant| QuotaAccount {
+            key: BucketKey::new(Some(tenant), None::<()>, false),
+            limit: DEFAULT_RATE,
+        });
         RequestMutationQuota {
-            account: account.map(|account| (account, self.buckets.clone())),
+            topics_left: default.map(|_| DEFAULT_TOPICS_MAX),
+            account: account.or(default).map(|account| (account, self.buckets.clone())),
             burst: self.burst,
             is_strict: context.api_version >= strict_from,
             now,
@@ -84,10 +105,13 @@ impl MutationQuota for RequestMutationQuota {
     /// than the burst can be created too.
     fn charge(&mut self, partitions: usize) -> Result<(), QuotaExceeded> {
         let Some((account, buckets)) = &self.account else { return Ok(()) };
-        let (now, burst, is_strict) = (self.now, self.burst, self.is_strict);
+        let (now, burst, is_strict) = (self.now, self.burst, self.is_strict || self.topics_left.is_some());
         let throttle = buckets.update(account.key, now, |bucket| {
             bucket.rate = account.limit;
             (bucket.taken, bucket.updated_at) = (bucket.taken_at(now), now);
+            if let Some(topics_left) = &mut self.topics_left {
+                return bucket.take_default(partitions, topics_left);
+            }
             let before = bucket.overdraft(burst);
             if !is_strict || before.is_zero() {
                 bucket.taken += partitions as f64;
@@ -95,12 +119,22 @@ impl MutationQuota for RequestMutationQuota {
             if is_strict { before } else { bucket.overdraft(burst) }
         });
         let throttle_time_ms = i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX);
-        self.throttle_time_ms = throttle_time_ms;
+        self.throttle_time_ms = self.throttle_time_ms.max(throttle_time_ms);
         if is_strict && throttle_time_ms > 0 { Err(QuotaExceeded { throttle_time_ms }) } else { Ok(()) }
     }
 }
 
 impl TokenBucket {
+    /// Takes the tokens of one topic, which must not overdraw the default quota. Otherwise returns the wait.
+    fn take_default(&mut self, partitions: usize, topics_left: &mut usize) -> Duration {
+        let taken = self.taken + (partitions as f64).min(DEFAULT_BURST);
+        if taken > DEFAULT_BURST || *topics_left == 0 {
+            return throttle_time((taken - DEFAULT_BURST).max(0.0) / self.rate).max(NEXT_TOPICS_DELAY);
+        }
+        (self.taken, *topics_left) = (taken, *topics_left - 1);
+        Duration::ZERO
+    }
+
     fn taken_at(&self, now: Monotonic) -> f64 {
         (self.taken - self.rate * now.since(self.updated_at).as_secs_f64()).max(0.0)
     }

@@ -19,6 +19,10 @@ const THROTTLE_MAX: Duration = Duration::from_secs(3600);
 pub(crate) struct SampledRate {
     /// Oldest first. Samples start at least one window apart, so there are at most `count + 1`.
     samples: VecDeque<Sample>,
+    /// The latest end of a throttle time. It may be long after the samples have expired.
+    throttled_until: Monotonic,
+    /// The limit that has caused it.
+    throttled_limit: f64,
 }
 
 #[derive(Debug)]
@@ -29,6 +33,16 @@ struct Sample {
 }
 
 impl SampledRate {
+    /// Returns the latest end of a throttle time, unless the quota has been raised to `limit` since.
+    pub fn throttled_until(&self, limit: f64) -> Monotonic {
+        if limit <= self.throttled_limit { self.throttled_until } else { Monotonic(0) }
+    }
+
+    /// Records that a connection is throttled until `end` under this `limit`.
+    pub fn throttle(&mut self, end: Monotonic, limit: f64) {
+        (self.throttled_until, self.throttled_limit) = (self.throttled_until(limit).max(end), limit);
+    }
+
     /// Adds `amount` to the current sample.
     pub fn record(&mut self, amount: f64, windows: QuotaWindows, now: Monotonic) {
         self.expire(now);
@@ -67,7 +81,7 @@ impl SampledRate {
 
 impl Bucket for SampledRate {
     fn is_unused(&self, now: Monotonic) -> bool {
-        self.samples.back().is_none_or(|newest| newest.expires_at <= now)
+        self.throttled_until <= now && self.samples.back().is_none_or(|newest| newest.expires_at <= now)
     }
 }
 

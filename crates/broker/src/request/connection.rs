@@ -59,6 +59,8 @@ pub struct ConnectionState {
     software: ClientSoftware,
     /// The authentication state, on a SASL listener.
     pub(crate) sasl: Option<SharedSession>,
+    /// One bit for each type of quota that a request of this connection was charged to.
+    pub(crate) charged_quotas: u8,
 }
 
 impl ConnectionState {
@@ -74,6 +76,7 @@ impl ConnectionState {
             client_id: None,
             software: ClientSoftware::default(),
             sasl: None,
+            charged_quotas: 0,
         }
     }
 

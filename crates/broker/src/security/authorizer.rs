@@ -5,6 +5,7 @@
 
 mod audit;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ottla_metadata::authorizer::{self, Requester, Rule};
@@ -12,6 +13,7 @@ pub(crate) use ottla_metadata::authorizer::{CLUSTER_NAME, ResourceType};
 use ottla_metadata::config::{AuthorizerConfig, BrokerConfig};
 use ottla_metadata::image::{AclsImage, MetadataImage};
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
 
@@ -145,6 +147,36 @@ impl Authorizer {
     /// Returns `true` if no ACL can restrict the request's principal.
     pub fn is_super_user(&self, context: &RequestContext) -> bool {
         self.policy(context).is_none_or(|policy| policy.config.is_super_user(context.principal.name()))
+    }
+
+    /// Returns `true` if the request's principal is a *restricted user*: one that is no super user, and
+    /// cannot grant itself rights. Its large requests have lower limits (docs/decisions/0057).
+    pub fn is_restricted(&self, context: &RequestContext) -> bool {
+        !self.is_super_user(context)
+            && !self.is_allowed(context, AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    /// Returns the tenant to which the requests of `principal` from `address` are charged.
+    pub fn tenant(&self, principal: &Principal, address: IpAddr) -> Tenant {
+        let is_super_user = |name| self.0.as_ref().is_some_and(|policy| policy.config.is_super_user(name));
+        match principal {
+            Principal::Internal => Tenant::Cluster,
+            Principal::User(name) | Principal::Token(name) if is_super_user(name) => {
+                Tenant::SuperUser(Arc::clone(name))
+            }
+            Principal::User(name) | Principal::Token(name) => Tenant::User(Arc::clone(name)),
+            Principal::Anonymous if is_super_user(principal.name()) => {
+                Tenant::SuperUser(principal.name().into())
+            }
+            Principal::Anonymous => Tenant::Address(address),
+        }
+    }
+
+    /// Returns `true` if the principal may do anything with any resource of this type.
+    pub fn has_any_right(&self, context: &RequestContext, resource_type: ResourceType) -> bool {
+        resource_type.operations().iter().any(|&operation| {
+            self.check(&Event { context, operation, resource_type, name: None }, AuditLog::filter)
+        })
     }
 
     /// Returns `true` if the operation is allowed on the resource, and writes the decision to the audit log.

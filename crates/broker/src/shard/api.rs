@@ -166,10 +166,15 @@ pub(crate) fn tick(apis: &mut Apis<'_>, now: Now) {
     produce::start_validation(apis, now);
 }
 
-/// Releases the memory and the sessions of idle or stuck clients. Runs once per checkpoint interval.
+/// Releases the memory and the sessions of idle or stuck clients, and of the largest user of a full budget.
+/// Runs once per checkpoint interval.
 pub(crate) fn evict_idle(apis: &mut Apis<'_>, now: Now) {
     request_memory::evict_overdue(apis, now);
     apis.state.sessions.evict_idle(now.mono);
+    let sessions_max = usize::try_from(apis.cx.config.share_groups.sessions_max).unwrap_or(0);
+    for member in apis.state.share_sessions.evict(sessions_max) {
+        share::fetch::close_session(apis.cx, &member);
+    }
     let purgatory = &apis.state.purgatory;
     apis.cx.rpc.retain_fan_outs(|waiter| purgatory.contains(waiter));
 }

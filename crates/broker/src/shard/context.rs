@@ -9,7 +9,7 @@ use ottla_coordinator::partitioner::partition_for;
 use ottla_coordinator::share_state::SharePartitionKey;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
-use ottla_protocol::budget::Reservation;
+use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Response;
 use ottla_protocol::random::{Random, SecretRandom};
@@ -108,6 +108,11 @@ impl ShardContext {
     /// Returns the rights of a request's client under the current ACLs.
     pub fn access<'a>(&'a self, context: &'a RequestContext) -> Access<'a> {
         Access::new(&self.authorizer, context)
+    }
+
+    /// Returns the tenant to which a client's request is charged.
+    pub fn tenant(&self, context: &RequestContext) -> Tenant {
+        self.authorizer.tenant(&context.principal, context.client_address)
     }
 
     /// Returns `true` if a local replica of the partition belongs to this shard.
@@ -256,12 +261,12 @@ impl ShardContext {
     /// the only one.
     ///
     /// Errors: `COORDINATOR_NOT_AVAILABLE`, which clients retry.
-    pub fn reserve_response(&self, size: usize) -> Result<Option<Reservation>, ErrorCode> {
+    pub fn reserve_response(&self, tenant: &Tenant, size: usize) -> Result<Option<Reservation>, ErrorCode> {
         if size <= SMALL_RESPONSE_SIZE {
             return Ok(None);
         }
         let limit = (self.coordinator_memory_max() / 4).max(size);
-        let reservation = self.budgets.coordinator_responses.try_reserve(size, limit);
+        let reservation = self.budgets.coordinator_responses.of(tenant).try_reserve(size, limit);
         reservation.map(Some).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
     }
 

@@ -22,7 +22,7 @@ use ottla_coordinator::group::{
 use ottla_coordinator::share_state::ShareStateCoordinator;
 use ottla_coordinator::transaction::TransactionCoordinator;
 use ottla_metadata::delta::MetadataChanges;
-use ottla_protocol::budget::Reservation;
+use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::Compression;
 use ottla_protocol::record::control::TransactionResult;
@@ -33,7 +33,9 @@ use ottla_storage::io::StorageError;
 use producer_ids::ProducerIds;
 use rebalance_log::RebalanceLog;
 
+use crate::budget::fair_queue::FairQueue;
 use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use crate::log_event::{FailedRead, LogEvent};
 use crate::log_throttle::LogThrottle;
 use crate::message::{NodeMessage, ProducerIdBlock};
 use crate::request::RequestId;
@@ -107,6 +109,8 @@ trait Coordinator: Sized {
         now: Now,
         producer_ids: &mut ProducerIds,
     );
+    /// Sets the sender of the following requests, if the state that they create is charged to it.
+    fn set_sender(&mut self, _sender: Tenant) {}
     /// Returns `true` if the pending effects must be performed before the next request.
     fn is_urgent(&self) -> bool {
         false
@@ -162,6 +166,7 @@ trait Coordinator: Sized {
 struct CoordinatorRequestPart<C: Coordinator> {
     /// The receiver of the response.
     reply_to: RequestId,
+    sender: Tenant,
     context: C::Context,
     partition: i32,
     request: C::Request,
@@ -183,8 +188,9 @@ pub(crate) struct CoordinatorRuntime {
     in_flight: BTreeMap<u64, (RequestId, Option<Reservation>)>,
     next_token: u64,
     confirmations: Confirmations,
-    /// Regex jobs that wait for the running one, or `None` if none is running. A group has at most one.
-    regex_jobs: Option<VecDeque<(PartitionId, RegexJob)>>,
+    /// Regex jobs that wait for the running one, by user, or `None` if none is running. A group has at most
+    /// one.
+    regex_jobs: Option<FairQueue<Option<String>, (PartitionId, RegexJob)>>,
     /// The earliest time of the next warning about the coordinators' memory.
     next_memory_warning: Monotonic,
     /// The rate limit of the log of transactions that their producers abort.
@@ -458,27 +464,26 @@ impl CoordinatorRuntime {
         self.reconcile::<ShareStateCoordinator>(cx, replicas, now);
     }
 
-    /// Handles a sub-request for the coordinator on `partition`. The response is sent to `reply_to`.
+    /// Handles a sub-request for the coordinator on `partition`. `origin` has the id to which the response
+    /// is sent, and the sender.
     pub(crate) fn handle_request(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        reply_to: RequestId,
+        origin: (RequestId, Tenant),
         partition: Result<i32, ErrorCode>,
         request: CoordinatorRequest,
         now: Now,
     ) {
         match request {
             CoordinatorRequest::Group(context, request) => {
-                self.submit::<GroupCoordinator>(cx, replicas, reply_to, partition, context, request, now);
+                self.submit::<GroupCoordinator>(cx, replicas, origin, partition, context, request, now);
             }
             CoordinatorRequest::Transaction(version, request) => {
-                self.submit::<TransactionCoordinator>(
-                    cx, replicas, reply_to, partition, version, request, now,
-                );
+                self.submit::<TransactionCoordinator>(cx, replicas, origin, partition, version, request, now);
             }
             CoordinatorRequest::ShareState(request) => {
-                self.submit::<ShareStateCoordinator>(cx, replicas, reply_to, partition, (), request, now);
+                self.submit::<ShareStateCoordinator>(cx, replicas, origin, partition, (), request, now);
             }
         }
     }
@@ -487,7 +492,7 @@ impl CoordinatorRuntime {
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        reply_to: RequestId,
+        (reply_to, sender): (RequestId, Tenant),
         partition: Result<i32, ErrorCode>,
         context: C::Context,
         request: C::Request,
@@ -497,7 +502,7 @@ impl CoordinatorRuntime {
             Ok(partition) => self.submit_or_hold::<C>(
                 cx,
                 replicas,
-                CoordinatorRequestPart { reply_to, context, partition, request },
+                CoordinatorRequestPart { reply_to, sender, context, partition, request },
                 now,
             ),
             Err(error) => cx.rpc.reply(reply_to, C::into_sub_response(C::reject(&request, error, &context))),
@@ -582,7 +587,7 @@ impl CoordinatorRuntime {
             leader_epoch,
             committed_offset: Offset::ZERO,
             failures,
-            state: CoordinatorState::Loading(Loader::new(), deleted),
+            state: CoordinatorState::Loading(Loader::new(&cx.config, C::TOPIC, id.partition), deleted),
             deleted_topics: DeletedTopics::new(),
         };
         C::table(self).0.slots.insert(id.partition, slot);
@@ -609,12 +614,15 @@ impl CoordinatorRuntime {
         part: CoordinatorRequestPart<C>,
         now: Now,
     ) {
-        let CoordinatorRequestPart { reply_to, context, partition, request } = part;
+        let CoordinatorRequestPart { reply_to, sender, context, partition, request } = part;
         self.load_now::<C>(cx, replicas, partition, now);
         self.maybe_warn_of_memory(cx, now);
         let size =
             C::table(self).0.slots.get(&partition).map(|slot| slot.coordinator.response_size(&request));
-        let memory = match size.ok_or(ErrorCode::NOT_COORDINATOR).and_then(|size| cx.reserve_response(size)) {
+        let memory = match size
+            .ok_or(ErrorCode::NOT_COORDINATOR)
+            .and_then(|size| cx.reserve_response(&sender, size))
+        {
             Ok(memory) => memory,
             Err(error) => {
                 return cx.rpc.reply(reply_to, C::into_sub_response(C::reject(&request, error, &context)));
@@ -625,6 +633,7 @@ impl CoordinatorRuntime {
         self.in_flight.insert(token.0, (reply_to, memory));
         let (table, producer_ids) = C::table(self);
         if let Some(slot) = table.slots.get_mut(&partition) {
+            slot.coordinator.set_sender(sender);
             slot.coordinator.request(token, context, request, now, producer_ids);
             table.dirty.insert(partition);
             if slot.coordinator.is_urgent() {
@@ -714,7 +723,7 @@ impl CoordinatorRuntime {
                 loader.read_done(bytes);
                 self.load_slice::<C>(cx, replicas, id.partition, now);
             }
-            Err(error) => self.load_failed::<C>(id.partition, &error, now),
+            Err(error) => self.load_failed::<C>(id.partition, &error.into(), now),
         }
     }
 
@@ -777,6 +786,15 @@ impl CoordinatorRuntime {
                 cx.rpc.push(ShardEffect::Run(Job::Load { partition: id, read }));
             }
             Step::Loaded => {
+                if let Some(count @ 1..) = loader.skipped_count {
+                    let (topic, partition) = (C::TOPIC, id.partition);
+                    tracing::warn!(
+                        topic,
+                        partition,
+                        count,
+                        "skipped coordinator records that cannot be decoded"
+                    );
+                }
                 let (end, topics) = (log.log_end_offset(), std::mem::take(deleted));
                 // The loaded state must be as durable as later writes: records that only this replica has may
                 // be lost.
@@ -798,12 +816,23 @@ impl CoordinatorRuntime {
         Ok(true)
     }
 
-    fn load_failed<C: Coordinator>(&mut self, index: i32, error: &dyn std::error::Error, now: Now) {
+    fn load_failed<C: Coordinator>(&mut self, index: i32, error: &loader::LoadError, now: Now) {
         let table = C::table(self).0;
         let Some(slot) = table.slots.get_mut(&index) else { return };
         let backoff = RELOAD_BACKOFF * 2_u32.pow(slot.failures.min(RELOAD_DOUBLINGS_MAX));
         slot.failures = slot.failures.saturating_add(1);
-        tracing::error!(topic = C::TOPIC, partition = index, %error, backoff = ?backoff, "failed to load coordinator; retrying");
+        let (topic, cause) = (C::TOPIC, error.to_string());
+        let read = FailedRead { topic: topic.to_owned(), partition: index, offset: None, cause };
+        let event = matches!(error, loader::LoadError::Replay(_)).then_some(LogEvent::UnreadableRecord(read));
+        tracing::error!(
+            event = event.as_ref().map(LogEvent::as_field),
+            topic,
+            partition = index,
+            %error,
+            remedy = event.is_some().then_some("add the partition to ottla.coordinator.skip.unreadable"),
+            ?backoff,
+            "failed to load coordinator; retrying"
+        );
         slot.coordinator.unload();
         let deleted = match &mut slot.state {
             CoordinatorState::Loading(_, deleted) => std::mem::take(deleted),

@@ -5,9 +5,11 @@
 
 mod cases;
 mod impersonation;
+mod isolation;
 mod scenarios;
 mod secrets;
 mod secured;
+mod stored_state;
 
 use cases::{Case, Need, cases};
 use ottla_broker::is_served;

@@ -124,18 +124,19 @@ impl Admin {
         topics: &[NewTopic],
         validate_only: bool,
     ) -> Result<EachResult<String, CreatedTopic>, Error> {
-        let request = CreateTopicsRequest {
-            topics: topics.iter().map(NewTopic::to_request).collect(),
-            timeout_ms: self.timeout_ms(),
-            validate_only,
-        };
-        self.client
-            .retry("create topics", || async {
+        let mut all = Vec::new();
+        // Ottla creates no more in one request for a restricted user.
+        for topics in topics.chunks(1_000) {
+            let topics = topics.iter().map(NewTopic::to_request).collect();
+            let request = CreateTopicsRequest { topics, timeout_ms: self.timeout_ms(), validate_only };
+            let attempt = || async {
                 let response = self.client.send_to_any(&request).await?;
                 let results = response.topics.into_iter().map(|topic| (topic.name.clone(), created(topic)));
                 fail_if_all_retriable(results.collect())
-            })
-            .await
+            };
+            all.extend(self.client.retry("create topics", attempt).await?);
+        }
+        Ok(all)
     }
 
     /// Lists all topics, including internal ones, sorted by name.

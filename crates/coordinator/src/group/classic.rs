@@ -177,7 +177,7 @@ pub(super) struct ClassicGroup {
     sync_generation: i32,
     sync_timer: Timer,
     /// Memory of the group without `members` and `pending_joins`. Updated by [`ClassicGroup::update_memory`].
-    memory: Reservation,
+    pub(super) memory: Reservation,
     /// Memory of `pending_order` and `pending_joins`.
     pending_memory: Reservation,
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, ProducerId};
 
@@ -55,6 +56,8 @@ pub struct GroupCoordinator {
     pub(super) deletion_retry: DeletionRetry,
     /// Consumer, streams and share groups with uncommitted records, each with its last batch.
     pub(super) uncommitted_groups: BTreeMap<Arc<str>, AppendToken>,
+    /// The sender of the current request.
+    pub(super) sender: Tenant,
     pub(super) shared: Shared,
 }
 
@@ -189,6 +192,7 @@ impl GroupCoordinator {
             expiry: ExpiryScan::default(),
             deletion_retry: DeletionRetry::default(),
             uncommitted_groups: BTreeMap::new(),
+            sender: Tenant::Unknown,
             shared: Shared {
                 config,
                 now: Now::default(),
@@ -312,7 +316,14 @@ impl GroupCoordinator {
     pub fn handle(&mut self, input: Input, now: Now) {
         self.shared.now = now;
         match input {
-            Input::Request { token, context, request } => self.request(token, &context, request),
+            Input::Request { token, context, request } => {
+                let owner = self.owner_for(&request);
+                let unowned = owner.map(|owner| std::mem::replace(&mut self.shared.memory.usage, owner));
+                self.request(token, &context, request);
+                if let Some(unowned) = unowned {
+                    self.shared.memory.usage = unowned;
+                }
+            }
             Input::Metadata { image, changes } => self.metadata_changed(image, changes.as_deref()),
             Input::ConsumerGroupConfig(config) => {
                 self.shared.config.consumer_groups = *config;
@@ -401,7 +412,7 @@ impl GroupCoordinator {
     pub(super) fn write(&mut self, kind: BatchKind, records: Vec<(Record, Replay)>, done: Done) {
         for (_, replay) in &records {
             if let Replay::Offset(key, _) = replay {
-                self.offsets.begin_write(key);
+                self.offsets.begin_write(key, &self.shared.memory.usage);
             }
         }
         self.shared.journal.push(Decision { kind, records, done }, self.shared.now);
@@ -420,8 +431,9 @@ impl GroupCoordinator {
         let mut offset = batch.base_offset;
         for replay in batch.replays {
             if let Replay::Offset(key, value) = replay {
-                self.offsets.end_write(&key);
+                // In this order, the group's first offset keeps its slot, and so its owner.
                 self.offsets.replay(offset, producer_id, &key, value);
+                self.offsets.end_write(&key);
             }
             offset = offset.next();
         }

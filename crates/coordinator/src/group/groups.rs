@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_protocol::budget::Reservation;
 
 use super::classic::ClassicGroup;
 use super::consumer::ConsumerGroup;
@@ -45,6 +46,11 @@ impl Group {
     /// Returns `true` if the group is in the `Empty` state.
     pub(super) fn is_empty(&self) -> bool {
         each_type!(self, group => group.is_empty())
+    }
+
+    /// Returns the reservation whose tenant owns the group.
+    pub(super) fn memory(&mut self) -> &mut Reservation {
+        each_type!(self, group => &mut group.memory)
     }
 
     /// Returns the view of the group for snapshots and rebalance events.

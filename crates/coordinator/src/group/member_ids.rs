@@ -1,6 +1,10 @@
 //! Seeded generator of member ids.
 
 use ottla_protocol::random::Random;
+use ottla_protocol::wire::STRING_BYTES_MAX;
+
+/// Maximum bytes of the prefix of a member id, with which the id fits a string of the protocol.
+pub(super) const PREFIX_SIZE_MAX: usize = STRING_BYTES_MAX - "-00000000-0000-0000-0000-000000000000".len();
 
 /// Generates member ids. The same seed yields the same ids.
 #[derive(Debug)]

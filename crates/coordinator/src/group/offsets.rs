@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use ottla_protocol::budget::Reservation;
+use ottla_protocol::budget::{Budget, Reservation};
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
@@ -102,12 +102,41 @@ pub(super) struct Offsets {
     /// Pending offsets of open transactions. Invariant: a key is listed for a producer exactly if the key's
     /// slot lists that producer.
     transactions: BTreeMap<ProducerId, BTreeMap<OffsetKey, Logged>>,
-    memory: Reservation,
+    memory: GroupReservations,
+}
+
+/// The memory of each group that has offsets.
+#[derive(Debug)]
+struct GroupReservations {
+    by_group: BTreeMap<Arc<str>, Reservation>,
+    unowned: Budget,
+}
+
+impl GroupReservations {
+    /// Grows the reservation of the key's group by `added` bytes and shrinks it by `removed` bytes.
+    fn adjust(&mut self, key: &OffsetKey, added: usize, removed: usize) {
+        if added != removed {
+            let new = || self.unowned.reserve(0);
+            let reservation = self.by_group.entry(Arc::clone(&key.group)).or_insert_with(new);
+            adjust(reservation, added, removed);
+            if reservation.amount() == 0 {
+                self.by_group.remove(&key.group);
+            }
+        }
+    }
 }
 
 impl Offsets {
     pub(super) fn new(memory: &MemoryBudget) -> Self {
-        Self { groups: BTreeMap::new(), transactions: BTreeMap::new(), memory: memory.charge(0) }
+        let memory = GroupReservations { by_group: BTreeMap::new(), unowned: memory.usage.clone() };
+        Self { groups: BTreeMap::new(), transactions: BTreeMap::new(), memory }
+    }
+
+    /// Charges the offsets of `group` to the tenant of `budget`.
+    pub(super) fn transfer(&mut self, group: &str, budget: &Budget) {
+        if let Some(reservation) = self.memory.by_group.get_mut(group) {
+            reservation.transfer(budget);
+        }
     }
 
     /// Returns the estimated bytes that a non-transactional commit of `offset` adds.
@@ -118,12 +147,14 @@ impl Offsets {
         }
     }
 
-    /// Counts a record as in flight, until [`Self::end_write`] is called for it.
-    pub(super) fn begin_write(&mut self, key: &OffsetKey) {
+    /// Counts a record as in flight, until [`Self::end_write`] is called for it. The first one of a group
+    /// charges its offsets to `owner`.
+    pub(super) fn begin_write(&mut self, key: &OffsetKey, owner: &Budget) {
+        self.memory.by_group.entry(Arc::clone(&key.group)).or_insert_with(|| owner.reserve(0));
         self.slot_mut(key).in_flight += 1;
     }
 
-    /// Stops counting a record as in flight, because it was rejected or is about to be replayed.
+    /// Stops counting a record as in flight, because it was rejected or has been replayed.
     pub(super) fn end_write(&mut self, key: &OffsetKey) {
         self.change_slot(key, |slot| slot.in_flight = slot.in_flight.saturating_sub(1));
     }
@@ -146,7 +177,7 @@ impl Offsets {
             });
             for producer in producers {
                 if let Some(removed) = self.transactions.get_mut(&producer).and_then(|it| it.remove(key)) {
-                    adjust(&mut self.memory, 0, removed.transactional_size());
+                    self.memory.adjust(key, 0, removed.transactional_size());
                 }
             }
             return;
@@ -155,7 +186,7 @@ impl Offsets {
         if producer_id == ProducerId::NONE {
             let added = logged.offset.metadata.len();
             let replaced = self.slot_mut(key).committed.replace(logged);
-            adjust(&mut self.memory, added, replaced.map_or(0, |replaced| replaced.offset.metadata.len()));
+            self.memory.adjust(key, added, replaced.map_or(0, |replaced| replaced.offset.metadata.len()));
         } else {
             let slot = self.slot_mut(key);
             if !slot.open_transactions.contains(&producer_id) {
@@ -163,7 +194,7 @@ impl Offsets {
             }
             let added = logged.transactional_size();
             let replaced = self.transactions.entry(producer_id).or_default().insert(key.clone(), logged);
-            adjust(&mut self.memory, added, replaced.map_or(0, |replaced| replaced.transactional_size()));
+            self.memory.adjust(key, added, replaced.map_or(0, |replaced| replaced.transactional_size()));
         }
     }
 
@@ -172,7 +203,7 @@ impl Offsets {
     /// Source: Kafka `OffsetMetadataManager.replayEndTransactionMarker`.
     pub(super) fn replay_marker(&mut self, producer_id: ProducerId, result: TxnResult) {
         for (key, logged) in self.transactions.remove(&producer_id).unwrap_or_default() {
-            adjust(&mut self.memory, 0, logged.transactional_size());
+            self.memory.adjust(&key, 0, logged.transactional_size());
             self.change_slot(&key, |slot| {
                 slot.open_transactions.retain(|open| *open != producer_id);
                 let is_newer =
@@ -236,15 +267,15 @@ impl Offsets {
     fn slot_mut(&mut self, key: &OffsetKey) -> &mut Slot {
         let Self { groups, memory, .. } = self;
         let topics = groups.entry(Arc::clone(&key.group)).or_insert_with(|| {
-            adjust(memory, GROUP_SIZE + key.group.len(), 0);
+            memory.adjust(key, GROUP_SIZE + key.group.len(), 0);
             Topics::new()
         });
         let slots = topics.entry(Arc::clone(&key.topic)).or_insert_with(|| {
-            adjust(memory, TOPIC_SIZE + key.topic.len(), 0);
+            memory.adjust(key, TOPIC_SIZE + key.topic.len(), 0);
             BTreeMap::new()
         });
         slots.entry(key.partition).or_insert_with(|| {
-            adjust(memory, SLOT_SIZE, 0);
+            memory.adjust(key, SLOT_SIZE, 0);
             Slot::default()
         })
     }
@@ -257,19 +288,19 @@ impl Offsets {
         let Some(slot) = slots.get_mut(&key.partition) else { return };
         let metadata_size = slot.metadata_size();
         change(slot);
-        adjust(&mut self.memory, slot.metadata_size(), metadata_size);
+        self.memory.adjust(key, slot.metadata_size(), metadata_size);
         if !slot.is_empty() {
             return;
         }
         slots.remove(&key.partition);
-        adjust(&mut self.memory, 0, SLOT_SIZE);
+        self.memory.adjust(key, 0, SLOT_SIZE);
         if slots.is_empty() {
             topics.remove(&key.topic);
-            adjust(&mut self.memory, 0, TOPIC_SIZE + key.topic.len());
+            self.memory.adjust(key, 0, TOPIC_SIZE + key.topic.len());
         }
         if topics.is_empty() {
             self.groups.remove(&key.group);
-            adjust(&mut self.memory, 0, GROUP_SIZE + key.group.len());
+            self.memory.adjust(key, 0, GROUP_SIZE + key.group.len());
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_metadata::config::ShareCoordinatorConfig;
 use ottla_metadata::image::MetadataImage;
-use ottla_protocol::budget::Reservation;
+use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -27,6 +27,8 @@ use crate::memory::{self, Growth, MemoryBudget, adjust};
 const KEY_SIZE: usize = 32;
 const SNAPSHOT_SIZE: usize = 160;
 const STATE_BATCH_SIZE: usize = 20;
+/// Number of state batches that a share partition may have while the memory is full.
+const PREPAID_STATE_BATCHES: usize = 16;
 
 /// The coordinator of the share partitions of one partition of `__share_group_state`, on the broker that
 /// leads it.
@@ -105,8 +107,10 @@ impl ShareStateCoordinator {
         config: ShareCoordinatorConfig,
         image: Arc<MetadataImage>,
         batch_size_max: usize,
-        budget: MemoryBudget,
+        mut budget: MemoryBudget,
     ) -> Self {
+        // Brokers send the requests. The group coordinator charges each share partition to its owner.
+        budget.usage = budget.usage.of(&Tenant::ShareGroups);
         let journal = Journal::new(batch_size_max, millis(config.write_timeout_ms));
         Self {
             config,
@@ -350,7 +354,7 @@ impl ShareStateCoordinator {
         match super::combine(batches, state.start_offset.max(write.start_offset)).len() {
             count if count <= state.batches.len() => Ok(()),
             count if !fits(count) => Err(too_large),
-            _ if self.budget.is_full(Growth::Existing) => {
+            count if count > PREPAID_STATE_BATCHES && self.budget.is_full(Growth::Existing) => {
                 Err((memory::EXHAUSTED, Some(memory::EXHAUSTED_MESSAGE)))
             }
             _ => Ok(()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::config::TransactionConfig;
-use ottla_protocol::budget::Reservation;
+use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
@@ -20,7 +20,7 @@ use super::scans::Scans;
 use super::state::TransactionState;
 use crate::host::{AppendToken, RequestToken};
 use crate::journal::{Batch, BatchKind, Decision, Journal, WriteResult, default_batch_size_max};
-use crate::memory::MemoryBudget;
+use crate::memory::{MemoryBudget, is_adopted};
 use crate::messages::{ErrorCode, InitProducerIdResponse};
 use crate::timers::{Timer, Timers};
 
@@ -57,6 +57,8 @@ pub struct TransactionCoordinator {
     pub(super) timers: Timers<TimerKey>,
     journal: Journal<Replay, Done>,
     pub(super) memory: MemoryBudget,
+    /// The sender of the current request.
+    pub(super) sender: Tenant,
     pub(super) effects: VecDeque<Effect>,
 }
 
@@ -200,6 +202,7 @@ impl TransactionCoordinator {
             timers: Timers::default(),
             journal,
             memory,
+            sender: Tenant::Unknown,
             effects: VecDeque::new(),
         }
     }
@@ -208,6 +211,11 @@ impl TransactionCoordinator {
     pub fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize) {
         self.journal.set_batch_size_max(batch_size_max);
         self.memory.limit = memory_size_max;
+    }
+
+    /// Sets the sender of the following requests.
+    pub fn set_sender(&mut self, sender: Tenant) {
+        self.sender = sender;
     }
 
     /// Returns `true` if the last record exceeds a batch. Perform the effects before the next request: if the
@@ -317,6 +325,17 @@ impl TransactionCoordinator {
         request: TransactionRequest,
         producer_ids: &mut dyn ProducerIds,
     ) {
+        let id = match &request {
+            TransactionRequest::InitProducerId(request) => request.transactional_id.as_deref(),
+            TransactionRequest::EndTxn(request) => Some(&*request.transactional_id),
+            TransactionRequest::AddPartitions { partitions, .. } => Some(&*partitions.transactional_id),
+            _ => None,
+        };
+        if let Some(Transaction { memory, .. }) = id.and_then(|id| self.transactions.get_mut(id))
+            && is_adopted(memory, &self.sender)
+        {
+            memory.transfer(&self.memory.usage.of(&self.sender));
+        }
         match request {
             TransactionRequest::InitProducerId(request) => {
                 self.init_producer_id(token, api_version, &request, producer_ids);

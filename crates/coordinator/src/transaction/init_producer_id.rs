@@ -12,7 +12,7 @@ use super::interface::ProducerIds;
 use super::metadata::{Metadata, is_epoch_exhausted};
 use super::state::TransactionState;
 use crate::host::RequestToken;
-use crate::memory::{self, Growth};
+use crate::memory::{self, Growth, MemoryBudget};
 use crate::messages::{ErrorCode, InitProducerIdRequest};
 
 /// The producer id and epoch in the request, if it has them.
@@ -77,12 +77,13 @@ impl TransactionCoordinator {
         };
         self.check_active()?;
         if !self.transactions.contains_key(transactional_id) {
-            if self.memory.is_full(Growth::New) {
+            let budget = MemoryBudget { usage: self.memory.usage.of(&self.sender), ..self.memory };
+            if budget.is_full(Growth::New) {
                 return Err(memory::EXHAUSTED);
             }
             let metadata = Metadata::new(producer_ids.next_producer_id()?, timeout_ms, self.now.wall);
             self.transactions
-                .insert(transactional_id.into(), Transaction::new(transactional_id, metadata, &self.memory));
+                .insert(transactional_id.into(), Transaction::new(transactional_id, metadata, &budget));
         }
         let (id, transaction) = self
             .transactions

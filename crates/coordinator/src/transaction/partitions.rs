@@ -152,7 +152,7 @@ impl TransactionCoordinator {
         if !TransactionState::Ongoing.may_follow(metadata.state) {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
-        if self.memory.is_full(Growth::Existing) {
+        if self.memory.is_full_for(&transaction.memory, Growth::Existing) {
             return Err(memory::EXHAUSTED);
         }
         let next = metadata.with_partitions(request.partitions, client_transaction_version, self.now.wall);

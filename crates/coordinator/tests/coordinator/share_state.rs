@@ -259,10 +259,12 @@ fn full_memory_budget_rejects_only_writes_that_enlarge_the_state() {
     assert!(is_rejected(world.initialize(1, 0)));
     world.host.coordinator.set_limits(1_000, usize::MAX);
     world.initialize(1, 0);
-    world.write((1, 0), -1, (5, 5, 2, 1));
     world.host.coordinator.set_limits(1_000, 1);
-    assert!(is_rejected(world.write((1, 0), -1, (7, 7, 2, 1))));
-    assert_eq!(world.write((1, 0), -1, (6, 6, 2, 1)), ShareStateResponse::Done);
+    // The group's owner has paid for the first state batches.
+    let rejected =
+        (0..20).position(|offset| is_rejected(world.write((1, 0), -1, (2 * offset, 2 * offset, 2, 1))));
+    assert_eq!(rejected, Some(16));
+    assert_eq!(world.write((1, 0), -1, (1, 1, 2, 1)), ShareStateResponse::Done);
 }
 
 #[test]

@@ -102,6 +102,7 @@ section! {
         };
         allowed_hosts: Vec<String> = key("ottla.http.allowed.hosts", List, Text(""), ListOf(AllowEmpty, &[]), ReadOnly, "host names under which browsers may reach the console, besides IP addresses, localhost and the names of this node; * = any", Implemented);
         metrics_need_login: bool = key("ottla.http.metrics.login.required", Boolean, Text("true"), Any, ReadOnly, "require a login for /metrics on a secured node", Implemented);
+        allows_plaintext: bool = key("ottla.http.plaintext.enable", Boolean, Text("false"), Any, ReadOnly, "serve a console without a login in plain text beyond loopback, although all client listeners use TLS", Implemented);
         /// `ottla.http.read.only`, or `None` for `auto`.
         is_read_only: Option<bool> {
             let value: String = key("ottla.http.read.only", String, Text("auto"), OneOf(&["auto", "true", "false"]), ReadOnly, "reject changes through the console; auto = if it has no login and is not on a loopback address", Implemented);
@@ -184,6 +185,8 @@ section! {
         cordoned_log_dirs: Vec<String> = key("cordoned.log.dirs", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "log directories that get no new replicas; * = all (KIP-1066)", Implemented);
         /// `ottla.lost.log.dir.ids`.
         lost_log_dir_ids: Vec<String> = key("ottla.lost.log.dir.ids", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "ids of log directories that are lost for good; partitions whose only replica was in one of them restart empty, instead of staying offline", Implemented);
+        /// `ottla.coordinator.skip.unreadable`.
+        partitions_with_skipped_records: Vec<String> = key("ottla.coordinator.skip.unreadable", List, Text(""), ListOf(AllowEmpty, &[]), ClusterWide, "partitions, such as __consumer_offsets-7, whose coordinator skips the records that it cannot decode, instead of staying unavailable", Implemented);
         /// `metadata.log.dir`, or the first of `log_dirs`.
         metadata_log_dir: String {
             let dir: Option<String> = key("metadata.log.dir", String, Null, Any, ReadOnly, "directory of __cluster_metadata-0; null = first log directory", Implemented);
@@ -540,7 +543,7 @@ section! {
         /// `ottla.coordinator.memory.max.bytes`, which also covers transactions and share state. `None` lets
         /// the server choose.
         coordinator_memory_bytes_max: Option<usize> {
-            let bytes: usize = key("ottla.coordinator.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ClusterWide, "estimated memory of a broker's groups, offsets, transactions and share state at which new groups, members and transactional ids are rejected; existing ones may exceed it by 25%; 0 = a quarter of the memory", Implemented);
+            let bytes: usize = key("ottla.coordinator.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ClusterWide, "estimated memory of a broker's groups, offsets, transactions and share state at which the largest user gets no new groups, members and transactional ids; its existing ones, and other users, have some headroom; 0 = a quarter of the memory", Implemented);
             => Some(bytes).filter(|bytes| *bytes > 0)
         };
         session_timeout_ms_min: i32 = key("group.min.session.timeout.ms", Int, Text("6000"), Any, ReadOnly, "classic minimum session timeout", Implemented);

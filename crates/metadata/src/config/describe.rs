@@ -9,6 +9,7 @@ use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
+use ottla_protocol::passwords::hide_passwords;
 use ottla_protocol::types::BrokerId;
 
 use super::definition::{ConfigDef, UpdateMode};
@@ -204,7 +205,7 @@ pub fn cluster_default(layers: &ConfigLayers) -> Vec<ConfigEntry> {
         let mut described = broker_entry(name, layers);
         described.synonyms.retain(|synonym| synonym.source == ConfigSource::DynamicDefaultBroker);
         described.source = described.synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source);
-        described.value = (!described.is_sensitive).then(|| text.to_string());
+        described.value = (!described.is_sensitive).then(|| hide_passwords(text).into_owned());
         entries.push(described);
     }
     entries
@@ -221,6 +222,7 @@ fn broker_entry(name: &str, layers: &ConfigLayers) -> ConfigEntry {
         Some(def) if def.name == name => value_of(name, def, layers),
         _ => layers.set_in(name).next().map(|(_, text)| text.to_string()),
     };
+    let value = value.map(|text| hide_passwords(&text).into_owned());
     let mut described = entry(name, def, value, broker_synonyms(name, layers, is_sensitive));
     described.read_only = broker_def(name).is_none_or(|def| def.update_mode == UpdateMode::ReadOnly);
     described
@@ -252,7 +254,7 @@ fn broker_synonyms(name: &str, layers: &ConfigLayers, is_sensitive: bool) -> Vec
     let names = names_of(name).unwrap_or(&single);
     let mut synonyms = Vec::new();
     let mut add = |name: &str, value: &str, source| {
-        let value = (!is_sensitive).then(|| value.to_string());
+        let value = (!is_sensitive).then(|| hide_passwords(value).into_owned());
         synonyms.push(ConfigSynonym { name: name.to_string(), value, source });
     };
     for layer in [ConfigSource::DynamicBroker, ConfigSource::DynamicDefaultBroker, ConfigSource::StaticBroker]

@@ -96,17 +96,26 @@ pub fn remote_log_metadata_change(configs: &Configs, existing: &ConfigMap) -> Re
     )))
 }
 
-/// Checks that the proposed configs do not enable tiered storage for an internal topic. Kafka accepts and
-/// ignores that, so an `existing` value may stay.
+/// Checks that the proposed configs enable tiered storage only for a topic that can use it. Kafka accepts and
+/// ignores that for an internal topic, so an `existing` value may stay.
 ///
 /// Errors: `INVALID_CONFIG`.
-pub fn internal_topic_tiering(name: &str, configs: &Configs, existing: &ConfigMap) -> Result<(), ApiError> {
+pub fn topic_tiering(name: &str, configs: &Configs, existing: &ConfigMap) -> Result<(), ApiError> {
     const KEY: &str = "remote.storage.enable";
-    let enables =
-        configs.get(KEY).is_some_and(|it| is_true(it)) && !existing.get(KEY).is_some_and(|it| is_true(it));
-    if enables && (topic_name::is_internal(name) || name == topic_name::REMOTE_LOG_METADATA) {
+    /// The topic's directory in the store is `<name>-<topic id>`.
+    const NAME_LENGTH_MAX: usize = topic_name::FILE_NAME_LENGTH_MAX - 23;
+    if !configs.get(KEY).is_some_and(|it| is_true(it)) || existing.get(KEY).is_some_and(|it| is_true(it)) {
+        return Ok(());
+    }
+    if topic_name::is_internal(name) || name == topic_name::REMOTE_LOG_METADATA {
         return Err(ApiError::invalid_config(format!(
             "The internal topic {name} cannot use remote storage."
+        )));
+    }
+    // Many S3 servers keep their objects in files, and have the same limit.
+    if name.len() > NAME_LENGTH_MAX {
+        return Err(ApiError::invalid_config(format!(
+            "The name of a topic that uses remote storage may have at most {NAME_LENGTH_MAX} characters."
         )));
     }
     Ok(())

@@ -288,7 +288,7 @@ impl Controller {
                     validate::remote_log_metadata_change(&all, existing)?;
                 }
                 validate::topic_configs(&all, existing, layers)?;
-                validate::internal_topic_tiering(name, &all, existing)
+                validate::topic_tiering(name, &all, existing)
             }
             ConfigResourceType::Broker => {
                 validate::broker_resource_name(name)?;

@@ -84,6 +84,8 @@ impl Controller {
         let first = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let additional = additional_count(request, first)?;
         check_count(earlier_records + additional)?;
+        topic_name::validate_partition_count(&request.name, topic.partitions.len() + additional)
+            .map_err(|reason| ApiError::new(ErrorCode::INVALID_PARTITIONS, reason))?;
         context.quota.charge(additional).map_err(quota_exceeded)?;
         let replica_lists = match &request.assignments {
             Some(assignments) => {

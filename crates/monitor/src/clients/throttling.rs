@@ -90,7 +90,7 @@ fn command(client: &ClientKey, quota_type: ClientQuotaType, quota: ClientQuota) 
 }
 
 /// Returns `name` as one word of a shell, or `None` if it is not safe to paste. Clients choose their ids.
-fn shell_word(name: &str) -> Option<String> {
+pub(crate) fn shell_word(name: &str) -> Option<String> {
     let consists_of = |others: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || others.contains(it));
     match name {
         _ if name.is_empty() || name.starts_with('-') => None,

@@ -7,7 +7,7 @@ use rustix::process::{Resource, getrlimit};
 use super::{Metric, Writer};
 use crate::counters::Reading;
 use crate::probes::broker_state;
-use crate::{Monitor, process};
+use crate::{Monitor, budgets, process};
 
 /// Adds the series of `now`. Quantiles and rates cover the time since `window_start`.
 pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_start: &Reading) {
@@ -36,6 +36,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     }
     write_quorum(out, now, window_start);
     write_process(out, monitor);
+    budgets::write_metrics(out, &monitor.sources);
 }
 
 /// Returns the age of the node's metadata. Kafka reports the age of the last record, and writes a no-op

@@ -446,6 +446,12 @@ metrics! {
         DiskWriteBytes: Gauge "kafka_server_kafkaserver_linux_disk_write_bytes" []
             "kafka.server:type=KafkaServer,name=linux-disk-write-bytes"
             "Bytes that the process has written to disks.";
+        BudgetUsed: Gauge "ottla_budget_used" ["budget"]
+            ""
+            "Usage of a budget that clients share. Its name ends with its unit.";
+        BudgetLimit: Gauge "ottla_budget_limit" ["budget"]
+            ""
+            "Usage at which a budget refuses its largest user.";
         ProcessCpu: Counter "process_cpu_seconds_total" []
             ""
             "User and system CPU time.";

@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::process::ExitCode;
 
 use anyhow::{anyhow, ensure};
-use comfy_table::Table;
 use ottla_client::{Acl, AclFilter, AclOperation, AclPermission, Admin, Error, PatternType, ResourceType};
 use ottla_metadata::authorizer;
 use ottla_monitor::json;
@@ -16,6 +15,7 @@ use serde_json::json;
 
 use super::output::{or_broken_pipe, print, print_json, print_table, table};
 use crate::cli::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
+use crate::commands::output::Table;
 
 /// Runs `ottla acl`.
 pub async fn run(args: AclArgs) -> anyhow::Result<ExitCode> {

@@ -29,6 +29,7 @@ use ottla_protocol::types::BrokerId;
 
 use super::lookup;
 use crate::cli::{ClusterArgs, ClusterCommand, QuorumCommand, ReassignmentsCommand, TopicPartitions};
+use crate::commands::terminal;
 
 /// Maximum time for a broker to apply a change that the controller has confirmed.
 const METADATA_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -84,7 +85,7 @@ impl ClusterAdmin {
         if self.is_json {
             writeln!(std::io::stderr(), "{line}")
         } else {
-            writeln!(std::io::stdout(), "{line}")
+            writeln!(terminal::stdout(), "{line}")
         }
     }
 

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::output::{or_broken_pipe, print_json};
 use crate::cli::{ConfigArgs, ConfigCommand};
+use crate::commands::terminal;
 
 /// Maximum width of the column of settings. A longer setting pushes only its own source to the right.
 const SETTING_WIDTH_MAX: usize = 60;
@@ -31,7 +32,7 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
         let error = result.as_ref().err().map(|error| format!("{error:#}"));
         print_json(&json!({
             "valid": result.is_ok(),
-            "error": error.as_deref().map(ottla_security::hide_passwords),
+            "error": error.as_deref().map(ottla_protocol::passwords::hide_passwords),
             "warnings": warnings.iter().map(warning_json).collect::<Vec<_>>(),
             "configs": values.iter().map(value_json).collect::<Vec<_>>(),
         }))
@@ -39,7 +40,7 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
         let printed = print_values(&values);
         warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         match result {
-            Ok(()) => printed.and_then(|()| writeln!(std::io::stdout(), "# The configuration is valid.")),
+            Ok(()) => printed.and_then(|()| writeln!(terminal::stdout(), "# The configuration is valid.")),
             Err(_) => printed,
         }
     };
@@ -54,7 +55,7 @@ fn print_values(values: &[EffectiveValue]) -> std::io::Result<()> {
     };
     let widths = values.iter().map(|value| setting(value).len());
     let width = widths.filter(|width| *width <= SETTING_WIDTH_MAX).max().unwrap_or(0);
-    let mut out = std::io::stdout().lock();
+    let mut out = terminal::stdout();
     for value in values {
         let note = value.why_ignored.map(|reason| format!(" (no effect: {reason})")).unwrap_or_default();
         writeln!(out, "{:width$}  # {}{note}", setting(value), value.source)?;

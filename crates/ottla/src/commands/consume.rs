@@ -24,6 +24,7 @@ use super::explain::cluster_error;
 use super::lookup;
 use super::watchdog::{Needs, Watchdog};
 use crate::cli::{ConsumeOptions, Start};
+use crate::commands::terminal;
 
 /// Maximum time to wait for records before checking whether the end has been reached.
 const POLL_WAIT: Duration = Duration::from_millis(50);
@@ -150,7 +151,7 @@ async fn print(
     format: &Format,
     watchdog: &Watchdog,
 ) -> anyhow::Result<ExitCode> {
-    let mut out = BufWriter::with_capacity(256 << 10, io::stdout().lock());
+    let mut out = terminal::for_records(BufWriter::with_capacity(256 << 10, io::stdout().lock()));
     // The reader of a pipe may be waiting for single records too, so open-ended output is flushed after every
     // poll.
     let is_eager = plan.ends.is_none() || io::stdout().is_terminal();

@@ -13,6 +13,7 @@ use ottla_monitor::{Cluster, QueryError};
 use super::output::{align_right, print_json, print_table, table};
 use super::tiering;
 use crate::cli::DiagnoseOptions;
+use crate::commands::terminal::{self, printable};
 
 /// Maximum number of tiered topics in the text.
 const TIERED_TOPICS_MAX: usize = 10;
@@ -37,7 +38,7 @@ pub async fn run(options: DiagnoseOptions) -> anyhow::Result<ExitCode> {
         }
         print_json(&json)
     } else {
-        print_tiered(&tiered).and_then(|()| write_text(&mut io::stdout().lock(), &diagnosis))
+        print_tiered(&tiered).and_then(|()| write_text(&mut terminal::stdout(), &diagnosis))
     };
     match printed {
         // The exit code reports the diagnosis, also if a reader such as `head` has closed the pipe.
@@ -56,15 +57,15 @@ fn print_tiered(topics: &BTreeMap<String, TieringReport>) -> io::Result<()> {
     topics.sort_by_key(|(_, it)| std::cmp::Reverse((it.upload_lag_bytes, it.remote_bytes)));
     let mut table = table(&[&["TIERED-TOPIC"][..], &tiering::HEADER[..]].concat());
     for (name, report) in topics.iter().take(TIERED_TOPICS_MAX) {
-        table.add_row([printable(name)].into_iter().chain(tiering::cells(Some(report))));
+        table.add_row([name.to_string()].into_iter().chain(tiering::cells(Some(report))));
     }
     align_right(&mut table, &[1, 2, 3]);
     print_table(&table)?;
     if topics.len() > TIERED_TOPICS_MAX {
         let rest = counted(topics.len() - TIERED_TOPICS_MAX, "more tiered topic");
-        writeln!(io::stdout(), "and {rest}; `--json` lists all")?;
+        writeln!(terminal::stdout(), "and {rest}; `--json` lists all")?;
     }
-    writeln!(io::stdout())
+    writeln!(terminal::stdout())
 }
 
 fn write_text(out: &mut impl Write, diagnosis: &Diagnosis) -> io::Result<()> {
@@ -87,9 +88,4 @@ pub fn write_findings(out: &mut impl Write, findings: &[Finding]) -> io::Result<
         writeln!(out, "  Remedy: {}\n", printable(&finding.remedy))?;
     }
     Ok(())
-}
-
-/// Replaces control characters. Clients choose their own ids, and must not be able to control the terminal.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
 }

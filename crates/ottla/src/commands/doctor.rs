@@ -19,6 +19,7 @@ use serde_json::json;
 
 use super::output::{bytes, print_json};
 use crate::cli::DoctorOptions;
+use crate::commands::terminal;
 
 /// Runs `ottla doctor`. The exit code is 0 if no problem remains.
 pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
@@ -54,7 +55,7 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
     if options.output.json {
         print_json(&to_json(&diagnosis, &repaired))?;
     } else {
-        std::io::stdout().write_all(to_text(&diagnosis, &repaired).as_bytes())?;
+        terminal::stdout().write_all(to_text(&diagnosis, &repaired).as_bytes())?;
     }
     options.confirmation.mode.finish();
     Ok(if diagnosis.has_problems() { ExitCode::FAILURE } else { ExitCode::SUCCESS })

@@ -98,7 +98,8 @@ pub fn remedy(error: &Error) -> Option<String> {
 }
 
 /// The remedy if a broker does not respond.
-pub const STALLED: &str = "Check the brokers with `ottla cluster`, or allow more time with --timeout.";
+pub const STALLED: &str =
+    "Check the brokers with `ottla cluster` and `ottla diagnose`, or allow more time with --timeout.";
 
 fn remedy_of_code(error: &ApiError) -> Option<String> {
     let remedy = match error.code {

@@ -17,6 +17,7 @@ use super::explain::print_error;
 use super::output::{error_json, or_broken_pipe, print_json, print_table, table};
 use super::{listing, lookup};
 use crate::cli::{Confirmation, GroupArgs, GroupCommand, KeyValue, Mode, TopicPartitions};
+use crate::commands::terminal;
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
@@ -96,7 +97,7 @@ impl Groups {
         if self.is_json {
             print_json(&json!({ "group": group, "configs_changed": changes.len() }))?;
         } else {
-            writeln!(std::io::stdout(), "{} group {group}", mode.select("altered", "would alter"))?;
+            writeln!(terminal::stdout(), "{} group {group}", mode.select("altered", "would alter"))?;
         }
         mode.finish();
         Ok(ExitCode::SUCCESS)
@@ -199,7 +200,7 @@ impl Groups {
         for (key, result) in results {
             let (text, mut json) = describe(&key);
             match result {
-                Ok(()) if !self.is_json => writeln!(std::io::stdout(), "{text}")?,
+                Ok(()) if !self.is_json => writeln!(terminal::stdout(), "{text}")?,
                 Ok(()) => {}
                 Err(error) => {
                     exit = ExitCode::FAILURE;

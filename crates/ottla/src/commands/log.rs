@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::output::or_broken_pipe;
 use crate::cli::{DumpOptions, LogArgs, LogCommand};
+use crate::commands::terminal;
 
 /// Runs `ottla log`.
 pub fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
@@ -22,7 +23,7 @@ pub fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
 }
 
 fn dump_all(options: &DumpOptions) -> anyhow::Result<ExitCode> {
-    let mut out = BufWriter::new(io::stdout().lock());
+    let mut out = terminal::for_records(BufWriter::new(io::stdout().lock()));
     let mut exit = ExitCode::SUCCESS;
     for path in files(&options.paths)? {
         let problems = dump_file(&path, options, &mut out)?;

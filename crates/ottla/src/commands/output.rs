@@ -1,15 +1,18 @@
 //! Output formatting for the commands: tables, JSON and sizes.
 
+use std::fmt;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 
-use comfy_table::{CellAlignment, Table, presets};
+use comfy_table::{CellAlignment, presets};
 use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
+use crate::commands::terminal;
+
 /// Prints one JSON value: pretty-printed on a terminal, and otherwise on one line.
 pub fn print_json(value: &Value) -> io::Result<()> {
-    let mut out = io::stdout().lock();
+    let mut out = terminal::stdout();
     if io::stdout().is_terminal() {
         serde_json::to_writer_pretty(&mut out, value)?;
     } else {
@@ -18,21 +21,42 @@ pub fn print_json(value: &Value) -> io::Result<()> {
     writeln!(out)
 }
 
-/// Creates a borderless table with this header.
+/// A borderless table, in which each row is one line.
+pub struct Table(comfy_table::Table);
+
+impl Table {
+    /// Appends a row.
+    pub fn add_row(&mut self, cells: impl IntoIterator<Item: ToString>) {
+        self.0.add_row(cells.into_iter().map(|cell| terminal::printable(&cell.to_string()).into_owned()));
+    }
+
+    /// Returns the lines, without trailing spaces.
+    pub fn lines(&self) -> impl Iterator<Item = String> {
+        self.0.lines().map(|line| line.trim_end().to_owned())
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Creates a table with this header.
 pub fn table(header: &[&str]) -> Table {
-    let mut table = Table::new();
+    let mut table = comfy_table::Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(header.iter().copied());
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }
-    table
+    Table(table)
 }
 
 /// Right-aligns the given columns.
 pub fn align_right(table: &mut Table, columns: &[usize]) {
     for &column in columns {
-        if let Some(column) = table.column_mut(column) {
+        if let Some(column) = table.0.column_mut(column) {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
@@ -40,16 +64,13 @@ pub fn align_right(table: &mut Table, columns: &[usize]) {
 
 /// Prints a table without trailing spaces.
 pub fn print_table(table: &Table) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    for line in table.lines() {
-        writeln!(out, "{}", line.trim_end())?;
-    }
-    Ok(())
+    let mut out = terminal::stdout();
+    table.lines().try_for_each(|line| writeln!(out, "{line}"))
 }
 
 /// Prints preformatted text.
-pub fn print(text: &impl std::fmt::Display) -> io::Result<()> {
-    write!(io::stdout().lock(), "{text}")
+pub fn print(text: &impl fmt::Display) -> io::Result<()> {
+    write!(terminal::stdout(), "{text}")
 }
 
 /// Treats a broken pipe as success, because it only means that the reader has exited (`ottla consume t |

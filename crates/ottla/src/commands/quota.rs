@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::output::{align_right, bytes, or_broken_pipe, print_json, print_table, table};
 use crate::cli::{EntityOptions, Mode, QuotaArgs, QuotaCommand, QuotaKind};
+use crate::commands::terminal;
 
 /// Runs `ottla quota`.
 pub async fn run(args: QuotaArgs) -> anyhow::Result<ExitCode> {
@@ -79,7 +80,7 @@ impl Quotas {
             let quotas = changes.iter().map(|&(key, value)| (key.to_owned(), value)).collect();
             return print_json(&json!(json::Quotas { entity: entity.clone(), quotas }));
         }
-        let (mut out, entity) = (std::io::stdout(), describe(entity));
+        let (mut out, entity) = (terminal::stdout(), describe(entity));
         let (set, deleted) = mode.select(("Set", "Deleted"), ("Would set", "Would delete"));
         for &(key, value) in changes {
             match value {

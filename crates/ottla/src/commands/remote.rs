@@ -14,6 +14,7 @@ use tokio::runtime::Runtime;
 use super::output::{align_right, bytes, print_json, print_table, table};
 use super::restore::{ProgressBars, now, open_storage};
 use crate::cli::{Confirmation, RemoteArgs, RemoteCommand};
+use crate::commands::terminal;
 
 /// Runs `ottla remote`.
 pub fn run(args: &RemoteArgs) -> anyhow::Result<ExitCode> {
@@ -159,7 +160,7 @@ impl Remote<'_> {
 
     fn finish(&self, message: &str, confirmation: Confirmation) -> anyhow::Result<ExitCode> {
         if !self.is_json {
-            writeln!(std::io::stdout(), "{message}")?;
+            writeln!(terminal::stdout(), "{message}")?;
         }
         confirmation.mode.finish();
         Ok(ExitCode::SUCCESS)
@@ -170,7 +171,7 @@ impl Remote<'_> {
         if self.is_json {
             return Ok(print_json(&found.iter().map(to_json).collect())?);
         } else if found.is_empty() {
-            return Ok(writeln!(std::io::stdout(), "the remote storage has no unknown segments")?);
+            return Ok(writeln!(terminal::stdout(), "the remote storage has no unknown segments")?);
         }
         let mut table = table(&["TOPIC", "PARTITION", "OFFSETS", "SEGMENTS", "SIZE", "STATE"]);
         for UnknownPartition { partition, segments, .. } in found {
@@ -190,7 +191,7 @@ impl Remote<'_> {
         align_right(&mut table, &[1, 2, 3, 4]);
         print_table(&table)?;
         let relations: std::collections::BTreeSet<_> = segments(found).map(|it| it.relation).collect();
-        let mut out = std::io::stdout().lock();
+        let mut out = terminal::stdout();
         writeln!(out)?;
         Ok(relations.into_iter().try_for_each(|it| writeln!(out, "{}: {}", name(it), advice(it)))?)
     }

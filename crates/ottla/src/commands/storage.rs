@@ -25,6 +25,7 @@ use serde_json::json;
 
 use super::output::print_json;
 use crate::cli::{FormatOptions, KeyValue, StorageArgs, StorageCommand, StorageInfoOptions};
+use crate::commands::terminal;
 
 /// Runs `ottla storage`.
 pub fn run(args: StorageArgs) -> anyhow::Result<ExitCode> {
@@ -33,7 +34,7 @@ pub fn run(args: StorageArgs) -> anyhow::Result<ExitCode> {
         StorageCommand::Info(options) => info(options),
         StorageCommand::RecoverQuorum(options) => recover_quorum::run(options),
         StorageCommand::RandomUuid => {
-            writeln!(std::io::stdout(), "{}", random_uuid()?)?;
+            writeln!(terminal::stdout(), "{}", random_uuid()?)?;
             Ok(ExitCode::SUCCESS)
         }
     }
@@ -93,7 +94,7 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Timestamp(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
     let formatted = format::format(&disk, &options, now, u64::from_ne_bytes(random_bytes()?))?;
-    write!(std::io::stdout(), "{formatted}")?;
+    write!(terminal::stdout(), "{formatted}")?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -167,7 +168,7 @@ fn info(options: StorageInfoOptions) -> anyhow::Result<ExitCode> {
     if options.output.json {
         print_json(&info_json(&info))?;
     } else {
-        write!(std::io::stdout(), "{info}")?;
+        write!(terminal::stdout(), "{info}")?;
     }
     Ok(if info.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

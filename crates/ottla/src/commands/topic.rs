@@ -27,6 +27,7 @@ use super::offsets::OffsetReader;
 use super::output::{align_right, error_json, or_broken_pipe, print_json, print_table, table};
 use super::tiering::{self, TieringReader, Tiers};
 use crate::cli::{Confirmation, Mode, PartitionFilter, TopicArgs, TopicCommand};
+use crate::commands::terminal;
 
 /// Runs `ottla topic`.
 pub async fn run(args: TopicArgs) -> anyhow::Result<ExitCode> {
@@ -186,7 +187,7 @@ impl Topics {
                 list.push(describe_json(&topic, &selected, &configs, &offsets, tiers.as_ref()));
             } else {
                 if !std::mem::take(&mut is_first) {
-                    writeln!(std::io::stdout())?;
+                    writeln!(terminal::stdout())?;
                 }
                 describe_text(&topic, &selected, &configs, &offsets, tiers.as_ref())?;
             }
@@ -251,7 +252,7 @@ impl Topics {
                     if self.is_json {
                         list.push(json);
                     } else {
-                        writeln!(std::io::stdout(), "{text}")?;
+                        writeln!(terminal::stdout(), "{text}")?;
                     }
                 }
                 Err(error) if error.code().is_some() && error.code() == ignored => {
@@ -333,10 +334,10 @@ fn describe_text(
 ) -> std::io::Result<()> {
     let partitions = counted(topic.partition_count(), "partition");
     let replicas = counted(i32::try_from(replication_factor(topic)).unwrap_or(i32::MAX), "replica");
-    writeln!(std::io::stdout(), "{} ({partitions}, {replicas}, id {})", topic.name, topic.id)?;
+    writeln!(terminal::stdout(), "{} ({partitions}, {replicas}, id {})", topic.name, topic.id)?;
     for config in configs {
         writeln!(
-            std::io::stdout(),
+            terminal::stdout(),
             "  {} = {}",
             config.name,
             config.value.as_deref().unwrap_or("(not shown)")
@@ -345,7 +346,7 @@ fn describe_text(
     let mut header = vec!["PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE", "EARLIEST", "LATEST"];
     if let Some(tiers) = tiers {
         let [local, remote, lag] = tiering::cells(tiers.total.as_ref());
-        writeln!(std::io::stdout(), "local size {local}, remote size {remote}, upload lag {lag}")?;
+        writeln!(terminal::stdout(), "local size {local}, remote size {remote}, upload lag {lag}")?;
         header.extend(tiering::HEADER);
     }
     let mut table = table(&header);

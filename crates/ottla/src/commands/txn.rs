@@ -18,6 +18,7 @@ use super::output::{align_right, error_json, or_broken_pipe, print_json, print_t
 use super::time::format_rfc3339;
 use super::{listing, lookup};
 use crate::cli::{Confirmation, TxnArgs, TxnCommand};
+use crate::commands::terminal;
 
 /// Runs `ottla txn`.
 pub async fn run(args: TxnArgs) -> anyhow::Result<ExitCode> {
@@ -86,7 +87,7 @@ impl Transactions {
                 Ok(described) if self.is_json => list.push(json!(Transaction::from(&described))),
                 Ok(described) => {
                     if index > 0 {
-                        writeln!(std::io::stdout())?;
+                        writeln!(terminal::stdout())?;
                     }
                     describe_text(&described)?;
                 }
@@ -119,7 +120,7 @@ impl Transactions {
         }
         if found.is_empty() {
             let count = partitions.len();
-            writeln!(std::io::stdout(), "no hanging transactions on {}", counted(count, "partition"))?;
+            writeln!(terminal::stdout(), "no hanging transactions on {}", counted(count, "partition"))?;
             return Ok(exit);
         }
         let mut table = table(&[
@@ -193,7 +194,7 @@ impl Transactions {
                 state => format!("{} its last transaction as it is: {state}", mode.select("left", "leave")),
             };
             let done = mode.select("fenced", "would fence");
-            writeln!(std::io::stdout(), "{done} the producer of {id}, and {outcome}")?;
+            writeln!(terminal::stdout(), "{done} the producer of {id}, and {outcome}")?;
         }
         mode.finish();
         Ok(ExitCode::SUCCESS)
@@ -241,7 +242,7 @@ impl Transactions {
         } else {
             let (done, producer_id) = (mode.select("aborted", "would abort"), producer.producer_id);
             writeln!(
-                std::io::stdout(),
+                terminal::stdout(),
                 "{done} the transaction of producer {producer_id} on {partition} since offset {start_offset}"
             )?;
         }
@@ -251,9 +252,9 @@ impl Transactions {
 }
 
 fn describe_text(transaction: &TransactionDescription) -> std::io::Result<()> {
-    let mut out = std::io::stdout().lock();
+    let mut out = terminal::stdout();
     let started = transaction.started.map_or_else(|| "never".to_owned(), |at| format_rfc3339(at.0));
-    writeln!(out, "{} ({})", transaction.transactional_id, transaction.state)?;
+    writeln!(out, "{} ({})", terminal::printable(&transaction.transactional_id), transaction.state)?;
     writeln!(out, "  producer     {} epoch {}", transaction.producer_id, transaction.producer_epoch)?;
     writeln!(out, "  coordinator  {}", transaction.coordinator)?;
     writeln!(out, "  timeout      {:?}", transaction.timeout)?;

@@ -13,6 +13,7 @@ use serde_json::json;
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
 use super::{lookup, password};
 use crate::cli::{PasswordOptions, UserArgs, UserCommand};
+use crate::commands::terminal;
 
 /// Runs `ottla user`.
 pub async fn run(args: UserArgs) -> anyhow::Result<ExitCode> {
@@ -76,7 +77,9 @@ impl Users {
                     print_json(&json!({ "deleted": users }))?;
                 } else {
                     let done = mode.select("Deleted", "Would delete");
-                    users.iter().try_for_each(|user| writeln!(std::io::stdout(), "{done} user `{user}`."))?;
+                    users
+                        .iter()
+                        .try_for_each(|user| writeln!(terminal::stdout(), "{done} user `{user}`."))?;
                 }
                 mode.finish();
                 Ok(())
@@ -129,7 +132,7 @@ impl Users {
         if self.is_json {
             print_json(&json!({ "user": user, "mechanisms": names, "password": generated }))?;
         } else {
-            let mut out = std::io::stdout();
+            let mut out = terminal::stdout();
             writeln!(out, "{verb} user `{user}` ({}).", names.join(", "))?;
             generated.map_or(Ok(()), |password| writeln!(out, "Password: {password}"))?;
         }

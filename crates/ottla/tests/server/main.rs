@@ -24,6 +24,7 @@ mod dynamic_listeners;
 mod ephemeral;
 mod explanations;
 mod formation;
+mod isolation;
 mod login;
 mod migrate_check;
 mod migrate_roll;

@@ -318,7 +318,14 @@ impl<'a> Reader<'a> {
             return Err(DecodeError::StringTooLong { position: length_position, length });
         }
         let bytes = self.raw(length)?;
-        Ok(std::str::from_utf8(bytes).map_or_else(|_| Cow::Owned(replace_malformed(bytes)), Cow::Borrowed))
+        match std::str::from_utf8(bytes).map_err(|_| replace_malformed(bytes)) {
+            Ok(text) => Ok(Cow::Borrowed(text)),
+            // U+FFFD takes three bytes, and a longer name could not be stored.
+            Err(text) if text.len() > STRING_BYTES_MAX => {
+                Err(DecodeError::StringTooLong { position: length_position, length: text.len() })
+            }
+            Err(text) => Ok(Cow::Owned(text)),
+        }
     }
 
     /// Reads a nullable string, borrowed unless it is malformed UTF-8.
@@ -539,17 +546,13 @@ pub struct TaggedField {
 }
 
 /// Decodes malformed UTF-8 as Java does, so that such a group id hashes to the same partition as in Kafka.
-///
-/// U+FFFD takes three bytes, so the result may exceed [`STRING_BYTES_MAX`]. It is truncated here rather than
-/// by the writer: a key in memory must equal the key that is loaded from the log later.
 #[cold]
 fn replace_malformed(mut bytes: &[u8]) -> String {
-    let mut text = String::with_capacity((3 * bytes.len()).min(STRING_BYTES_MAX));
+    let mut text = String::with_capacity(bytes.len());
     while let Some(chunk) = bytes.utf8_chunks().next() {
-        let space = STRING_BYTES_MAX - text.len();
         let valid = chunk.valid();
-        text.push_str(&valid[..valid.floor_char_boundary(space)]);
-        if chunk.invalid().is_empty() || valid.len() + char::REPLACEMENT_CHARACTER.len_utf8() > space {
+        text.push_str(valid);
+        if chunk.invalid().is_empty() {
             break;
         }
         text.push(char::REPLACEMENT_CHARACTER);

@@ -107,7 +107,7 @@ impl Gate {
         let image = sources.image();
         let mut endpoints = image.cluster.brokers.values().flat_map(|broker| broker.endpoints.iter());
         if endpoints.any(|it| uses_sasl(it.security_protocol) || uses_tls(it.security_protocol)) {
-            return Err(forbidden("this node is only a controller; open the console of a broker instead"));
+            return Err(forbidden("this node is only a controller; use the HTTP port of a broker instead"));
         }
         Ok(())
     }
@@ -117,7 +117,7 @@ impl Gate {
 ///
 /// Errors: no login is possible, or the connection does not protect one.
 pub(super) fn login_methods(policy: Policy, peer: &Peer) -> Result<Option<LoginMethods>, HttpError> {
-    if policy.tls.is_some() && !peer.is_tls {
+    if policy.requires_tls(peer.address) && !peer.is_tls {
         return Err(HttpError::bad_request(
             "this port needs TLS for everything but the probes; use https://",
         ));
@@ -148,7 +148,7 @@ pub(super) async fn check_request(
         && is_page(&request)
         && !request.headers().contains_key("x-forwarded-proto")
         && let Some(host) = browser::text(&request, "host")
-        && gate.policies.current().tls.is_some()
+        && gate.policies.current().requires_tls(peer.address)
     {
         let url = format!("https://{host}{}", path_and_query(&request));
         let text = "this port needs TLS; use https://\n";
@@ -217,9 +217,10 @@ pub(super) async fn check_scrape(
     let sources = &gate.monitor.sources;
     let config = &sources.config.authorizer;
     let is_open = !config.is_enabled && matches!(gate.policies.current().access, Access::Open);
-    if sources.config.monitor.metrics_need_login && !is_open {
+    let (needs_login, mut user) = (sources.config.monitor.metrics_need_login, None);
+    if needs_login && !is_open {
         gate.check_started()?;
-        let user = match gate.authenticate(&peer, request.headers()).await {
+        user = match gate.authenticate(&peer, request.headers()).await {
             Ok(user) => user,
             Err(error) => return Ok(challenge(&gate, &request, error)),
         };
@@ -232,6 +233,10 @@ pub(super) async fn check_scrape(
         {
             return Err(forbidden(format!("User:{user} needs DESCRIBE on the cluster to read the metrics")));
         }
+    }
+    // These series come from the brokers, which the node queries with its own rights.
+    if needs_login && user.is_none() && request.uri().path() == "/metrics/cluster" {
+        gate.check_brokers_are_open()?;
     }
     gate.metrics_slots.run(&peer, async { Ok(next.run(request).await) }).await
 }

@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::connections::Peer;
+use super::failed_logins::FailedLogins;
 use super::login_table::LoginTable;
 use super::policy::LoginMethods;
 use super::throttle::Throttle;
@@ -45,6 +46,7 @@ pub(super) struct Logins {
     cookie_name: String,
     /// Allows one verification at a time, so that a flood of logins delays only other logins.
     verifier: Arc<Semaphore>,
+    failed: Arc<FailedLogins>,
     successes: Throttle,
     failures: Throttle,
 }
@@ -58,6 +60,7 @@ impl Logins {
             verified: LoginTable::new(secret_seed()?, CACHE_LIFETIME, CACHE_LIFETIME),
             cookie_name: format!("ottla-{}", URL_SAFE_NO_PAD.encode(&node[..9])),
             verifier: Arc::new(Semaphore::new(1)),
+            failed: Arc::default(),
             successes: Throttle::default(),
             failures: Throttle::default(),
         })
@@ -82,6 +85,8 @@ impl Logins {
             return Ok(self.cookies(peer, headers).find_map(|cookie| valid(&self.sessions, cookie)));
         };
         let header = header.to_str().unwrap_or_default();
+        // The cache would otherwise confirm a correct guess.
+        self.check_attempts(peer)?;
         if let Some(user) = valid(&self.verified, header) {
             return Ok(Some(user));
         }
@@ -124,9 +129,13 @@ impl Logins {
         peer: &Peer,
         credentials: Credentials,
     ) -> Result<Login, HttpError> {
+        self.check_attempts(peer)?;
         let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, Arc::clone(&self.verifier).acquire_owned()).await else {
             return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "too many logins; try again later"));
         };
+        // The logins that were queued before this one may have used the last attempt.
+        self.check_attempts(peer)?;
+        let (failed, address) = (Arc::clone(&self.failed), peer.address);
         let message = match credentials {
             Credentials::Password { .. } => "the user name or the password is wrong",
             Credentials::Token(_) => "the token is invalid or has expired",
@@ -135,12 +144,13 @@ impl Logins {
         let checking = tokio::task::spawn_blocking(move || {
             // The check continues if the client disconnects, so the permit must too.
             let _permit = permit;
-            match credentials {
+            let result = match credentials {
                 Credentials::Password { user, password } => {
                     listener.check_password(&image.scram, &user, &password)
                 }
                 Credentials::Token(token) => listener.check_bearer_token(&token, now),
-            }
+            };
+            result.inspect_err(|_| failed.record(address, Instant::now()))
         });
         let reason = match checking.await.map_err(internal_error)? {
             Ok(login) => return Ok(login),
@@ -152,6 +162,15 @@ impl Logins {
         }
         sleep(sasl.failure_delay).await;
         Err(unauthorized(message))
+    }
+
+    /// Errors: too many logins from the peer's address have failed.
+    fn check_attempts(&self, peer: &Peer) -> Result<(), HttpError> {
+        if self.failed.is_blocked(peer.address, Instant::now()) {
+            let message = "too many logins from this address have failed; try again in a few seconds";
+            return Err(HttpError::new(StatusCode::TOO_MANY_REQUESTS, message));
+        }
+        Ok(())
     }
 
     /// Returns the name of the session cookie. With the prefix, a browser accepts it only from this host, and

@@ -4,6 +4,7 @@
 //! The console's connections carry the node's own credentials. It must therefore not be open if any listener
 //! is not.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ottla_broker::security::sasl::SaslListener;
@@ -11,13 +12,22 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::SecurityProtocol;
 use ottla_security::tls::{ClientAuth, ServerTls};
 
-use crate::security::{NodeSecurity, uses_sasl};
+use crate::security::{NodeSecurity, uses_sasl, uses_tls};
 
 /// The security of the HTTP listener at one time.
 pub(super) struct Policy {
-    /// The TLS settings. If there are any, only requests that need no login are served without TLS.
+    /// The TLS settings.
     pub tls: Option<ServerTls>,
+    /// `true` if this machine may use the console without TLS, although there are TLS settings.
+    pub exempts_loopback: bool,
     pub access: Access,
+}
+
+impl Policy {
+    /// Returns `true` if a client at `address` must use TLS for the console.
+    pub fn requires_tls(&self, address: IpAddr) -> bool {
+        self.tls.is_some() && !(self.exempts_loopback && address.is_loopback())
+    }
 }
 
 /// The condition for using the console.
@@ -41,6 +51,8 @@ pub(super) struct LoginMethods {
 pub(super) struct Policies {
     security: Arc<NodeSecurity>,
     has_authorizer: bool,
+    /// `ottla.http.plaintext.enable`.
+    allows_plaintext: bool,
     /// `ottla.http.security.listener.name`.
     configured: Option<String>,
     listeners: Vec<Candidate>,
@@ -71,6 +83,7 @@ impl Policies {
         Self {
             security,
             has_authorizer: config.authorizer.is_enabled,
+            allows_plaintext: config.monitor.allows_plaintext,
             configured: config.monitor.security_listener.clone().filter(|name| !name.is_empty()),
             listeners: listeners.collect(),
         }
@@ -82,7 +95,10 @@ impl Policies {
         let selected = match &self.configured {
             Some(name) => self.listeners.iter().find(|listener| listener.name == *name),
             None if authenticates || self.has_authorizer => self.best_listener(),
-            None => return Policy { tls: None, access: Access::Open },
+            None => {
+                let tls = self.tls(None).filter(|_| !self.allows_plaintext && self.encrypts_clients());
+                return Policy { tls, exempts_loopback: true, access: Access::Open };
+            }
         };
         let access = match (selected.and_then(|listener| self.methods(listener)), &self.configured) {
             (Some(methods), _) => Access::Login(methods),
@@ -97,7 +113,14 @@ impl Policies {
                 name.as_ref().map_or("its client listeners have".into(), |it| format!("listener {it} has"))
             )),
         };
-        Policy { tls: self.tls(selected), access }
+        Policy { tls: self.tls(selected), exempts_loopback: false, access }
+    }
+
+    /// Returns `true` if all client listeners use TLS. Without one, clients use the inter-broker listener.
+    fn encrypts_clients(&self) -> bool {
+        let has_own = self.listeners.iter().any(|it| !it.is_for_nodes);
+        let is_for_clients = |it: &&Candidate| if has_own { !it.is_for_nodes } else { it.is_eligible };
+        self.listeners.iter().filter(is_for_clients).all(|it| uses_tls(it.protocol))
     }
 
     /// Returns the first of the listeners that are the most likely to be used by people.

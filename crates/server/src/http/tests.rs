@@ -78,7 +78,9 @@ async fn slot_is_held_until_its_response_is_sent_or_its_handler_times_out() {
 fn login_without_tls_is_allowed_only_from_loopback() {
     let check = |address| {
         let access = Access::Login(LoginMethods { sasl: None, has_certificates: true });
-        gate::login_methods(Policy { tls: None, access }, &peer(address)).err().map(|error| error.status)
+        gate::login_methods(Policy { tls: None, exempts_loopback: false, access }, &peer(address))
+            .err()
+            .map(|error| error.status)
     };
     assert_eq!([[127, 0, 0, 1], [10, 0, 0, 1]].map(check), [None, Some(StatusCode::FORBIDDEN)]);
 }

@@ -22,8 +22,9 @@ use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::ordering::RequestClass;
 use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId};
+use ottla_broker::security::Principal;
 use ottla_protocol::api::ApiKey;
-use ottla_protocol::budget::{Budget, Reservation};
+use ottla_protocol::budget::{Budget, Reservation, Tenant};
 use ottla_protocol::frame::FRAME_LENGTH_SIZE;
 use ottla_protocol::time::Monotonic;
 use rustls::ServerConnection;
@@ -31,7 +32,7 @@ use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::buffer_pool::BufferPool;
-use super::memory_budget::{Allocation, MemoryBudget, QueueKind, WaitingFor};
+use super::memory_budget::{Allocation, QueueKind, WaitingFor};
 use super::mute::Mute;
 use super::output::Output;
 use super::stream::Stream;
@@ -43,10 +44,8 @@ pub(crate) trait ConnectionHost {
     fn monotonic(&self) -> Monotonic;
     /// Returns the limits of each connection.
     fn limits(&self) -> Limits;
-    /// Returns the memory budget of the connections.
-    fn budget(&self) -> &MemoryBudget;
-    /// Returns the broker-wide budget of unsent response bytes.
-    fn response_budget(&self) -> &Budget;
+    /// Returns the tenant to which the memory of a connection is charged.
+    fn tenant(&self, connection: &ConnectionState) -> Tenant;
     /// Closes slow readers other than `latest` while the response budget is exceeded.
     fn limit_unsent_responses(&self, latest: ConnectionId);
     /// Returns the shard's pool of per-connection read buffers.
@@ -110,7 +109,7 @@ pub(crate) struct Mailbox {
     allocation: RefCell<Allocation>,
     active_at: Cell<Monotonic>,
     /// Bytes of in-memory responses that have not been written to the socket.
-    unsent_bytes: Cell<usize>,
+    unsent: RefCell<Reservation>,
     pub(super) mute: Mute,
 }
 
@@ -153,7 +152,12 @@ impl Slots {
 }
 
 impl Mailbox {
-    pub(crate) fn new(state: ConnectionState, allocation: Allocation, now: Monotonic) -> Self {
+    pub(crate) fn new(
+        state: ConnectionState,
+        allocation: Allocation,
+        responses: &Budget,
+        now: Monotonic,
+    ) -> Self {
         Self {
             listener: Arc::clone(state.listener()),
             state: RefCell::new(state),
@@ -165,7 +169,7 @@ impl Mailbox {
             is_half_closed: Cell::new(false),
             allocation: RefCell::new(allocation),
             active_at: Cell::new(now),
-            unsent_bytes: Cell::new(0),
+            unsent: RefCell::new(responses.reserve(0)),
             mute: Mute::default(),
         }
     }
@@ -233,7 +237,20 @@ impl Mailbox {
     /// Returns the bytes of unsent responses, and whether the connection is already closing and about to
     /// release them.
     pub(crate) fn unsent(&self) -> (usize, bool) {
-        (self.unsent_bytes.get(), self.closed.get())
+        (self.unsent.borrow().amount(), self.closed.get())
+    }
+
+    /// Returns `true` if the connection's tenant has more than its share of `limit` bytes of unsent
+    /// responses.
+    pub(crate) fn exceeds_response_share(&self, limit: usize) -> bool {
+        !self.unsent.borrow().budget().admits(0, limit)
+    }
+
+    /// Charges the connection's memory to `tenant`.
+    fn set_tenant(&self, tenant: &Tenant) {
+        self.allocation.borrow_mut().set_tenant(tenant);
+        let budget = self.unsent.borrow().budget().of(tenant);
+        self.unsent.borrow_mut().transfer(&budget);
     }
 
     /// Returns `true` if no request is in flight.
@@ -259,10 +276,12 @@ pub(crate) async fn serve<H: ConnectionHost>(
     // Clients send no priority data, so this completes at the client's FIN or reset. Unlike a read, it does
     // so while requests that may not start yet are still in the socket.
     let mut half_closed = pin!(write_half.ready(Interest::PRIORITY));
+    mailbox.set_tenant(&host.tenant(&mailbox.state.borrow()));
+    let charged_as = mailbox.state.borrow().principal().clone();
     let mut connection = Connection {
         stream: Stream::new(stream, tls),
         limits: host.limits(),
-        unsent: RefCell::new(host.response_budget().reserve(0)),
+        charged_as,
         slice_end: Monotonic::NEVER,
         host,
         mailbox,
@@ -295,8 +314,8 @@ struct Connection<'a, H> {
     mailbox: Rc<Mailbox>,
     partial: PartialFrame,
     output: Output,
-    /// The size of `output` in the broker's budget for unsent responses.
-    unsent: RefCell<Reservation>,
+    /// The principal to whose tenant the memory is charged. A login changes it.
+    charged_as: Principal,
     /// End of the current [`TIME_SLICE`].
     slice_end: Monotonic,
     /// Sequence number of the next request.
@@ -362,7 +381,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
                 continue;
             }
             self.report_memory();
-            let read = if self.host.budget().is_under_pressure() {
+            let read = if self.mailbox.allocation.borrow().is_under_pressure() {
                 self.poll_one_request(cx)
             } else {
                 // A queued request keeps its queue entry until it is complete, because the pressure returns
@@ -462,12 +481,10 @@ impl<H: ConnectionHost> Connection<'_, H> {
             WaitingFor::Broker
         };
         self.mailbox.allocation.borrow_mut().set(bytes as u64, waiting_for);
-        let unsent = self.output.sink.bytes.len();
-        if unsent != self.mailbox.unsent_bytes.get() {
-            self.unsent.borrow_mut().resize(unsent);
-            if unsent > self.mailbox.unsent_bytes.replace(unsent) {
-                self.host.limit_unsent_responses(self.state().id());
-            }
+        let (unsent, before) = (self.output.sink.bytes.len(), self.mailbox.unsent.borrow().amount());
+        self.mailbox.unsent.borrow_mut().resize(unsent);
+        if unsent > before {
+            self.host.limit_unsent_responses(self.state().id());
         }
     }
 
@@ -633,6 +650,11 @@ impl<H: ConnectionHost> Connection<'_, H> {
         self.mailbox.mute.extend(sink.muted_until.take(), sink.muted_by);
         let sink_is_broken = sink.is_broken;
         self.sequence += 1;
+        let state = self.mailbox.state.borrow();
+        if *state.principal() != self.charged_as {
+            self.charged_as = state.principal().clone();
+            self.mailbox.set_tenant(&self.host.tenant(&state));
+        }
         self.mailbox.counters.request_count.set(self.sequence);
         let mut slots = self.mailbox.slots.borrow_mut();
         if sink_is_broken {
@@ -706,6 +728,7 @@ impl PartialFrame {
 
 #[cfg(test)]
 mod tests {
+    use super::super::memory_budget::MemoryBudget;
     use super::*;
 
     fn response(size: usize) -> ResponseSink {
@@ -716,7 +739,12 @@ mod tests {
     fn out_of_order_responses_are_counted_until_sent() {
         let state =
             ConnectionState::new(ConnectionId(0), ([127, 0, 0, 1], 50_000).into(), "PLAINTEXT".into());
-        let mailbox = Mailbox::new(state, Allocation::new(&MemoryBudget::new(0)), Monotonic(0));
+        let mailbox = Mailbox::new(
+            state,
+            Allocation::new(&MemoryBudget::new(0, Budget::default())),
+            &Budget::default(),
+            Monotonic(0),
+        );
         for _ in 0..3 {
             mailbox.slots.borrow_mut().push(RequestClass::WriteTxnMarkers, 10, None);
         }

@@ -10,6 +10,9 @@
 //!   may read its request even if that exceeds the budget.
 //! * A connection that holds more than its share, or a permit, is closed unless it makes progress
 //!   ([`Allocation::is_stalled`]). A muted connection is exempt, unless it holds a permit.
+//!
+//! The rules do not apply to a tenant that the headroom above the first half admits (docs/decisions/0057). A
+//! tenant with many connections would otherwise shrink the shares, and fill the queues, of all others.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -17,6 +20,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
+
+use ottla_protocol::budget::{Budget, Reservation, Tenant};
 
 /// Minimum share in bytes. A connection can always hold this much, regardless of the other connections.
 const SHARE_MIN: u64 = 8 * 1024;
@@ -34,6 +39,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct MemoryBudget {
     max: u64,
     held: AtomicU64,
+    /// `held` by tenant.
+    usage: Budget,
     /// The part of `held` that was granted as shares. At most half of `max`, except for concurrent grants.
     shared: AtomicU64,
     connections: AtomicU64,
@@ -82,9 +89,9 @@ struct Ticket {
 }
 
 impl MemoryBudget {
-    pub(crate) fn new(max: u64) -> Arc<Self> {
+    pub(crate) fn new(max: u64, usage: Budget) -> Arc<Self> {
         let [held, shared, connections] = Default::default();
-        Arc::new(Self { max, held, shared, connections, queues: Default::default() })
+        Arc::new(Self { max, held, usage, shared, connections, queues: Default::default() })
     }
 
     /// Returns `true` if more than half of the budget is in use. Connections then need a share or a permit to
@@ -139,6 +146,8 @@ impl Queue {
 pub(crate) struct Allocation {
     budget: Arc<MemoryBudget>,
     held: u64,
+    /// `held`, charged to the connection's tenant.
+    usage: Reservation,
     /// This connection's part of [`MemoryBudget::shared`].
     shared: u64,
     queue_entry: Option<(QueueKind, Ticket)>,
@@ -159,6 +168,7 @@ impl Allocation {
         budget.connections.fetch_add(1, Relaxed);
         let budget = Arc::clone(budget);
         Self {
+            usage: budget.usage.reserve(0),
             budget,
             held: 0,
             shared: 0,
@@ -166,6 +176,16 @@ impl Allocation {
             waiting_for: WaitingFor::Broker,
             stall: Stall::default(),
         }
+    }
+
+    /// Charges the connection to `tenant`.
+    pub(crate) fn set_tenant(&mut self, tenant: &Tenant) {
+        self.usage.transfer(&self.budget.usage.of(tenant));
+    }
+
+    /// Returns `true` if the connection needs a share or a permit to read.
+    pub(crate) fn is_under_pressure(&self) -> bool {
+        self.budget.is_under_pressure() && !self.usage.budget().admits(1, (self.budget.max / 2) as usize)
     }
 
     /// Sets the number of bytes that the connection holds, and the party that it is waiting for.
@@ -183,6 +203,7 @@ impl Allocation {
         let was_under_pressure =
             self.budget.held.fetch_add(bytes.wrapping_sub(self.held), Relaxed) > self.budget.max / 2;
         self.held = bytes;
+        self.usage.resize(bytes as usize);
         self.set_shared(self.shared.min(bytes));
         if was_under_pressure && !self.budget.is_under_pressure() {
             self.budget.wake_all();
@@ -229,7 +250,9 @@ impl Allocation {
     /// Accounts for `elapsed` more time under pressure. Returns `true` if the connection must be closed to
     /// free memory for other connections.
     pub(crate) fn is_stalled(&mut self, elapsed: Duration) -> bool {
-        let is_over_share = self.held > self.budget.share() && self.waiting_for != WaitingFor::Quota;
+        let is_over_share = self.held > self.budget.share()
+            && self.waiting_for != WaitingFor::Quota
+            && self.is_under_pressure();
         let blocks_others = is_over_share || self.has_permit();
         if !blocks_others || self.stall.transferred >= self.held / 2 {
             self.stall = Stall::default();

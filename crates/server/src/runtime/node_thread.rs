@@ -1,8 +1,10 @@
 //! The control-plane thread: feeds inputs to the [`Node`] and performs its effects.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
 
 use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
@@ -27,6 +29,9 @@ use crate::security::TlsReloader;
 /// Maximum number of queued inputs that are handled before the effects are performed, so that they share a
 /// sync.
 const INPUT_BATCH_MAX: usize = 256;
+
+/// Time after which the control plane starts no further request of a client before it has read its inbox.
+const REQUESTS_SLICE: Duration = Duration::from_millis(5);
 
 /// A notification from the control plane to the supervisor.
 #[derive(Debug)]
@@ -93,30 +98,41 @@ pub(crate) fn run(setup: NodeSetup) {
         is_done: false,
     };
     host.run_effects();
-    let mut empty_at = setup.clock.monotonic();
+    let (clock, mut empty_at) = (setup.clock, setup.clock.monotonic());
+    // The clients' requests, each with its `empty_at`.
+    let mut requests = VecDeque::new();
     while !host.is_done {
         setup.liveness.set_control_plane_busy(false);
-        let received = setup.inbox.try_recv().or_else(|_| {
-            let received = setup.inbox.recv_timeout(host.node.poll_deadline().since(setup.clock.monotonic()));
-            empty_at = setup.clock.monotonic();
+        let mut received = setup.inbox.try_recv().or_else(|_| {
+            let deadline = if requests.is_empty() { host.node.poll_deadline() } else { Monotonic(0) };
+            let received = setup.inbox.recv_timeout(deadline.since(clock.monotonic()));
+            empty_at = clock.monotonic();
             received
         });
         setup.liveness.set_control_plane_busy(true);
-        match received {
-            Ok(input) => {
-                host.handle(input, empty_at);
-                for _ in 0..INPUT_BATCH_MAX {
-                    let Ok(input) = setup.inbox.try_recv() else {
-                        empty_at = setup.clock.monotonic();
-                        break;
-                    };
-                    host.handle(input, empty_at);
+        if matches!(received, Err(RecvTimeoutError::Disconnected)) {
+            return;
+        }
+        for count in 1.. {
+            match received {
+                Ok(input) if input.is_client_request() => requests.push_back((input, empty_at)),
+                Ok(input) => host.handle(input, empty_at),
+                // A timer is judged only when no heartbeat is left in the inbox.
+                Err(_) => {
+                    empty_at = clock.monotonic();
+                    if host.node.poll_deadline() <= empty_at {
+                        host.handle(NodeInput::Tick, empty_at);
+                    }
+                    break;
                 }
             }
-            Err(RecvTimeoutError::Timeout) => host.handle(NodeInput::Tick, empty_at),
-            Err(RecvTimeoutError::Disconnected) => return,
+            if count == INPUT_BATCH_MAX {
+                break;
+            }
+            received = setup.inbox.try_recv().map_err(|_| RecvTimeoutError::Timeout);
         }
         host.run_effects();
+        host.handle_requests(&mut requests);
     }
 }
 
@@ -146,11 +162,26 @@ impl NodeHost {
             self.control_plane.send_modify(|it| it.raft_channel.count_response(response));
         }
         let now = self.clock.now();
-        self.node.handle(input, now);
+        self.node.handle_timed(input, now, || self.clock.monotonic() - now.mono);
         self.control_plane.send_modify(|it| {
             it.queue_time.record(now.mono - empty_at);
             it.processing_time.record(self.clock.monotonic() - now.mono);
         });
+    }
+
+    /// Handles the first of `requests` for one slice, and performs their effects.
+    fn handle_requests(&mut self, requests: &mut VecDeque<(NodeInput, Monotonic)>) {
+        if requests.is_empty() || self.is_done {
+            return;
+        }
+        let end = self.clock.monotonic() + REQUESTS_SLICE;
+        while let Some((request, empty_at)) = requests.pop_front() {
+            self.handle(request, empty_at);
+            if self.clock.monotonic() >= end {
+                break;
+            }
+        }
+        self.run_effects();
     }
 
     fn run_effects(&mut self) {

@@ -19,6 +19,7 @@ use ottla_broker::shard::job::{Job, JobDone};
 use ottla_broker::shard::{Shard, ShardEffect, ShardInput, ShardSetup};
 use ottla_monitor::ShardRequest;
 use ottla_monitor::queue::QuerySender;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::frame::decode_request_head;
 use ottla_protocol::time::Monotonic;
 use tokio::net::TcpStream;
@@ -266,7 +267,8 @@ fn open(
     }
     host.close_excess(&admitted);
     host.shard.borrow_mut().metrics_mut().listener_mut(&admitted.listener).opened += 1;
-    let mailbox = Rc::new(Mailbox::new(state, Allocation::new(&host.budget), host.monotonic()));
+    let mailbox =
+        Rc::new(Mailbox::new(state, Allocation::new(&host.budget), &host.response_bytes, host.monotonic()));
     host.mailboxes.borrow_mut().insert(id, Rc::clone(&mailbox));
     let host = Rc::clone(host);
     connections.tasks.spawn_local(async move {
@@ -345,16 +347,12 @@ impl ConnectionHost for ShardHost {
         self.limits
     }
 
-    fn budget(&self) -> &MemoryBudget {
-        &self.budget
+    fn tenant(&self, connection: &ConnectionState) -> Tenant {
+        self.shard.borrow().tenant(connection)
     }
 
-    fn response_budget(&self) -> &ottla_protocol::budget::Budget {
-        &self.response_bytes
-    }
-
-    /// Closes connections with large unsent responses, the longest stalled first, until the broker is within
-    /// its limit.
+    /// Closes the largest users' connections with large unsent responses, the longest stalled first, until
+    /// the broker is within its limit.
     ///
     /// A request of a few bytes can have a response of megabytes, so pausing reads does not bound the
     /// responses. The `latest` connection is exempt, because its client has not had time to read yet.
@@ -363,8 +361,11 @@ impl ConnectionHost for ShardHost {
             return;
         };
         let mailboxes = self.mailboxes.borrow();
-        let others =
-            mailboxes.iter().filter(|(id, mailbox)| **id != latest && mailbox.unsent().0 >= UNSENT_MIN);
+        let others = mailboxes.iter().filter(|(id, mailbox)| {
+            **id != latest
+                && mailbox.unsent().0 >= UNSENT_MIN
+                && mailbox.exceeds_response_share(self.response_bytes_max)
+        });
         let mut others: Vec<_> = others.map(|(_, mailbox)| mailbox).collect();
         others.sort_by_key(|mailbox| (!mailbox.unsent().1, mailbox.active_at()));
         for mailbox in others {

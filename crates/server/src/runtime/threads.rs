@@ -18,6 +18,7 @@ use ottla_metadata::config::{BrokerConfig, StaticConfig};
 use ottla_metadata::image::ScramImage;
 use ottla_monitor::queue::{self, QuerySender};
 use ottla_monitor::{Monitor, Sources};
+use ottla_protocol::budget::Budget;
 use ottla_storage::io::Disk;
 use ottla_storage::remote::RemoteStorage;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -133,7 +134,9 @@ impl Threads {
         let images = watch::Sender::new(Arc::clone(&booted.image));
         let control_plane = watch::Sender::default();
         let liveness = Arc::<Liveness>::default();
+        let budgets = booted.node.budgets().clone();
         let monitor = Monitor::new(Sources {
+            budgets: budgets.clone(),
             config: config.clone(),
             config_resolver: ConfigResolver::new(Arc::clone(&static_config), config.node.id),
             cluster_id: booted.cluster_id.clone(),
@@ -177,9 +180,8 @@ impl Threads {
             events: to_supervisor.clone(),
             to_peers: node_to_peers,
         };
-        let budgets = BrokerBudgets::new(limits.memory);
         let mut threads = Self {
-            connection_memory: connection_memory(&budgets, &config),
+            connection_memory: connection_memory(&budgets, budgets.connection_bytes.clone(), &config),
             watchdog: Watchdog::new(&config, Arc::clone(&pools), to_node.clone(), Arc::clone(&liveness)),
             pools,
             remote_storage: resources.remote_storage,
@@ -280,7 +282,7 @@ impl Threads {
             connection_memory: if id < self.shard_count {
                 Arc::clone(&self.connection_memory)
             } else {
-                connection_memory(&self.budgets, config)
+                connection_memory(&self.budgets, Budget::default(), config)
             },
             response_bytes: self.budgets.response_bytes.clone(),
             response_bytes_max: self.budgets.process_memory.for_responses(),
@@ -371,8 +373,8 @@ pub(super) fn watched(
     let _ = events.send(NodeEvent::Failed(reason));
 }
 
-fn connection_memory(budgets: &BrokerBudgets, config: &BrokerConfig) -> Arc<MemoryBudget> {
-    MemoryBudget::new(budgets.process_memory.for_connections(config) as u64)
+fn connection_memory(budgets: &BrokerBudgets, usage: Budget, config: &BrokerConfig) -> Arc<MemoryBudget> {
+    MemoryBudget::new(budgets.process_memory.for_connections(config) as u64, usage)
 }
 
 fn limits(config: &BrokerConfig) -> Limits {

@@ -65,6 +65,17 @@ impl Disk for PosixDisk {
         }
     }
 
+    fn make_private(&self, path: &Path) {
+        let changed = fs::stat(path).and_then(|stat| match stat.st_mode & 0o077 {
+            0 => Ok(()),
+            others => fs::chmod(path, Mode::from_raw_mode(stat.st_mode & !others)),
+        });
+        if let Err(error) = changed.or_else(|errno| if errno == Errno::NOENT { Ok(()) } else { Err(errno) }) {
+            let path = path.display();
+            tracing::warn!(%path, %error, "failed to remove the permissions of other users, who may read credentials");
+        }
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError> {
         retry(|| fs::rename(from, to)).map_err(|errno| StorageError::new(Operation::Rename, from, errno))
     }

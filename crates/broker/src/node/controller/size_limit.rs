@@ -1,53 +1,218 @@
-//! The limit on the size of the cluster metadata (docs/decisions/0032).
+//! The limit on the size of the cluster metadata, and each tenant's share of it (docs/decisions/0057).
 //!
 //! Every node holds all metadata in memory, and several copies of it while it writes or loads a snapshot.
-//! Without a limit, clients could create more than a node can load.
+//! Without a limit, clients could create more than a node can load. The active controller charges the growth
+//! of each item to the tenant that has caused it. Records name no owner, so a new controller starts without
+//! any.
 
-use ottla_metadata::image::MetadataImage;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_metadata::image::{
+    ClientQuotaEntity, ConfigResource, ConfigResourceType, MetadataImage, ScramMechanism,
+};
 use ottla_metadata::record::MetadataRecord;
-use ottla_metadata::snapshot;
+use ottla_protocol::budget::{Budget, Reservation, Tenant};
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::{TopicId, Uuid};
 
-use crate::budget::ProcessMemory;
+use crate::budget::BrokerBudgets;
+use crate::log_throttle::LogThrottle;
 
-/// Tracks the encoded size of the metadata against a sixteenth of the node's memory.
+/// Estimated bytes of an item or one of its entries, without strings; of a partition; and of each replica.
+const ENTRY_SIZE: usize = 40;
+const PARTITION_SIZE: usize = 36;
+const REPLICA_SIZE: usize = 24;
+/// Further bytes for a replica, divided by the number of brokers. Its broker needs four times as much, so at
+/// the limit, replicas take a quarter of a broker that has as much memory as the controller.
+const HOSTED_REPLICA_SIZE: usize = 1_100;
+
+/// The estimated size of the metadata, including uncommitted records.
 #[derive(Debug)]
 pub(in crate::node) struct MetadataSizeLimit {
-    bytes_max: u64,
-    /// The size at the last measurement plus all bytes committed since, so an upper bound.
-    bytes_estimate: u64,
-    is_exact: bool,
+    budget: Budget,
+    bytes_max: usize,
+    /// `None` until a client sends a change to the active controller.
+    items: Option<BTreeMap<Item, Vec<Reservation>>>,
+    log: LogThrottle,
+}
+
+/// A part of the metadata that clients create and delete.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::node) enum Item {
+    /// A topic, with its partitions and configs.
+    Topic(Arc<str>),
+    /// The configs of any other resource.
+    Configs(ConfigResource),
+    Token(Arc<str>),
+    Acl(Uuid),
+    Quotas(ClientQuotaEntity),
+    Credential(ScramMechanism, Arc<str>),
 }
 
 impl MetadataSizeLimit {
-    pub(in crate::node) fn new(memory: ProcessMemory) -> Self {
-        Self { bytes_max: memory.0 as u64 / 16, bytes_estimate: u64::MAX, is_exact: false }
+    pub(in crate::node) fn new(budgets: &BrokerBudgets) -> Self {
+        let (budget, bytes_max) = (budgets.metadata_bytes.clone(), budgets.process_memory.for_metadata());
+        Self { budget, bytes_max, items: None, log: LogThrottle::default() }
     }
 
-    /// Accounts for committed records of `bytes` bytes.
-    pub(in crate::node) fn add_committed(&mut self, bytes: u64) {
-        self.bytes_estimate = self.bytes_estimate.saturating_add(bytes);
-        self.is_exact &= bytes == 0;
+    /// Forgets all sizes and owners, because uncommitted records were discarded.
+    pub(in crate::node) fn reset(&mut self) {
+        self.items = None;
     }
 
-    /// Returns `false` if `records` add to the metadata and `image` is at the limit. Deletions are always
-    /// allowed.
-    pub(in crate::node) fn allows(&mut self, records: &[MetadataRecord], image: &MetadataImage) -> bool {
-        if self.bytes_estimate < self.bytes_max || !records.iter().any(|record| is_addition(record, image)) {
-            return true;
+    /// Returns `false` if `records` of `sender` add to `image`, and the budget admits no more. Deletions are
+    /// always allowed.
+    pub(in crate::node) fn allows(
+        &mut self,
+        records: &[MetadataRecord],
+        sender: &Tenant,
+        image: &MetadataImage,
+        now: Monotonic,
+    ) -> bool {
+        let mut additions = records.iter().filter(|record| is_addition(record, image));
+        let Some(item) = additions.find_map(|record| Item::of(record, image)) else { return true };
+        if self.items.is_none() {
+            self.items = Some(BTreeMap::new());
+            self.measure(Item::all(image).collect(), &Tenant::Unknown, image);
         }
-        if !self.is_exact {
-            self.bytes_estimate = snapshot::encoded_size(&snapshot::snapshot_records(image));
-            self.is_exact = true;
-            if self.bytes_estimate >= self.bytes_max {
-                tracing::error!(
-                    bytes = self.bytes_estimate,
-                    limit = self.bytes_max,
-                    "metadata is too large for this node's memory: additions are rejected; delete topics, \
-                     configs or ACLs, or give the controllers more memory"
-                );
+        let is_allowed = self.budget.of(item.owner(sender)).admits(1, self.bytes_max);
+        if !is_allowed && let Some(suppressed) = self.log.allow(now) {
+            tracing::error!(
+                bytes = self.budget.used(),
+                limit = self.bytes_max,
+                sender = sender.to_string(),
+                largest_user = self.budget.largest().map(|it| it.tenant().to_string()),
+                suppressed,
+                "metadata is too large for this node's memory: additions of its largest users are rejected; \
+                 delete topics, configs or ACLs, or give the controllers more memory"
+            );
+        }
+        is_allowed
+    }
+
+    /// Returns the items that `records` change in `image`.
+    pub(in crate::node) fn changed(
+        &self,
+        records: &[MetadataRecord],
+        image: &MetadataImage,
+    ) -> BTreeSet<Item> {
+        records.iter().filter(|_| self.items.is_some()).filter_map(|record| Item::of(record, image)).collect()
+    }
+
+    /// Updates the sizes of the `changed` items, and charges their growth to `sender`.
+    pub(in crate::node) fn measure(
+        &mut self,
+        changed: BTreeSet<Item>,
+        sender: &Tenant,
+        image: &MetadataImage,
+    ) {
+        let Some(items) = &mut self.items else { return };
+        for item in changed {
+            let Some(size) = item.size(image) else {
+                items.remove(&item);
+                continue;
+            };
+            let owner = self.budget.of(item.owner(sender));
+            let shares = items.entry(item).or_insert_with(|| Vec::with_capacity(1));
+            let charged: usize = shares.iter().map(Reservation::amount).sum();
+            if size <= charged {
+                shares.iter_mut().for_each(|share| share.resize(share.amount() * size / charged));
+            } else if let Some(share) = shares.iter_mut().find(|it| it.budget().tenant() == owner.tenant()) {
+                share.resize(share.amount() + size - charged);
+            } else {
+                shares.push(owner.reserve(size - charged));
             }
         }
-        self.bytes_estimate < self.bytes_max
+    }
+}
+
+impl Item {
+    /// Returns the item that `record` changes in `image`. A partition of a new topic has none.
+    fn of(record: &MetadataRecord, image: &MetadataImage) -> Option<Self> {
+        let topic = |id: Uuid| Some(Self::Topic(Arc::clone(&image.topics.by_id(TopicId(id))?.name)));
+        let credential = |mechanism, name: &str| Self::Credential(ScramMechanism(mechanism), name.into());
+        Some(match record {
+            MetadataRecord::Topic(it) => Self::Topic(it.name.as_str().into()),
+            MetadataRecord::Partition(it) => topic(it.topic_id)?,
+            MetadataRecord::RemoveTopic(it) => topic(it.topic_id)?,
+            MetadataRecord::Config(it) => {
+                let kind = ConfigResourceType::from_id(it.resource_type)?;
+                Self::of_configs(&ConfigResource { kind, name: it.resource_name.as_str().into() })
+            }
+            MetadataRecord::DelegationToken(it) => Self::Token(it.token_id.as_str().into()),
+            MetadataRecord::RemoveDelegationToken(it) => Self::Token(it.token_id.as_str().into()),
+            MetadataRecord::AccessControlEntry(it) => Self::Acl(it.id),
+            MetadataRecord::RemoveAccessControlEntry(it) => Self::Acl(it.id),
+            MetadataRecord::ClientQuota(it) => {
+                let entries = it.entity.iter().map(|it| (it.entity_type.clone(), it.entity_name.clone()));
+                Self::Quotas(ClientQuotaEntity { entries: entries.collect() })
+            }
+            MetadataRecord::UserScramCredential(it) => credential(it.mechanism, &it.name),
+            MetadataRecord::RemoveUserScramCredential(it) => credential(it.mechanism, &it.name),
+            _ => return None,
+        })
+    }
+
+    fn of_configs(resource: &ConfigResource) -> Self {
+        match resource.kind {
+            ConfigResourceType::Topic => Self::Topic(Arc::clone(&resource.name)),
+            _ => Self::Configs(resource.clone()),
+        }
+    }
+
+    fn all(image: &MetadataImage) -> impl Iterator<Item = Self> {
+        let credentials = image.scram.credentials.keys();
+        (image.topics.iter().map(|topic| Self::Topic(Arc::clone(&topic.name))))
+            .chain(image.configs.iter().map(|(resource, _)| Self::of_configs(resource)))
+            .chain(image.delegation_tokens.by_id.keys().cloned().map(Self::Token))
+            .chain(image.acls.by_id().keys().copied().map(Self::Acl))
+            .chain(image.client_quotas.iter().map(|(entity, _)| Self::Quotas(entity.clone())))
+            .chain(credentials.map(|(mechanism, name)| Self::Credential(*mechanism, Arc::clone(name))))
+    }
+
+    /// Returns the tenant that pays for a change by `sender`. The means to lock a user out are the cluster's.
+    fn owner<'a>(&self, sender: &'a Tenant) -> &'a Tenant {
+        match self {
+            Self::Topic(_) | Self::Configs(_) | Self::Token(_) => sender,
+            Self::Acl(_) | Self::Quotas(_) | Self::Credential(..) => &Tenant::Cluster,
+        }
+    }
+
+    /// Returns the estimated encoded size in bytes, or `None` if `image` lacks the item.
+    fn size(&self, image: &MetadataImage) -> Option<usize> {
+        let configs = |resource: &ConfigResource| {
+            let size = |(key, value): (&Arc<str>, &Arc<str>)| {
+                ENTRY_SIZE + resource.name.len() + key.len() + value.len()
+            };
+            Some(image.configs.get(resource)?.iter().map(size).sum::<usize>())
+        };
+        let size = match self {
+            Self::Topic(name) => {
+                let partitions = &image.topics.by_name(name)?.partitions;
+                let replicas = partitions.get_min().map_or(0, |(_, first)| first.replicas.len());
+                let configs = configs(&ConfigResource::topic(name)).unwrap_or(0);
+                let replica_size = REPLICA_SIZE + HOSTED_REPLICA_SIZE / image.cluster.brokers.len().max(1);
+                name.len() + partitions.len() * (PARTITION_SIZE + replicas * replica_size) + configs
+            }
+            Self::Configs(resource) => configs(resource)?,
+            Self::Token(id) => {
+                image.delegation_tokens.by_id.get(id)?.principals().map(|it| ENTRY_SIZE + it.len()).sum()
+            }
+            Self::Acl(id) => {
+                let acl = image.acls.by_id().get(id)?;
+                acl.resource_name.len() + acl.principal.len() + acl.host.len()
+            }
+            Self::Quotas(entity) => {
+                let names: usize = entity.entries.values().flatten().map(String::len).sum();
+                image.client_quotas.get(entity)?.len() * (ENTRY_SIZE + names)
+            }
+            Self::Credential(mechanism, name) => {
+                let keys = image.scram.credentials.get(&(*mechanism, Arc::clone(name)))?;
+                name.len() + keys.salt.len() + keys.stored_key.len() + keys.server_key.len()
+            }
+        };
+        Some(ENTRY_SIZE + size)
     }
 }
 

@@ -6,6 +6,7 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{
     ClientQuotaEntity, ConfigMap, ConfigResource, ConfigResourceType, MetadataImage, QuotaMap, ScramMechanism,
 };
+use ottla_protocol::passwords::hide_passwords;
 
 use super::burst::Burst;
 use super::change::{Change, Kind};
@@ -83,7 +84,7 @@ pub(super) fn config_differences(
     let differences = old.diff(&new).map(|difference| match difference {
         DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => {
             let is_public = definition(key).is_some_and(|definition| !definition.is_sensitive());
-            format!("{key}={}", if is_public { value } else { "[hidden]" })
+            format!("{key}={}", if is_public { hide_passwords(value) } else { "[hidden]".into() })
         }
         DiffItem::Remove(key, _) => format!("{key} deleted"),
     });

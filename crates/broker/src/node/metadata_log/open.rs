@@ -20,7 +20,7 @@ use ottla_storage::StorageError;
 use ottla_storage::config::{CleanupPolicy, LogConfig};
 use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::io::{Disk, read_exact_at, read_file};
-use ottla_storage::layout::{CLUSTER_METADATA_DIR, QUORUM_STATE, SnapshotName};
+use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, QUORUM_STATE, SnapshotName};
 use ottla_storage::log::{Log, OpenContext, ReadError, ReadRequest};
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
@@ -133,6 +133,9 @@ impl MetadataLog {
             disk.create_dir_all(&dir)?;
             disk.sync_dir(&options.log_dir)?;
         }
+        // Both hold SCRAM keys.
+        disk.make_private(&dir);
+        disk.make_private(&options.log_dir.join(BOOTSTRAP_CHECKPOINT));
         let directory_id = options.quorum.local.key.directory_id.unwrap_or_default();
         let committed = CommittedFile::read(&*disk, &options.log_dir, directory_id)?;
         check_has_committed(&disk, &dir, &options, committed.end().offset, now)?;

@@ -33,7 +33,7 @@ const CLIENT_ADDRESS: [u8; 4] = [10, 0, 0, 7];
 
 /// The way by which a request reaches the active controller.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Via {
+pub(super) enum Via {
     Broker,
     Controller,
     Envelope,
@@ -69,7 +69,12 @@ pub(super) fn request_of<R: Request>(principal: &Principal, listener: &str, body
     }
 }
 
-fn call<R: Request>(harness: &mut Harness, via: Via, principal: &Principal, body: &R) -> R::Response {
+pub(super) fn call<R: Request>(
+    harness: &mut Harness,
+    via: Via,
+    principal: &Principal,
+    body: &R,
+) -> R::Response {
     let request =
         request_of(principal, if via == Via::Controller { "CONTROLLER" } else { "PLAINTEXT" }, body);
     let (id, version) = (request.request, request.context.api_version);
@@ -395,4 +400,25 @@ fn logger_needs_alter_configs_on_broker_and_cluster_action_on_controller() {
 fn malformed_super_user_fails_startup() {
     let error = boot_error(&SimulatedDisk::new(0), &setup(&format!("{AUTHORIZER}super.users=admin")));
     assert!(error.to_string().contains("Invalid value admin for configuration super.users"), "{error}");
+}
+
+#[test]
+fn restricted_user_has_a_default_mutation_quota() {
+    let (harness, alice) = (&mut start(""), user("alice"));
+    grant(harness, Create, ResourceType::Topic, "*");
+    let throttled = |harness: &mut Harness, prefix: &str, count: usize, partitions: i32| {
+        let names: Vec<_> = (0..count).map(|index| format!("{prefix}{index}")).collect();
+        let topics: Vec<_> = names.iter().map(|name| (name.as_str(), partitions)).collect();
+        let response = call(harness, Via::Broker, &alice, &create_topics(&topics));
+        let is_throttled = |code: &i16| *code == ErrorCode::THROTTLING_QUOTA_EXCEEDED.0;
+        (
+            response.topics.iter().map(|it| it.error_code).filter(is_throttled).count(),
+            response.throttle_time_ms,
+        )
+    };
+    assert_eq!(throttled(harness, "a", 1_001, 1), (1, 100));
+    assert_eq!(throttled(harness, "b", 1, 9_500), (1, 10_000));
+    assert_eq!(throttled(harness, "c", 1, 10), (0, 0));
+    grant(harness, Alter, ResourceType::Cluster, CLUSTER_NAME);
+    assert_eq!(throttled(harness, "d", 1_001, 1), (0, 0));
 }

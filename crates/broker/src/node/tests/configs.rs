@@ -1,6 +1,9 @@
 //! Tests of configs that the node must reject, at startup and in requests.
 
+use std::time::Duration;
+
 use ottla_metadata::image::ConfigResourceType;
+use ottla_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, OpData};
 use ottla_protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::incremental_alter_configs_request::{
@@ -8,6 +11,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 };
 use ottla_storage::log::ScanDepth;
 
+use super::authorization::{Via, call, request_of, user};
 use super::*;
 use crate::doctor;
 
@@ -177,4 +181,37 @@ fn additions_are_rejected_while_metadata_exceeds_size_limit() {
     assert_eq!([0, 1, 2, 3].map(|group| alter(group, set)), [ErrorCode::NONE; 4]);
     assert_eq!(alter(4, set), ErrorCode::POLICY_VIOLATION);
     assert_eq!([alter(0, delete), alter(4, set)], [ErrorCode::NONE; 2]);
+}
+
+#[test]
+fn user_that_fills_the_metadata_leaves_room_for_other_users_and_for_quotas() {
+    let setup = NodeSetup { process_memory: crate::budget::ProcessMemory(16 * 1_000_000), ..setup("") };
+    let mut harness = Harness::start(&SimulatedDisk::new(1), &setup, 1);
+    let mut alter = |name: &str, group: usize| {
+        let mut request = incremental(&format!("{group:030000}"), "consumer.session.timeout.ms", "50000");
+        request.resources[0].resource_type = ConfigResourceType::Group.id();
+        let response = call(&mut harness, Via::Broker, &user(name), &request);
+        ErrorCode(response.responses[0].error_code)
+    };
+    assert_eq!((0..100).find(|group| alter("hostile", *group) != ErrorCode::NONE), Some(34));
+    assert_eq!([alter("good", 100), alter("hostile", 101)], [ErrorCode::NONE, ErrorCode::POLICY_VIOLATION]);
+    // An operator pays for what it adds to an item, and not for the item. The headroom has room for six.
+    for group in 0..6 {
+        let mut request = incremental(&format!("{group:030000}"), "consumer.heartbeat.interval.ms", "6000");
+        request.resources[0].resource_type = ConfigResourceType::Group.id();
+        assert_eq!(call(&mut harness, Via::Broker, &user("operator"), &request).responses[0].error_code, 0);
+    }
+    let mut request = AlterClientQuotasRequest { entries: vec![Default::default()], validate_only: false };
+    request.entries[0].entity.push(EntityData { entity_type: "user".into(), entity_name: None });
+    request.entries[0].ops.push(OpData { key: "request_percentage".into(), value: 1.0, remove: false });
+    let response = call(&mut harness, Via::Broker, &user("hostile"), &request);
+    assert_eq!(response.entries[0].error_code, 0);
+
+    // The time of one request throttles the next.
+    let slow = request_of(&user("slow"), "PLAINTEXT", &request);
+    let input = NodeInput::FromShard(NodeMessage::Request(slow));
+    let now = harness.now;
+    harness.node.handle_timed(input, now, || Duration::from_millis(105));
+    harness.poll();
+    assert_eq!(call(&mut harness, Via::Broker, &user("slow"), &request).throttle_time_ms, 500);
 }

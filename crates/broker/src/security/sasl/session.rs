@@ -186,6 +186,11 @@ impl Session {
         &self.listener.mechanisms[self.mechanism_index]
     }
 
+    /// Returns the time at which the login ends, unless the client renews it.
+    pub fn expires_at(&self) -> Option<Monotonic> {
+        self.login.as_ref()?.expires_at
+    }
+
     fn on_request(&mut self, frame: &[u8], now: Monotonic) -> Action {
         let Some(Login { principal, expires_at }) = &self.login else { return Action::Expired };
         if frame.starts_with(&(ApiKey::SaslHandshake as i16).to_be_bytes())

@@ -1,8 +1,7 @@
 //! The authenticate stage: runs the SASL [`Session`](crate::security::sasl::session::Session) of a
 //! connection, with the timers and jobs that it needs.
 
-use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
@@ -11,6 +10,7 @@ use ottla_protocol::time::{Monotonic, Now};
 
 use super::delayed::DelayedOperation;
 use super::{Apis, api_versions, decode};
+use crate::budget::fair_queue::FairQueue;
 use crate::log_throttle::LogThrottle;
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
@@ -32,7 +32,8 @@ const REJECTED_REQUEST_SIZE_MAX: usize = 1024;
 /// neither the shard's thread nor the queue of the general pool.
 #[derive(Default)]
 pub(crate) struct Logins {
-    queue: VecDeque<DelayedOperationId>,
+    /// By address, so that a flood from one delays the others little.
+    queue: FairQueue<IpAddr, DelayedOperationId>,
     is_verifying: bool,
     failure_log: LogThrottle,
 }
@@ -147,9 +148,10 @@ fn defer(apis: &mut Apis<'_>, request: LoginRequest, action: Action, now: Now) {
     match action {
         Action::Respond(response) => apis.cx.rpc.push(ShardEffect::Respond { request: request.id, response }),
         Action::Verify(verification) => {
+            let address = request.remote_addr.ip();
             let delayed = DelayedLogin::Verification(request, Some(verification));
             let waiter = park(apis, connection, delayed, now.mono + LOGIN_TIMEOUT);
-            apis.state.logins.queue.push_back(waiter);
+            apis.state.logins.queue.push(address, waiter);
             maybe_start_verification(apis);
         }
         Action::Fail { response, reason } => {
@@ -171,7 +173,7 @@ fn defer(apis: &mut Apis<'_>, request: LoginRequest, action: Action, now: Now) {
 fn maybe_start_verification(apis: &mut Apis<'_>) {
     let logins = &mut apis.state.logins;
     while !logins.is_verifying
-        && let Some(waiter) = logins.queue.pop_front()
+        && let Some(waiter) = logins.queue.pop()
     {
         // The login of a closed connection has left the purgatory, and costs nothing.
         if let Some(DelayedOperation::Login(delayed)) = apis.state.purgatory.get_mut(waiter)

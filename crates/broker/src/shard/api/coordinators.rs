@@ -4,10 +4,12 @@ use ottla_coordinator::group::{self, GroupRequest};
 use ottla_coordinator::share_state::ShareStateRequest;
 use ottla_coordinator::transaction::TransactionRequest;
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
 
 use super::{Apis, groups, share, transactions};
+use crate::request::route::{InterBroker, route};
 use crate::request::{RequestContext, RequestOrigin};
 use crate::security::authorizer::ResourceType;
 use crate::security::operations::AclOperation;
@@ -82,15 +84,21 @@ fn send<R>(
     now: Now,
 ) {
     let (fan_out, ids) = apis.cx.rpc.begin_fan_out(FanOutPurpose::Coordinators, parts.len());
+    let context = &pending.origin.context;
+    let is_from_broker = match route(context.api_key).inter_broker {
+        InterBroker::FromVersion(first) => context.api_version >= first,
+        rule => rule == InterBroker::Always,
+    };
+    let tenant = if is_from_broker { Tenant::Cluster } else { apis.cx.tenant(context) };
     apis.state.coordinator_fan_outs.insert(fan_out, pending);
     for (id, (partition, request)) in ids.zip(parts) {
-        let request = wrap(request);
+        let (request, sender) = (wrap(request), tenant.clone());
         let owner = apis.cx.coordinator_shard(&request, partition);
         if owner == apis.cx.id {
             // Not queued: a TxnOffsetCommit must reach the log while its verification is valid.
-            apis.coordinators.handle_request(apis.cx, apis.replicas, id, partition, request, now);
+            apis.coordinators.handle_request(apis.cx, apis.replicas, (id, sender), partition, request, now);
         } else {
-            apis.cx.rpc.send_sub_request(owner, id, SubRequest::Coordinator { partition, request });
+            apis.cx.rpc.send_sub_request(owner, id, SubRequest::Coordinator { sender, partition, request });
         }
     }
 }

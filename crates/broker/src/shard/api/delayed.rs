@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::time::Now;
+use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, ProducerId};
 use ottla_storage::StorageError;
 
@@ -103,6 +103,14 @@ pub(crate) fn shorten_long_polls(apis: &mut Apis<'_>, connection: ConnectionId, 
             Some(DelayedOperation::ShareSessionLimit(_)) => expire(apis, waiter, now),
             _ => {}
         }
+    }
+}
+
+/// Makes the long polls of a connection end by `deadline`.
+pub(super) fn limit_long_polls(apis: &mut Apis<'_>, connection: ConnectionId, deadline: Monotonic, now: Now) {
+    for waiter in apis.state.purgatory.ids_of(connection) {
+        fetch::limit_wait(apis, waiter, deadline, now);
+        share::fetch::limit_wait(apis, waiter, deadline);
     }
 }
 

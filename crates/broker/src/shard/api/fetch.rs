@@ -14,7 +14,7 @@ use ottla_protocol::types::PartitionId;
 use ottla_storage::log::ColdRead;
 
 use super::delayed::DelayedOperation;
-use super::fetch_session::{FetchContext, entry_bytes};
+use super::fetch_session::{FINAL_EPOCH, FetchContext, INITIAL_EPOCH, entry_bytes};
 use super::{Apis, fetch_request, fetch_response, request_memory};
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestOrigin, ShardId};
@@ -128,7 +128,7 @@ pub(crate) fn handle(
     now: Now,
 ) -> Dispatch {
     let connection = origin.request.connection;
-    let (mut params, session) = fetch_request::read(request, &origin);
+    let (mut params, mut session) = fetch_request::read(apis.cx, request, &origin);
     if params.reader() == ReaderKind::Follower {
         apis.replicas.track_follower_connection(connection);
     }
@@ -138,19 +138,24 @@ pub(crate) fn handle(
     if !apis.cx.config.replication.selects_replicas_by_rack {
         params.rack = None;
     }
-    let (context, mut targets) = match apis.state.sessions.begin(session, now.mono) {
+    // A session stores no denied partition. The client then lists all its partitions in every request.
+    let (is_consumer, is_full) = (params.reader() == ReaderKind::Consumer, session.epoch == INITIAL_EPOCH);
+    if is_consumer && is_full && authorization::mark_denied(apis.cx, &origin.context, &mut session.targets) {
+        session.epoch = FINAL_EPOCH;
+    }
+    let (mut context, mut targets) = match apis.state.sessions.begin(session, now.mono) {
         Ok(started) => started,
         Err(error) => {
             fetch_response::encode_error(apis.cx, &origin, error, sink);
             return Dispatch::Done;
         }
     };
-    if params.reader() == ReaderKind::Consumer {
-        authorization::mark_denied(apis.cx, &origin.context, &mut targets);
+    if is_consumer && !is_full && authorization::mark_denied(apis.cx, &origin.context, &mut targets) {
+        context = apis.state.sessions.close(&context);
     }
     // An incremental request is small, but it holds all partitions of its session while it waits.
     let delayed_bytes = targets.iter().map(|target| entry_bytes(&target.topic)).sum();
-    if !request_memory::reserve(apis, &origin, delayed_bytes, now) {
+    if !request_memory::reserve(apis, origin.request, &params.tenant, delayed_bytes, now) {
         params.wait_ms_max = 0;
     }
     let deadline = now.mono + Duration::from_millis(u64::try_from(params.wait_ms_max).unwrap_or(0));

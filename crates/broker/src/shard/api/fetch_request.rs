@@ -2,21 +2,29 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::fetch_view::FetchView;
 use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 
 use super::fetch_session::SessionRequest;
 use crate::request::RequestOrigin;
+use crate::shard::context::ShardContext;
 use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Isolation, TopicKey};
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
 
 /// Converts a decoded request.
-pub(super) fn read(view: &FetchView<'_>, origin: &RequestOrigin) -> (FetchParams, SessionRequest) {
+pub(super) fn read(
+    cx: &ShardContext,
+    view: &FetchView<'_>,
+    origin: &RequestOrigin,
+) -> (FetchParams, SessionRequest) {
     let (version, connection) = (origin.context.api_version, origin.request.connection);
+    let tenant = if view.replica_id >= 0 { Tenant::Cluster } else { cx.tenant(&origin.context) };
     let params = FetchParams {
+        tenant: tenant.clone(),
         version,
         replica_id: view.replica_id,
         replica_epoch: view.replica_epoch,
@@ -52,6 +60,7 @@ pub(super) fn read(view: &FetchView<'_>, origin: &RequestOrigin) -> (FetchParams
         uses_topic_ids,
         is_follower: params.replica_id >= 0,
         principal: origin.context.principal.clone(),
+        tenant,
         targets,
         forgotten,
     };

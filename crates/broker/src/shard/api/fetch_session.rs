@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_protocol::budget::{Budget, Reservation};
+use ottla_protocol::budget::{Budget, Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Monotonic;
@@ -59,6 +59,8 @@ pub struct SessionRequest {
     pub is_follower: bool,
     /// The sender. Another principal can neither close its session nor learn the topics in it.
     pub principal: Principal,
+    /// The tenant to which a new session is charged.
+    pub tenant: Tenant,
     /// Partitions of the request, in its order.
     pub targets: Vec<FetchTarget>,
     /// `ForgottenTopicsData`.
@@ -132,10 +134,16 @@ impl FetchSessions {
     }
 
     /// Evicts idle sessions if a budget is more than half used. Another shard may need their share, and it
-    /// can evict only its own sessions.
+    /// can evict only its own sessions. Above a limit, the largest user also loses sessions that it uses.
     pub fn evict_idle(&mut self, now: Monotonic) {
         if self.slots.used() > self.slots_max / 2 || self.bytes.used() > self.bytes_max / 2 {
             self.sessions.retain(|_, session| now.since(session.last_used) <= EVICTABLE_AFTER);
+        }
+        for (budget, limit) in [(&self.slots, self.slots_max), (&self.bytes, self.bytes_max)] {
+            if let Some(tenant) = budget.yielding(limit) {
+                self.sessions
+                    .retain(|_, it| budget.used() <= limit || *it.memory.budget().tenant() != tenant);
+            }
         }
     }
 
@@ -202,6 +210,12 @@ impl FetchSessions {
         session.report(&(topic.clone(), partition), report, is_full) || is_full
     }
 
+    /// Removes the session of a fetch, and returns the context of a response that closes it.
+    pub fn close(&mut self, context: &FetchContext) -> FetchContext {
+        self.sessions.remove(&context.session_id());
+        FetchContext::Sessionless
+    }
+
     /// Returns the session id for a throttled response, which lists no partitions. Clients treat such a
     /// response to a full request as if no session was created, so a new session is removed.
     pub fn on_throttled(&mut self, context: &FetchContext) -> i32 {
@@ -220,9 +234,10 @@ impl FetchSessions {
 
     fn create(&mut self, request: &SessionRequest, now: Monotonic) -> i32 {
         let bytes = request.targets.iter().map(|target| entry_bytes(&target.topic)).sum();
+        let (slots, memory) = (self.slots.of(&request.tenant), self.bytes.of(&request.tenant));
         let (slot, memory) = loop {
-            let slot = self.slots.try_reserve(1, self.slots_max);
-            if let Some(reserved) = slot.zip(self.bytes.try_reserve(bytes, self.bytes_max)) {
+            let slot = slots.try_reserve(1, self.slots_max);
+            if let Some(reserved) = slot.zip(memory.try_reserve(bytes, self.bytes_max)) {
                 break reserved;
             }
             if bytes > self.bytes_max || !self.evict_for(request, now) {
@@ -263,7 +278,10 @@ impl FetchSessions {
         }
         let value = |session: &Session| (session.is_follower, session.order.len());
         let evictable = |session: &Session| {
-            now.since(session.created) > EVICTABLE_AFTER || (request.is_follower && !session.is_follower)
+            // A large session displaces only those of its own tenant.
+            let is_own = *session.memory.budget().tenant() == request.tenant;
+            (is_own && now.since(session.created) > EVICTABLE_AFTER)
+                || (request.is_follower && !session.is_follower)
         };
         let cheapest = self
             .sample(from, request)
@@ -399,6 +417,7 @@ mod tests {
             uses_topic_ids: false,
             is_follower: false,
             principal: Principal::Anonymous,
+            tenant: Tenant::Unknown,
             targets,
             forgotten: Vec::new(),
         }

@@ -123,7 +123,7 @@ pub(super) fn run(
             let request = decode(bytes, version)?;
             respond(sink, context, apis.state.telemetry.get_subscriptions(apis.cx, &origin, &request, now))
         }
-        ShardApi::OttlaQuery => send_to_monitor(apis, origin, decode(bytes, version)?, sink),
+        ShardApi::OttlaQuery => send_to_monitor(apis, origin, &decode(bytes, version)?, sink),
         // The pipeline handles this API for every request that has a connection.
         ShardApi::OttlaImpersonate => {
             respond(sink, context, OttlaImpersonateResponse::from_error(ErrorCode::INVALID_REQUEST))
@@ -139,14 +139,15 @@ pub(super) fn run(
 fn send_to_monitor(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
-    body: OttlaQueryRequest,
+    body: &OttlaQueryRequest,
     sink: &mut ResponseSink,
 ) -> Dispatch {
     let RequestOrigin { request, context } = origin;
     if body.query.len() > QUERY_SIZE_MAX {
         return respond(sink, &context, OttlaQueryResponse::from_error(ErrorCode::INVALID_REQUEST));
     }
-    let query = NodeRequest { shard: apis.cx.id, request, context, body: body.query, envelope: None };
+    let body = apis.state.request_memory.copy_body(request, &body.query);
+    let query = NodeRequest { shard: apis.cx.id, request, context, body, envelope: None };
     apis.cx.rpc.push(ShardEffect::ToMonitor(Box::new(query)));
     Dispatch::Deferred
 }

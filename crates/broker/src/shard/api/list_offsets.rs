@@ -21,7 +21,7 @@ use ottla_storage::remote::{RemoteLog, RemoteSearch};
 
 use super::Apis;
 use super::delayed::DelayedOperation;
-use crate::request::RequestOrigin;
+use crate::request::{RequestContext, RequestOrigin};
 use crate::shard::context::{ShardContext, millis};
 use crate::shard::job::remote::TieredSearch;
 use crate::shard::job::{Job, ResponseIndex};
@@ -219,7 +219,9 @@ fn find(
         ErrorCode::KAFKA_STORAGE_ERROR
     })?;
     let found = match remote {
-        Some(remote) => find_in_tiers(cx, log, (remote, is_loaded), requested.timestamp, found)?,
+        Some(remote) => {
+            find_in_tiers(cx, &origin.context, log, (remote, is_loaded), requested.timestamp, found)?
+        }
         None => found,
     };
     match stale_error {
@@ -257,6 +259,7 @@ fn find_in(log: &mut Log, timestamp: i64, bound: Bound) -> Result<Found, Storage
 /// not know all remote segments.
 fn find_in_tiers(
     cx: &ShardContext,
+    context: &RequestContext,
     log: &Log,
     (remote, is_loaded): (Arc<RemoteLog>, bool),
     timestamp: i64,
@@ -287,7 +290,11 @@ fn find_in_tiers(
     let (Some(largest), Some(storage)) = (largest, cx.remote_storage.clone()) else {
         return Ok(Found::Search(local, bound));
     };
-    let permit = cx.budgets.remote_reads.try_reserve(1, cx.config.remote_storage.pending_reads_max);
+    let permit = cx
+        .budgets
+        .remote_reads
+        .of(&cx.tenant(context))
+        .try_reserve(1, cx.config.remote_storage.pending_reads_max);
     let (finds_maximum, permit) = (timestamp == MAX_TIMESTAMP, permit.ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?);
     let target = if finds_maximum { largest } else { Timestamp(timestamp) };
     let remote = RemoteSearch { storage, log: remote, offsets, target };

@@ -8,8 +8,9 @@
 //! Source for the order of the checks: Kafka `SocketServer.Processor`, `KafkaApis.handle`.
 
 use ottla_protocol::api::{ApiKey, Listener};
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame::{self, RequestHeadError};
-use ottla_protocol::time::Now;
+use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::wire::DecodeError;
 
 use super::authorization::resources::{self, Guarded};
@@ -17,13 +18,14 @@ use super::authorization::{Authorization, authorize, is_inter_broker};
 use super::measurement::MeasuredRequest;
 use super::request_memory::{self, Admission};
 use super::{
-    ApiState, Apis, api_versions, authentication, handlers, listener_kind, log_wait, split, throttling,
+    ApiState, Apis, api_versions, authentication, delayed, handlers, listener_kind, log_wait, split,
+    throttling,
 };
 use crate::metrics::RequestKind;
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::route::{FanOut, Handler, Quota, ShardApi, route};
-use crate::request::{RequestBody, RequestId, RequestOrigin, error_response};
+use crate::request::{RequestBody, RequestId, RequestOrigin, controller_limits, error_response};
 
 #[cfg(test)]
 mod tests;
@@ -39,14 +41,24 @@ pub(super) enum RequestError {
     NotServed(ApiKey),
     #[error("{api} request needs about {estimate} bytes of memory, and the limit is {limit}")]
     TooLarge { api: ApiKey, estimate: usize, limit: usize },
+    #[error("{api} request lists {count} items, and the limit is {limit}, except for super users")]
+    TooManyItems { api: ApiKey, count: usize, limit: usize },
+    #[error("{0} request is large, and its principal has no right that it could use")]
+    LargeAndDenied(ApiKey),
 }
 
 /// A request that has passed the route and authorize stages.
 pub(super) struct AuthorizedRequest {
     pub origin: RequestOrigin,
-    handler: Handler,
+    pub handler: Handler,
     fan_out: FanOut,
-    authorization: Authorization,
+    pub authorization: Authorization,
+    /// `true` if another node has sent it. It then has no quota, and the cluster's share of the budgets.
+    pub is_from_node: bool,
+    /// The end of the connection's SASL session.
+    expires_at: Option<Monotonic>,
+    /// The size of the frame, if the request is held and its quotas are not charged yet.
+    pub uncharged_size: Option<usize>,
 }
 
 /// Processes one request frame of a client, without its size field.
@@ -151,21 +163,32 @@ fn run_stages(
 
     // Meter. Other nodes are exempt from quotas, and denied requests are not. Clients that share
     // a principal with the voters must not delay the setup of the quorum's connections either.
-    if throttling::is_enabled(apis.cx) {
-        let is_from_node = route.quota == Quota::Exempt
-            || (listener == Listener::Controller
-                && matches!(head.api_key, ApiKey::Fetch | ApiKey::ApiVersions))
+    let is_from_node = !matches!(authorization, Authorization::Denied(_))
+        && (route.quota == Quota::Exempt
+            || is_from_follower
             || (head.api_key == ApiKey::ApiVersions
-                && apis.replicas.is_follower_connection(request.connection))
-            || is_inter_broker(route.inter_broker, head.api_version, &mut body)?;
-        if !is_from_node || matches!(authorization, Authorization::Denied(_)) {
+                && (listener == Listener::Controller
+                    || apis.replicas.is_follower_connection(request.connection)))
+            || is_inter_broker(route.inter_broker, head.api_version, &mut body)?);
+    let mut held_until = None;
+    if !is_from_node && throttling::is_enabled(apis.cx) {
+        held_until = throttling::hold(apis.cx, connection, &origin.context, sink, now.mono);
+        if held_until.is_none() {
             apis.state.metered.begin(apis.cx, &origin, frame.len(), body.bytes, now.mono);
         }
     }
-    let request = AuthorizedRequest { origin, handler, fan_out: route.fan_out, authorization };
+    let request = AuthorizedRequest {
+        origin,
+        handler,
+        fan_out: route.fan_out,
+        authorization,
+        is_from_node,
+        expires_at: connection.sasl.as_ref().and_then(|session| session.lock().expires_at()),
+        uncharged_size: held_until.map(|_| frame.len()),
+    };
 
     // Admit, and handle.
-    Ok(match request_memory::admit(apis, request, body.bytes, now)? {
+    Ok(match request_memory::admit(apis, request, body.bytes, held_until, now)? {
         Admission::Admitted(request) => handle(apis, request, &mut body, sink, now)?,
         Admission::Queued => Dispatch::Deferred,
         Admission::Stopping => Dispatch::Close,
@@ -176,11 +199,12 @@ fn run_stages(
 /// split.
 fn handle(
     apis: &mut Apis<'_>,
-    AuthorizedRequest { origin, handler, fan_out, authorization }: AuthorizedRequest,
+    request: AuthorizedRequest,
     body: &mut RequestBody<'_>,
     sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Dispatch, DecodeError> {
+    let AuthorizedRequest { origin, handler, fan_out, authorization, expires_at, .. } = request;
     if let Authorization::Denied(error) = authorization {
         return Ok(error_response::respond(sink, &origin.context, body.bytes, error));
     }
@@ -189,8 +213,7 @@ fn handle(
             Guarded::Unchanged => {}
             Guarded::Rejected(dispatch) => return Ok(dispatch),
             Guarded::Restricted(body) => {
-                let authorization = Authorization::Allowed;
-                let request = AuthorizedRequest { origin, handler, fan_out, authorization };
+                let request = AuthorizedRequest { origin, authorization: Authorization::Allowed, ..request };
                 return handle_restricted(apis, request, &body, sink, now);
             }
         }
@@ -204,7 +227,27 @@ fn handle(
         Handler::Shard(api) if log_wait::maybe_delay(apis, api, &origin, body.bytes, now)? => {
             Ok(Dispatch::Deferred)
         }
-        Handler::Shard(api) => handlers::run(apis, api, origin, body, sink, now),
+        Handler::Shard(api) => {
+            let (connection, api_key) = (origin.request.connection, origin.context.api_key);
+            let dispatch = handlers::run(apis, api, origin, body, sink, now)?;
+            // The client chooses how long its fetch waits, and would get records after its session has ended.
+            if let Some(deadline) = expires_at.filter(|_| route(api_key).quota == Quota::Fetch) {
+                delayed::limit_long_polls(apis, connection, deadline, now);
+            }
+            Ok(dispatch)
+        }
+        Handler::Node(_) | Handler::Quorum
+            if !request.is_from_node
+                && controller_limits::is_too_large(
+                    &origin.context,
+                    body.bytes,
+                    apis.cx.authorizer.is_restricted(&origin.context),
+                    &mut apis.state.rejection_log,
+                    now.mono,
+                ) =>
+        {
+            Ok(error_response::respond(sink, &origin.context, body.bytes, ErrorCode::POLICY_VIOLATION))
+        }
         Handler::Node(_) | Handler::Quorum => {
             handlers::send_to_node(apis, origin, body.bytes);
             Ok(Dispatch::Deferred)
@@ -253,9 +296,13 @@ pub(crate) fn complete(state: &mut ApiState, request: RequestId, dispatch: Dispa
     }
 }
 
-/// Handles a request that has waited for memory. Returns `false` if its connection must be closed.
+/// Handles a request that has waited for its admission. Returns `false` if its connection must be closed.
 pub(super) fn resume(apis: &mut Apis<'_>, request: AuthorizedRequest, body: &[u8], now: Now) -> bool {
     let (id, mut sink) = (request.origin.request, ResponseSink::default());
+    if let Some(size) = request.uncharged_size {
+        apis.state.metered.begin(apis.cx, &request.origin, size, body, now.mono);
+    }
+    apis.state.metered.on_resumed(id);
     match handle(apis, request, &mut RequestBody::new(body), &mut sink, now) {
         Ok(Dispatch::Done | Dispatch::NoResponse) => {
             // The next waiting request needs the memory before this response reaches the complete stage.
@@ -286,7 +333,15 @@ pub(crate) fn handle_sub_request(apis: &mut Apis<'_>, origin: RequestOrigin, bod
 fn handle_authorized(apis: &mut Apis<'_>, origin: RequestOrigin, fan_out: FanOut, body: &[u8], now: Now) {
     let (id, mut sink) = (origin.request, ResponseSink::default());
     let dispatch = route(origin.context.api_key).handler(Listener::Broker).and_then(|handler| {
-        let request = AuthorizedRequest { origin, handler, fan_out, authorization: Authorization::Allowed };
+        let request = AuthorizedRequest {
+            origin,
+            handler,
+            fan_out,
+            authorization: Authorization::Allowed,
+            is_from_node: true,
+            expires_at: None,
+            uncharged_size: None,
+        };
         handle(apis, request, &mut RequestBody::new(body), &mut sink, now).ok()
     });
     match dispatch {

@@ -128,6 +128,7 @@ pub(crate) fn handle(
     let partitions = distinct_partitions(&request, &topics);
     let mut params = AppendParams {
         connection: origin.request.connection,
+        tenant: apis.cx.tenant(&origin.context),
         version,
         acks: request.acks,
         record_errors_max: RECORD_ERRORS_MAX.div_ceil(partitions.len().max(1)),
@@ -188,13 +189,13 @@ pub(crate) fn handle(
     let waiter = park(apis, delayed, now.mono + timeout);
     for (other, batches) in by_shard {
         let transactional_id = writer.as_ref().map(|writer| Arc::clone(&writer.transactional_id));
-        let append = ShardAppend { waiter, params, timeout, transactional_id, batches };
+        let append = ShardAppend { waiter, params: params.clone(), timeout, transactional_id, batches };
         apis.cx.rpc.send_to_shard(other, InterShardMessage::Append(append));
     }
     if let Some(writer) = &writer {
-        writer.verify(apis, UnverifiedBatches { waiter, params, batches: unverified }, now);
+        writer.verify(apis, UnverifiedBatches { waiter, params: params.clone(), batches: unverified }, now);
     }
-    validation::enqueue(apis, waiter, params, queued, now);
+    validation::enqueue(apis, waiter, &params, queued, now);
     Ok(Dispatch::Deferred)
 }
 
@@ -280,9 +281,9 @@ pub(crate) fn append_for_shard(apis: &mut Apis<'_>, from: ShardId, request: Shar
     let timeout = if queued.is_empty() { timeout } else { timeout.max(SHARD_ALLOWANCE) };
     let waiter = park(apis, delayed, now.mono + timeout);
     if let Some(writer) = writer {
-        writer.verify(apis, UnverifiedBatches { waiter, params, batches: unverified }, now);
+        writer.verify(apis, UnverifiedBatches { waiter, params: params.clone(), batches: unverified }, now);
     }
-    validation::enqueue(apis, waiter, params, queued, now);
+    validation::enqueue(apis, waiter, &params, queued, now);
 }
 
 /// Handles another shard's results for its part of a Produce.
@@ -399,8 +400,11 @@ fn find_topic(cx: &ShardContext, access: Access<'_>, topic: &ProduceTopic<'_>) -
 
 fn check_write(access: Access<'_>, topic: &str) -> Result<(), ErrorCode> {
     access.check_topic(AclOperation::Write, topic)?;
-    // Its records make brokers delete the segments of any topic, which a wildcard ACL must not allow.
-    if topic == topic_name::REMOTE_LOG_METADATA {
+    // Their records decide about the groups, transactions and remote segments of all users, which a wildcard
+    // ACL must not allow. Any other client gets Kafka's error for an internal topic.
+    if topic == topic_name::REMOTE_LOG_METADATA
+        || (topic_name::is_internal(topic) && access.context.client_id.as_deref() == Some(ADMIN_CLIENT))
+    {
         access.check_cluster(AclOperation::ClusterAction)?;
     }
     Ok(())

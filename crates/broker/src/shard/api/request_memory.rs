@@ -3,21 +3,28 @@
 //! Every request is measured before it is decoded. A small one is handled at once. Any other reserves its
 //! estimate from a broker-wide budget until its response is built; if the budget is exhausted, it waits, and
 //! so do the later requests of its connection.
+//!
+//! A request also waits here while its client is throttled, has too many requests in the control plane, or
+//! has just sent another large one (docs/decisions/0057).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_protocol::api::ApiKey;
-use ottla_protocol::budget::Reservation;
+use ottla_protocol::api::{ApiKey, Listener};
+use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::frame;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::wire::{DecodeError, Footprint, Reader};
 
+use super::authorization::Authorization;
 use super::pipeline::{self, AuthorizedRequest, RequestError};
+use super::throttling;
 use super::{Apis, describe_configs};
-use crate::request::{ConnectionId, RequestId, RequestOrigin, footprint};
+use crate::request::route::{Handler, ShardApi, route};
+use crate::request::{ConnectionId, RequestId, footprint};
+use crate::security::authorizer::ResourceType;
 use crate::shard::context::ShardContext;
 
 /// Bytes for one array element of a request: the decoded element, the handler's state for it, and its part of
@@ -32,6 +39,23 @@ const MEDIUM_MAX: usize = 8 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum time that a request may keep a reservation while memory is short.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for the largest user, once others need the headroom of the budget.
+const YIELD_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of one tenant's requests in the control plane and the monitor. Their queues are first in,
+/// first out, so this bounds the wait of other tenants.
+const CONTROL_REQUESTS_MAX: usize = 16;
+/// Maximum number of array elements in a request of a restricted user. A shard handles a request in one step.
+const RESTRICTED_ELEMENTS_MAX: usize = 100_000;
+/// The same for a request that no ACL of the user could allow.
+const DENIED_ELEMENTS_MAX: usize = 15_000;
+/// Number of elements above which such a user's request is paced, unless it transfers records.
+const PACED_ELEMENTS_MIN: usize = 5_000;
+/// The pace of large requests, in elements and in estimated bytes. They take about a tenth of one thread.
+const ELEMENTS_PER_SECOND: f64 = 20_000.0;
+const BYTES_PER_SECOND: f64 = (128 << 20) as f64;
+/// The pace of requests that may change the metadata, which every node writes and applies.
+const CHANGES_PER_SECOND: f64 = 500.0;
+const CHANGED_BYTES_PER_SECOND: f64 = (1 << 20) as f64;
 /// Maximum time that a request waits for a reservation.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -46,6 +70,8 @@ pub(crate) struct RequestMemory {
 
 struct Admitted {
     reservation: Arc<Reservation>,
+    /// Its place among its tenant's requests in the control plane.
+    slot: Option<Arc<Reservation>>,
     since: Monotonic,
 }
 
@@ -53,13 +79,16 @@ struct WaitingRequest {
     request: AuthorizedRequest,
     body: Bytes,
     estimate: usize,
+    /// `Some` if it is paced.
+    pause: Option<Duration>,
+    /// The start of its wait for memory. That is in the future while its client is throttled.
     since: Monotonic,
 }
 
 /// A request body that keeps its memory reserved for as long as another thread has it.
 struct ReservedBody {
     body: Vec<u8>,
-    _reservation: Arc<Reservation>,
+    _reservations: (Arc<Reservation>, Option<Arc<Reservation>>),
 }
 
 impl AsRef<[u8]> for ReservedBody {
@@ -92,8 +121,8 @@ impl RequestMemory {
 
     /// Returns a copy of the request's body that keeps the request's reservation alive.
     pub fn copy_body(&self, request: RequestId, body: &[u8]) -> Bytes {
-        match self.reservation(request) {
-            Some(_reservation) => Bytes::from_owner(ReservedBody { body: body.to_vec(), _reservation }),
+        match self.admitted.get(&request).map(|it| (Arc::clone(&it.reservation), it.slot.clone())) {
+            Some(_reservations) => Bytes::from_owner(ReservedBody { body: body.to_vec(), _reservations }),
             None => Bytes::copy_from_slice(body),
         }
     }
@@ -109,61 +138,133 @@ pub(super) enum Admission {
     Stopping,
 }
 
-/// Reserves the memory for a request, or queues the request if the budget is exhausted.
+/// Reserves the memory for a request, or queues the request if it must wait for that or for `held_until`.
 ///
-/// Errors: the body is malformed, or the request needs more memory than any request may use.
+/// Errors: the body is malformed, or larger than its sender may send.
 pub(super) fn admit(
     apis: &mut Apis<'_>,
     request: AuthorizedRequest,
     body: &[u8],
+    held_until: Option<Monotonic>,
     now: Now,
 ) -> Result<Admission, RequestError> {
     let origin = &request.origin;
     let (api, connection) = (origin.context.api_key, origin.request.connection);
-    let estimate = estimate(api, origin.context.api_version, body)?;
+    let (estimate, elements) = measure(api, origin.context.api_version, body)?;
     let limit = apis.cx.budgets.process_memory.for_one_request();
     if estimate > limit {
         return Err(RequestError::TooLarge { api, estimate, limit });
     }
-    if !apis.state.request_memory.waiting.contains_key(&connection) && reserve(apis, origin, estimate, now) {
+    let is_restricted = || !request.is_from_node && apis.cx.authorizer.is_restricted(&request.origin.context);
+    let pause = pause_after(api, body.len(), estimate, elements).filter(|_| is_restricted());
+    if pause.is_some() && elements > DENIED_ELEMENTS_MAX {
+        check_large(apis.cx, &request, elements)?;
+    }
+    let is_next = held_until.is_none() && !apis.state.request_memory.waiting.contains_key(&connection);
+    if is_next && try_start(apis, &request, estimate, pause, now) {
         return Ok(Admission::Admitted(request));
     }
     if apis.cx.is_stopping {
         return Ok(Admission::Stopping);
     }
-    let waiting = WaitingRequest { request, body: Bytes::copy_from_slice(body), estimate, since: now.mono };
-    apis.state.request_memory.waiting.entry(connection).or_default().push_back(waiting);
+    let (state, since) = (&mut apis.state.request_memory, held_until.unwrap_or(now.mono));
+    let waiting = WaitingRequest { request, body: Bytes::copy_from_slice(body), estimate, pause, since };
+    state.waiting.entry(connection).or_default().push_back(waiting);
+    state.next_retry = state.next_retry.min(since.max(now.mono + RETRY_INTERVAL));
     Ok(Admission::Queued)
+}
+
+/// Returns the time that a restricted user must let pass after a request with a body of `size` bytes, or
+/// `None` if the request is not paced.
+fn pause_after(api: ApiKey, size: usize, estimate: usize, elements: usize) -> Option<Duration> {
+    let is_change = api.is_forwardable();
+    let has_records = || matches!(api, ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch);
+    (is_change || estimate > MEDIUM_MAX || (elements > PACED_ELEMENTS_MIN && !has_records())).then(|| {
+        let work = (elements as f64 / ELEMENTS_PER_SECOND).max(estimate as f64 / BYTES_PER_SECOND);
+        let change = 1.0 / CHANGES_PER_SECOND + size as f64 / CHANGED_BYTES_PER_SECOND;
+        // A request that is larger is rejected unread.
+        Duration::from_secs_f64(if is_change { work.max(change.min(2.0)) } else { work })
+    })
+}
+
+/// Errors: a large request of a restricted user has too many `elements`, or all of them would be denied. Even
+/// the error response to such a request would delay other clients.
+fn check_large(cx: &ShardContext, request: &AuthorizedRequest, elements: usize) -> Result<(), RequestError> {
+    let (context, api) = (&request.origin.context, request.origin.context.api_key);
+    if elements > RESTRICTED_ELEMENTS_MAX {
+        return Err(RequestError::TooManyItems { api, count: elements, limit: RESTRICTED_ELEMENTS_MAX });
+    }
+    let types = route(api).permissions(Listener::Broker).iter().map(|it| it.resource_type);
+    if matches!(request.authorization, Authorization::Denied(_))
+        || !types.chain([ResourceType::Cluster]).any(|it| cx.authorizer.has_any_right(context, it))
+    {
+        return Err(RequestError::LargeAndDenied(api));
+    }
+    Ok(())
+}
+
+/// Reserves all that a request needs to start. Returns `false` if it must wait.
+fn try_start(
+    apis: &mut Apis<'_>,
+    request: &AuthorizedRequest,
+    estimate: usize,
+    pause: Option<Duration>,
+    now: Now,
+) -> bool {
+    let is_for_control_plane =
+        matches!(request.handler, Handler::Node(_) | Handler::Quorum | Handler::Shard(ShardApi::OttlaQuery));
+    let needs_slot = is_for_control_plane && !request.is_from_node;
+    if estimate <= UNRESERVED_MAX && !needs_slot && pause.is_none() {
+        return true;
+    }
+    let (cx, state) = (&*apis.cx, &mut apis.state.request_memory);
+    let tenant = if request.is_from_node { Tenant::Cluster } else { cx.tenant(&request.origin.context) };
+    let slot = needs_slot.then(|| Arc::new(cx.budgets.control_requests.of(&tenant).reserve(1)));
+    if slot.as_ref().is_some_and(|slot| slot.budget().own() > CONTROL_REQUESTS_MAX) {
+        return false;
+    }
+    let start = || {
+        let bytes = if estimate <= UNRESERVED_MAX { 0 } else { estimate };
+        let reserved = cx.budgets.request_bytes.of(&tenant).try_reserve(bytes, limit_for(cx, bytes));
+        let Some(reservation) = reserved.map(Arc::new) else { return false };
+        state.admitted.insert(request.origin.request, Admitted { reservation, slot, since: now.mono });
+        true
+    };
+    match pause {
+        Some(pause) => cx.budgets.client_quotas.pace(&tenant, pause, now.mono, start),
+        None => start(),
+    }
 }
 
 /// Replaces the reservation of a request by one of `bytes`. Returns `false`, and keeps the old one, if the
 /// budget is exhausted. For fetches, whose size depends on their session.
-pub(crate) fn reserve(apis: &mut Apis<'_>, origin: &RequestOrigin, bytes: usize, now: Now) -> bool {
+pub(crate) fn reserve(
+    apis: &mut Apis<'_>,
+    request: RequestId,
+    tenant: &Tenant,
+    bytes: usize,
+    now: Now,
+) -> bool {
+    let state = &mut apis.state.request_memory;
     if bytes <= UNRESERVED_MAX {
-        apis.state.request_memory.release(origin.request);
+        state.release(request);
         return true;
     }
-    // Large requests cannot starve medium ones. Produce requests cannot starve the fetches of the followers
-    // that they wait for.
-    let large = large_limit(apis.cx);
-    let limit = match origin.context.api_key {
-        _ if bytes > MEDIUM_MAX => large,
-        ApiKey::Produce => large + large / 8,
-        _ => large + large / 4,
-    };
-    let replaced =
-        apis.state.request_memory.reservation(origin.request).map_or(0, |reserved| reserved.amount());
-    let limit = if bytes <= replaced { usize::MAX } else { limit + replaced };
-    let Some(reservation) = apis.cx.budgets.request_bytes.try_reserve(bytes, limit) else { return false };
-    let admitted = Admitted { reservation: Arc::new(reservation), since: now.mono };
-    apis.state.request_memory.admitted.insert(origin.request, admitted);
+    let more = bytes.saturating_sub(state.reservation(request).map_or(0, |reserved| reserved.amount()));
+    let budget = apis.cx.budgets.request_bytes.of(tenant);
+    let Some(mut reservation) = budget.try_reserve(more, limit_for(apis.cx, bytes)) else { return false };
+    state.release(request);
+    reservation.resize(bytes);
+    state
+        .admitted
+        .insert(request, Admitted { reservation: Arc::new(reservation), slot: None, since: now.mono });
     true
 }
 
-/// Returns the usage of the budget up to which large requests are admitted, in bytes.
-pub(crate) fn large_limit(cx: &ShardContext) -> usize {
-    let memory = cx.budgets.process_memory;
-    (memory.0 / 4).max(memory.for_one_request())
+/// Returns the limit of the budget for a request of `bytes`. Large requests cannot starve medium ones.
+fn limit_for(cx: &ShardContext, bytes: usize) -> usize {
+    let large = cx.budgets.process_memory.for_requests();
+    if bytes > MEDIUM_MAX { large } else { large + large / 8 }
 }
 
 /// Handles the waiting requests of one connection, the oldest for which there is memory. Other connections
@@ -172,27 +273,25 @@ pub(crate) fn retry_waiting(apis: &mut Apis<'_>, now: Now) {
     if apis.state.request_memory.next_deadline() > now.mono {
         return;
     }
-    apis.state.request_memory.next_retry = now.mono + RETRY_INTERVAL;
     let waiting = apis.state.request_memory.waiting.iter();
     let mut oldest_first: Vec<_> = waiting.map(|(connection, queue)| (queue[0].since, *connection)).collect();
     oldest_first.sort_unstable();
-    for (since, connection) in oldest_first {
+    let first = oldest_first.first().map_or(now.mono, |(since, _)| *since);
+    apis.state.request_memory.next_retry = first.max(now.mono + RETRY_INTERVAL);
+    for (_, connection) in oldest_first {
         if resume(apis, connection, now) {
             apis.state.request_memory.next_retry = now.mono + Duration::from_micros(1);
             return;
         }
-        if now.mono.since(since) > WAIT_TIMEOUT {
-            if let Some(waiting) =
-                apis.state.request_memory.waiting.get(&connection).and_then(VecDeque::front)
-            {
-                let context = &waiting.request.origin.context;
-                tracing::warn!(
-                    api = %context.api_key,
-                    client_id = context.client_id.as_deref(),
-                    address = %context.client_address,
-                    "request timed out waiting for memory; closing the connection"
-                );
-            }
+        let front = apis.state.request_memory.waiting.get(&connection).and_then(VecDeque::front);
+        if let Some(waiting) = front.filter(|it| now.mono.since(it.since) > WAIT_TIMEOUT) {
+            let context = &waiting.request.origin.context;
+            tracing::warn!(
+                api = %context.api_key,
+                client_id = context.client_id.as_deref(),
+                address = %context.client_address,
+                "request timed out waiting for memory; closing the connection"
+            );
             close(apis, connection);
         }
     }
@@ -203,8 +302,9 @@ pub(crate) fn retry_waiting(apis: &mut Apis<'_>, now: Now) {
 fn resume(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) -> bool {
     let Some(mut queue) = apis.state.request_memory.waiting.remove(&connection) else { return false };
     let count = queue.len();
-    while let Some(next) = queue.pop_front_if(|next| reserve(apis, &next.request.origin, next.estimate, now))
-    {
+    while let Some(next) = queue.pop_front_if(|it| {
+        is_due(apis.cx, it, now) && try_start(apis, &it.request, it.estimate, it.pause, now)
+    }) {
         if !pipeline::resume(apis, next.request, &next.body, now) {
             close(apis, connection);
             return true;
@@ -217,17 +317,31 @@ fn resume(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) -> bool {
     has_handled
 }
 
-/// Closes the connections of large requests that have been delayed for long, if they may keep others waiting.
-/// A client chooses the timeout of its request, and can choose weeks.
-pub(crate) fn evict_overdue(apis: &mut Apis<'_>, now: Now) {
-    if apis.cx.budgets.request_bytes.used() <= large_limit(apis.cx) / 2 {
-        return;
+/// Returns `true` unless the request's client is still throttled.
+fn is_due(cx: &ShardContext, waiting: &mut WaitingRequest, now: Now) -> bool {
+    if waiting.since <= now.mono && waiting.request.uncharged_size.is_some() {
+        let end = throttling::hold_again(cx, &waiting.request.origin.context, now.mono);
+        waiting.since = end.unwrap_or(waiting.since);
     }
-    let admitted = apis.state.request_memory.admitted.iter();
-    let overdue = admitted.filter(|(_, admitted)| now.mono.since(admitted.since) > HOLD_TIMEOUT);
+    waiting.since <= now.mono
+}
+
+/// Closes the connections of the largest user's delayed large requests, if they may keep others waiting. A
+/// client chooses the timeout of its request, and can choose weeks.
+pub(crate) fn evict_overdue(apis: &mut Apis<'_>, now: Now) {
+    let budget = &apis.cx.budgets.request_bytes;
+    let Some(tenant) = budget.yielding(apis.cx.budgets.process_memory.for_requests() / 2) else { return };
+    let timeout = if budget.used() > limit_for(apis.cx, 0) { YIELD_TIMEOUT } else { HOLD_TIMEOUT };
+    let overdue =
+        apis.state.request_memory.admitted.iter().filter(|(_, Admitted { reservation, since, .. })| {
+            reservation.amount() > 0
+                && *reservation.budget().tenant() == tenant
+                && now.mono.since(*since) > timeout
+        });
     for connection in overdue.map(|(request, _)| request.connection).collect::<Vec<_>>() {
         tracing::warn!(
             ?connection,
+            tenant = tenant.to_string(),
             "request memory is exhausted; closing the connection of a parked request"
         );
         close(apis, connection);
@@ -249,9 +363,14 @@ fn close(apis: &mut Apis<'_>, connection: ConnectionId) {
 /// Estimates the peak memory for handling a request, in bytes. It does not include the frame, which the
 /// connection accounts for, or the part of a response that depends on the size of the cluster alone.
 pub(crate) fn estimate(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
+    Ok(measure(api, version, body)?.0)
+}
+
+/// Returns the [`estimate`] of a request, and the number of its array elements.
+fn measure(api: ApiKey, version: i16, body: &[u8]) -> Result<(usize, usize), DecodeError> {
     if api == ApiKey::PushTelemetry {
         // Its handler copies the payload at most once, and accepts a null one, which cannot be measured.
-        return Ok(body.len());
+        return Ok((body.len(), 0));
     }
     let Footprint { elements, text_bytes, repeated_text_bytes } = footprint(api, version, body)?;
     let bytes_per_element = match api {
@@ -272,13 +391,14 @@ pub(crate) fn estimate(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, 
     let content = elements * bytes_per_element + 4 * text_bytes;
     let content = content.saturating_add(repeated_text_bytes.saturating_mul(3));
     let copies = 2 * body.len();
-    Ok(match api {
+    let estimate = match api {
         // Records are appended from the frame.
         ApiKey::Produce => content,
         ApiKey::DescribeConfigs => content.saturating_add(describe_configs::response_estimate(elements)),
         ApiKey::Envelope => enclosed_estimate(body).unwrap_or(0).max(content + copies),
         _ => content.saturating_add(copies),
-    })
+    };
+    Ok((estimate, elements))
 }
 
 /// Returns the estimate for the request in an Envelope. If there is none, the controller responds with an

@@ -158,7 +158,9 @@ impl Telemetry {
         self.queue.pushes.remove(&connection);
         let size = PUSH_OVERHEAD + payload.len() + context.client_id.as_deref().map_or(0, str::len);
         // An error would make the client stop pushing for good, so a full queue is not reported.
-        let Some(_memory) = cx.budgets.telemetry_bytes.try_reserve(size, QUEUE_BYTES_MAX) else {
+        let Some(_memory) =
+            cx.budgets.telemetry_bytes.of(&cx.tenant(&context)).try_reserve(size, QUEUE_BYTES_MAX)
+        else {
             self.queue.dropped_count += 1;
             return Ok(());
         };

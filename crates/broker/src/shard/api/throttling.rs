@@ -6,10 +6,13 @@
 //! | produced bytes | when the request arrives | the connection's shard |
 //! | fetched bytes | when the response is built | the connection's shard |
 //! | request time | after the handler, and after each sub-request | the shard that did the work |
+//! | request time of the controller | after its decision | the active controller |
 //! | mutations | when the request is decided | the active controller |
 //!
 //! A throttled request is served, and its response is not delayed. Instead the host starts no further request
 //! of the connection until [`ResponseSink::muted_until`]. A request without a quota is not tracked here.
+//!
+//! Another connection of the client would escape that mute, so its request is [held](hold) instead.
 //!
 //! Source: KIP-219; Kafka `RequestHandlerHelper`, `KafkaApis`, `ThrottledChannel`.
 
@@ -24,15 +27,18 @@ use ottla_protocol::throttle_time;
 use ottla_protocol::time::Monotonic;
 
 use crate::quota::client::{Meter, QuotaAccount};
+use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::route::{Quota, route};
-use crate::request::{ConnectionId, RequestId, RequestOrigin};
+use crate::request::{ConnectionId, RequestContext, RequestId, RequestOrigin};
 use crate::shard::context::ShardContext;
 
 /// The requests in flight on one shard's connections to which a quota applies.
 #[derive(Default)]
 pub(crate) struct MeteredRequests {
     requests: BTreeMap<RequestId, MeteredRequest>,
+    /// The account for the time of the current input, if that has resumed a request.
+    pub resumed: Option<QuotaAccount>,
 }
 
 struct MeteredRequest {
@@ -60,7 +66,63 @@ pub(crate) fn record_sub_request(cx: &ShardContext, account: QuotaAccount, time:
     meter(cx, now).record_request_time(account, time);
 }
 
+/// Returns the time until which a request must wait because another connection of its client was throttled,
+/// and mutes its connection for as long.
+///
+/// A connection that a quota has been applied to gets mutes of its own. It waits only if the client is ahead
+/// of its quota by more than all windows, which those mutes would forget.
+pub(super) fn hold(
+    cx: &ShardContext,
+    connection: &mut ConnectionState,
+    context: &RequestContext,
+    sink: &mut ResponseSink,
+    now: Monotonic,
+) -> Option<Monotonic> {
+    let ends = throttle_ends(cx, context, now).filter(|&(end, quota_type)| {
+        let bit = 1 << quota_type as u8;
+        let is_new = connection.charged_quotas & bit == 0;
+        connection.charged_quotas |= bit;
+        end > now + if is_new { Duration::ZERO } else { tolerance(cx) }
+    });
+    let (end, quota_type) = ends.max_by_key(|(end, _)| *end)?;
+    (sink.muted_until, sink.muted_by) = (sink.muted_until.max(Some(end)), Some(quota_type));
+    Some(end)
+}
+
+/// Returns a later end for the wait of a [held](hold) request, if others that were held with it have used the
+/// quota meanwhile.
+pub(super) fn hold_again(cx: &ShardContext, context: &RequestContext, now: Monotonic) -> Option<Monotonic> {
+    throttle_ends(cx, context, now).map(|(end, _)| end).max().filter(|end| *end > now + tolerance(cx))
+}
+
+fn tolerance(cx: &ShardContext) -> Duration {
+    cx.config.quotas.client_windows.size * cx.config.quotas.client_windows.count
+}
+
+/// Returns the end of the client's throttle time for each quota that can hold a request.
+fn throttle_ends(
+    cx: &ShardContext,
+    context: &RequestContext,
+    now: Monotonic,
+) -> impl Iterator<Item = (Monotonic, ClientQuotaType)> {
+    let bytes = match context.api_key {
+        ApiKey::Produce => Some(ClientQuotaType::Produce),
+        ApiKey::ShareFetch => Some(ClientQuotaType::Fetch),
+        // A throttled Fetch gets no records anyway.
+        _ => None,
+    };
+    bytes.into_iter().chain([ClientQuotaType::Request]).filter_map(move |quota_type| {
+        let account = QuotaAccount::find(&cx.image.client_quotas, quota_type, context)?;
+        Some((meter(cx, now).throttled_until(quota_type, account), quota_type))
+    })
+}
+
 impl MeteredRequests {
+    /// Makes the time of the current input count toward the quota of `request`, which it resumes.
+    pub(super) fn on_resumed(&mut self, request: RequestId) {
+        self.resumed = self.requests.get(&request).and_then(|metered| metered.time_account);
+    }
+
     /// Looks up the quotas of a client's request, and charges the `frame_size` bytes of a Produce.
     pub(super) fn begin(
         &mut self,
@@ -224,7 +286,11 @@ impl MeteredRequest {
                     Quota::Fetch => ClientQuotaType::Fetch,
                     _ => ClientQuotaType::Request,
                 };
-                self.throttle(quota_type, Duration::from_millis(ms.unsigned_abs().into()), now);
+                let throttle = Duration::from_millis(ms.unsigned_abs().into());
+                self.throttle(quota_type, throttle, now);
+                if let Some(account) = self.time_account.filter(|_| self.api.is_forwardable()) {
+                    meter(cx, now).record_controller_throttle(account, throttle);
+                }
             }
             if self.throttled_until > now {
                 throttle_time::write(frame, self.api, self.version, millis(self.throttled_until - now));

@@ -3,10 +3,11 @@
 //!
 //! Source: Kafka `DefaultAutoTopicCreationManager`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_metadata::topic_name;
+use ottla_protocol::budget::{Budget, Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use ottla_protocol::messages::create_topics_response::CreateTopicsResponse;
@@ -26,7 +27,9 @@ const FAILURES_MAX: usize = 1_000;
 /// The creations in flight, and a cache of recent failures.
 #[derive(Default)]
 pub(crate) struct TopicCreation {
-    in_flight: BTreeSet<String>,
+    in_flight: BTreeMap<String, Reservation>,
+    /// The number of `in_flight`, by tenant.
+    slots: Budget,
     /// Expiry and error message, by topic name.
     failures: BTreeMap<String, (Monotonic, String)>,
     /// One for each internal topic, and one for all other topics.
@@ -110,11 +113,6 @@ impl TopicCreation {
             "cannot create an internal topic: all {users} hang until it exists"
         );
     }
-
-    /// Returns `false` if the creation is already in flight, or too many others are. The client retries then.
-    fn may_create(&self, name: &str) -> bool {
-        self.in_flight.len() < CREATIONS_MAX && !self.in_flight.contains(name)
-    }
 }
 
 impl ShardContext {
@@ -125,7 +123,7 @@ impl ShardContext {
 
     /// Like [`Self::create_missing_topic`], with the permissions and the quota of `client`, if there is one.
     pub fn create_missing_topic_as(&mut self, client: Option<&RequestContext>, name: &str) {
-        if !self.topic_creation.may_create(name) {
+        if self.creation_slot(client, name).is_none() {
             return;
         }
         let mut topic = match name {
@@ -150,15 +148,20 @@ impl ShardContext {
         topic: CreatableTopic,
         failure_ttl: Option<Duration>,
     ) {
-        if !self.topic_creation.may_create(&topic.name) {
-            return;
-        }
-        self.topic_creation.in_flight.insert(topic.name.clone());
+        let Some(slot) = self.creation_slot(client, &topic.name) else { return };
+        self.topic_creation.in_flight.insert(topic.name.clone(), slot);
         let kind = OutboundRequestKind::CreateTopic(Creation { topic: topic.name.clone(), failure_ttl });
         let timeout_ms =
             i32::try_from(self.config.inter_node.request_timeout.as_millis()).unwrap_or(i32::MAX);
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms, ..CreateTopicsRequest::default() };
         self.rpc.send_to_controller_as(client, &request, kind);
+    }
+
+    /// Returns `None` if the creation is already in flight, or too many others are. The client retries then.
+    fn creation_slot(&self, client: Option<&RequestContext>, name: &str) -> Option<Reservation> {
+        let TopicCreation { in_flight, slots, .. } = &self.topic_creation;
+        let tenant = client.map_or(Tenant::Cluster, |client| self.tenant(client));
+        slots.of(&tenant).try_reserve(1, CREATIONS_MAX).filter(|_| !in_flight.contains_key(name))
     }
 }

@@ -1,6 +1,6 @@
 //! Support for consumer and share groups: metadata updates, regex jobs and share state jobs.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_coordinator::group::{Input, RegexJob, ResolvedRegexes, ShareJobToken};
@@ -10,6 +10,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{PartitionId, TopicId};
 
 use super::CoordinatorRuntime;
+use crate::budget::fair_queue::FairQueue;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::job::regexes::RegexResolution;
@@ -45,9 +46,9 @@ impl CoordinatorRuntime {
         regexes: RegexJob,
     ) {
         match &mut self.regex_jobs {
-            Some(waiting) => waiting.push_back((partition, regexes)),
+            Some(waiting) => waiting.push(regexes.user().map(str::to_owned), (partition, regexes)),
             None => {
-                self.regex_jobs = Some(VecDeque::new());
+                self.regex_jobs = Some(FairQueue::default());
                 Self::run_regex_job(cx, partition, regexes);
             }
         }
@@ -79,7 +80,7 @@ impl CoordinatorRuntime {
         resolved: ResolvedRegexes,
         now: Now,
     ) {
-        match self.regex_jobs.as_mut().and_then(VecDeque::pop_front) {
+        match self.regex_jobs.as_mut().and_then(FairQueue::pop) {
             Some((partition, regexes)) => Self::run_regex_job(cx, partition, regexes),
             None => self.regex_jobs = None,
         }

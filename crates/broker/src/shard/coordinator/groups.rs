@@ -6,6 +6,7 @@ use ottla_coordinator::group::{
     AppendToken, Effect, GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
     RebalanceEvent, RequestContext, RequestToken,
 };
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::Compression;
 use ottla_protocol::record::control::TransactionResult;
@@ -64,6 +65,10 @@ impl Coordinator for GroupCoordinator {
 
     fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize) {
         self.set_limits(batch_size_max, memory_size_max);
+    }
+
+    fn set_sender(&mut self, sender: Tenant) {
+        self.set_sender(sender);
     }
 
     fn request(

@@ -5,10 +5,12 @@
 //!   index, then bytes in the page cache? ── yes ──► replay ──► next slice at the next tick … ──► loaded
 //!                      └── no ──► Job::Load on another thread ──┘
 //! ```
-//! Any read or replay error fails the load: a coordinator with incomplete state must not serve requests.
+//! Any read or replay error fails the load: a coordinator with incomplete state must not serve requests,
+//! unless an operator has allowed it to skip records.
 //! Source: Kafka `CoordinatorLoaderImpl`.
 
 use ottla_coordinator::{group, share_state, transaction};
+use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::batch::CrcMismatch;
 use ottla_protocol::record::control::{ControlRecordError, EndTransactionMarker};
@@ -39,6 +41,8 @@ pub(super) struct Loader {
     pub awaits_log_job: bool,
     /// The bytes that the last read job returned.
     read: Option<Vec<u8>>,
+    /// The number of skipped records, or `None` if a record that cannot be decoded fails the load.
+    pub skipped_count: Option<u64>,
 }
 
 /// The result of one loading step.
@@ -93,8 +97,11 @@ pub(super) enum ReplayError {
 }
 
 impl Loader {
-    pub fn new() -> Self {
-        Self { next: None, is_reading: false, awaits_log_job: false, read: None }
+    /// Creates the loader of a partition of `topic`.
+    pub fn new(config: &BrokerConfig, topic: &str, partition: i32) -> Self {
+        let may_skip = config.node.partitions_with_skipped_records.contains(&format!("{topic}-{partition}"));
+        let skipped_count = may_skip.then_some(0);
+        Self { next: None, is_reading: false, awaits_log_job: false, read: None, skipped_count }
     }
 
     /// Stores the result of a read job.
@@ -167,8 +174,8 @@ impl Loader {
                 Err(source) => return Err(LoadError::Batch { offset: next, source }),
             };
             match header {
-                AnyHeader::Current(_) => replay_batch(coordinator, from, BatchView::first_of(batch))?,
-                AnyHeader::Legacy(_) => replay_legacy(coordinator, from, LegacyView::first_of(batch))?,
+                AnyHeader::Current(_) => self.replay_batch(coordinator, from, BatchView::first_of(batch))?,
+                AnyHeader::Legacy(_) => self.replay_legacy(coordinator, from, LegacyView::first_of(batch))?,
             }
             next = next.max(header.next_offset());
             bytes = rest;
@@ -179,48 +186,59 @@ impl Loader {
         self.next = Some(next);
         Ok(Step::More)
     }
-}
 
-fn replay_batch<C: Coordinator>(
-    coordinator: &mut C,
-    from: Offset,
-    batch: Result<BatchView<'_>, BatchError>,
-) -> Result<(), LoadError> {
-    let batch = batch.map_err(|source| LoadError::Batch { offset: from, source })?;
-    batch.verify_crc()?;
-    let header = *batch.header();
-    let is_transactional = header.attributes.is_transactional();
-    let plain = batch.uncompressed_records(DECOMPRESSED_BYTES_MAX)?;
-    for record in records(&plain, header.record_count) {
-        let record = record?;
-        let offset = header.base_offset.plus(record.offset_delta.into());
-        if offset < from {
-            // Skip the records of the first batch that precede `from`.
-        } else if header.attributes.is_control() {
-            // Coordinators ignore other kinds of control records.
-            if let Some(marker) = EndTransactionMarker::from_record(record.key, record.value)? {
-                coordinator.load_marker(header.producer_id, marker.result);
+    fn replay_batch<C: Coordinator>(
+        &mut self,
+        coordinator: &mut C,
+        from: Offset,
+        batch: Result<BatchView<'_>, BatchError>,
+    ) -> Result<(), LoadError> {
+        let batch = batch.map_err(|source| LoadError::Batch { offset: from, source })?;
+        batch.verify_crc()?;
+        let header = *batch.header();
+        let is_transactional = header.attributes.is_transactional();
+        let plain = batch.uncompressed_records(DECOMPRESSED_BYTES_MAX)?;
+        for record in records(&plain, header.record_count) {
+            let record = record?;
+            let offset = header.base_offset.plus(record.offset_delta.into());
+            if offset < from {
+                // Skip the records of the first batch that precede `from`.
+            } else if header.attributes.is_control() {
+                // Coordinators ignore other kinds of control records.
+                if let Some(marker) = EndTransactionMarker::from_record(record.key, record.value)? {
+                    coordinator.load_marker(header.producer_id, marker.result);
+                }
+            } else {
+                let producer_id = if is_transactional { header.producer_id } else { ProducerId::NONE };
+                let key = record.key.unwrap_or_default();
+                self.check(coordinator.load(offset, producer_id, key, record.value))?;
             }
-        } else {
-            let producer_id = if is_transactional { header.producer_id } else { ProducerId::NONE };
-            let key = record.key.unwrap_or_default();
-            coordinator.load(offset, producer_id, key, record.value)?;
         }
+        Ok(())
     }
-    Ok(())
-}
 
-/// Replays records of magic 0 and 1, which predate transactions.
-fn replay_legacy<C: Coordinator>(
-    coordinator: &mut C,
-    from: Offset,
-    message: Result<LegacyView<'_>, BatchError>,
-) -> Result<(), LoadError> {
-    let message = message.map_err(|source| LoadError::Batch { offset: from, source })?;
-    message.verify_crc()?;
-    for record in message.records(DECOMPRESSED_BYTES_MAX)?.iter().filter(|record| record.offset >= from) {
-        let key = record.key.unwrap_or_default();
-        coordinator.load(record.offset, ProducerId::NONE, key, record.value)?;
+    /// Replays records of magic 0 and 1, which predate transactions.
+    fn replay_legacy<C: Coordinator>(
+        &mut self,
+        coordinator: &mut C,
+        from: Offset,
+        message: Result<LegacyView<'_>, BatchError>,
+    ) -> Result<(), LoadError> {
+        let message = message.map_err(|source| LoadError::Batch { offset: from, source })?;
+        message.verify_crc()?;
+        for record in message.records(DECOMPRESSED_BYTES_MAX)?.iter().filter(|record| record.offset >= from) {
+            let key = record.key.unwrap_or_default();
+            self.check(coordinator.load(record.offset, ProducerId::NONE, key, record.value))?;
+        }
+        Ok(())
     }
-    Ok(())
+
+    /// Errors: the record could not be replayed, and must not be skipped.
+    fn check(&mut self, replayed: Result<(), ReplayError>) -> Result<(), ReplayError> {
+        match (replayed, &mut self.skipped_count) {
+            (Err(_), Some(count)) => *count += 1,
+            (replayed, _) => replayed?,
+        }
+        Ok(())
+    }
 }

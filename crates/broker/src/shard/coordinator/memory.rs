@@ -40,6 +40,13 @@ impl CoordinatorRuntime {
         }
     }
 
+    /// Evicts the disconnected members of the largest user, while the state is above its limit.
+    pub(crate) fn evict_members(&mut self, cx: &ShardContext, now: Now) {
+        if let Some(tenant) = cx.budgets.coordinator_state.yielding(cx.coordinator_memory_max()) {
+            self.groups.coordinators().for_each(|coordinator| coordinator.evict_members(&tenant, now));
+        }
+    }
+
     /// Logs a warning from time to time while the state is near its limit: most responses cannot carry the
     /// reason for a rejection.
     pub(super) fn maybe_warn_of_memory(&mut self, cx: &ShardContext, now: Now) {
@@ -49,8 +56,9 @@ impl CoordinatorRuntime {
             tracing::warn!(
                 used,
                 limit,
+                largest_user = cx.budgets.coordinator_state.largest().map(|it| it.tenant().to_string()),
                 "coordinator state is near or above ottla.coordinator.memory.max.bytes; at the limit, new groups, members \
-                 and transactional ids are rejected"
+                 and transactional ids of its largest users are rejected"
             );
         }
     }

@@ -7,6 +7,7 @@ use ottla_coordinator::transaction::{
     RequestToken, TopicPartition, TransactionCoordinator, TransactionRequest, TransactionResponse,
 };
 use ottla_metadata::features::TRANSACTION_VERSION;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
@@ -49,6 +50,10 @@ impl Coordinator for TransactionCoordinator {
 
     fn reject(request: &TransactionRequest, error: ErrorCode, api_version: &i16) -> TransactionResponse {
         request.error_response(error, *api_version)
+    }
+
+    fn set_sender(&mut self, sender: Tenant) {
+        self.set_sender(sender);
     }
 
     fn request(

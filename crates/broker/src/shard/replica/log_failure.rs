@@ -58,6 +58,10 @@ impl ReplicaManager {
             tracing::warn!(%error, "transient disk error; will retry");
             return;
         }
+        if error.is_name_too_long() {
+            tracing::error!(%error, "a path is too long for the file system; other replicas are not affected");
+            return;
+        }
         if self.logs.dirs().get(dir_index).is_offline {
             return;
         }

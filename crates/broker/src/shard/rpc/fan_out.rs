@@ -10,6 +10,7 @@ use bytes::Bytes;
 use ottla_coordinator::group::{self, GroupRequest, GroupResponse};
 use ottla_coordinator::share_state::{ShareStateRequest, ShareStateResponse};
 use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse};
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::PartitionId;
 
@@ -26,7 +27,7 @@ pub(crate) enum SubRequest {
     Api { context: RequestContext, body: Bytes },
     /// A request for the coordinator on `partition` of its internal topic. With an error instead of a
     /// partition, the response is the coordinator's error response.
-    Coordinator { partition: Result<i32, ErrorCode>, request: CoordinatorRequest },
+    Coordinator { sender: Tenant, partition: Result<i32, ErrorCode>, request: CoordinatorRequest },
     /// Read and acquire records for a member of a share group.
     ShareRead(ShareReadRequest),
     /// Apply a member's acknowledgements to one share partition.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::time::Monotonic;
@@ -90,6 +91,8 @@ pub(crate) struct FetchParams {
     pub rack: Option<Arc<str>>,
     /// The connection that the request came on.
     pub connection: ConnectionId,
+    /// The tenant to which its reads of remote storage are charged.
+    pub tenant: Tenant,
     /// `true` on the first attempt: a follower's position is recorded only once.
     pub is_new: bool,
     pub wait_ms_max: i32,

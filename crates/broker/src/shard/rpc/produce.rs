@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::types::PartitionId;
 
 use crate::request::ConnectionId;
 use crate::shard::purgatory::DelayedOperationId;
 
 /// The parameters of a request that apply to each of its batches.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct AppendParams {
     pub connection: ConnectionId,
+    pub tenant: Tenant,
     pub version: i16,
     pub acks: i16,
     /// Maximum number of rejected records that the response lists for one partition.

@@ -14,9 +14,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::shard::job::dead_letters::SourceRead;
-use crate::shard::replica::partition::remote::RemoteAccess;
 use ottla_coordinator::share_partition::DeadLetterRange;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -30,9 +29,12 @@ use crate::config::source::EffectiveTopicConfig;
 use crate::peer::{PeerBody, PeerChannel};
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
-use crate::shard::job::dead_letters::{CopyRecords, DeadLetterBatch, DeadLetterBuilder, DeadLetterSource};
+use crate::shard::job::dead_letters::{
+    CopyRecords, DeadLetterBatch, DeadLetterBuilder, DeadLetterSource, SourceRead,
+};
 use crate::shard::job::load::LoadRead;
 use crate::shard::replica::ReplicaManager;
+use crate::shard::replica::partition::remote::RemoteAccess;
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::outbound::OutboundRequestKind;
 use crate::shard::rpc::share::SharePartitionId;
@@ -193,7 +195,7 @@ fn start_write(
                 read = Some(SourceRead::Local(LoadRead::Records { file, position, size }));
             }
             Err(ReadError::OffsetOutOfRange { .. }) if log.is_remote(first) => {
-                match partition.prepare_remote_read(cx, request, false, now) {
+                match partition.prepare_remote_read(cx, &Tenant::Cluster, request, false, now) {
                     Ok(RemoteAccess::Read(remote)) => read = Some(SourceRead::Remote(remote)),
                     _ => return Err("the records cannot be read from remote storage now".to_owned()),
                 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use ottla_coordinator::group::{ShareJob, ShareJobToken, ShareOperation};
 use ottla_coordinator::share_partition::{Write, WriteToken};
 use ottla_coordinator::share_state::{Operation, SharePartitionKey, ShareStateRequest, ShareStateResponse};
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
@@ -190,7 +191,10 @@ pub(super) fn send(share: &mut SharePartitionManager, cx: &mut ShardContext, mut
     let requests = local.iter().map(|index| {
         let partition = cx.share_state_partition(&call.requests[*index].key);
         let request = CoordinatorRequest::ShareState(call.requests[*index].clone());
-        (cx.coordinator_shard(&request, partition), SubRequest::Coordinator { partition, request })
+        (
+            cx.coordinator_shard(&request, partition),
+            SubRequest::Coordinator { sender: Tenant::Cluster, partition, request },
+        )
     });
     let requests: Vec<_> = requests.collect();
     let bodies = by_broker.into_iter().map(|((broker, _), indexes)| {

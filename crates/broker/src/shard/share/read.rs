@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::{Acquire, Acquired, FetchedBatch, SharePartition};
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::time::Now;
@@ -94,7 +95,9 @@ fn read_targets(
             }
             Ok(Read::Remote(read)) => {
                 let is_committed = cx.reads_share_committed(&request.member.group);
-                match replicas.partition_mut(id).map(|it| it.prepare_remote_read(cx, read, is_committed, now))
+                match replicas
+                    .partition_mut(id)
+                    .map(|it| it.prepare_remote_read(cx, &Tenant::ShareGroups, read, is_committed, now))
                 {
                     Some(Ok(RemoteAccess::Read(read))) => {
                         let deadline = now.mono + cx.config.remote_storage.read_wait_max;

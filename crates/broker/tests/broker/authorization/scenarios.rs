@@ -128,7 +128,7 @@ fn revocation_applies_to_partitions_that_only_fetch_session_names() {
         assert_eq!(fetched(&cluster.call(&next(1))), [(DENIED, false); 3]);
         cluster.grant(user, &[READ_TOPIC]);
         cluster.broker().use_connection(connection);
-        assert_eq!(fetched(&cluster.call(&next(2))), [(0, true); 3]);
+        assert_eq!(cluster.call(&next(2)).error_code, ErrorCode::FETCH_SESSION_ID_NOT_FOUND.0);
     });
 }
 

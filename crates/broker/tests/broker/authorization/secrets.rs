@@ -67,7 +67,12 @@ pub(crate) use add_topic;
 impl Secured {
     /// Starts a cluster that has all resources of this module.
     pub fn with_secrets(shard_count: u16) -> Self {
-        let mut cluster = Self::start(shard_count);
+        Self::start(shard_count).add_secrets()
+    }
+
+    /// Creates all resources of this module.
+    pub fn add_secrets(self) -> Self {
+        let mut cluster = self;
         cluster.connect(BROKER, ADMIN);
         cluster.succeed(&create_topics(&[TOPIC, OTHER_TOPIC]));
         for key_type in 0..3 {

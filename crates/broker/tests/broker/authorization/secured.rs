@@ -60,7 +60,11 @@ pub struct Secured {
 
 impl Secured {
     pub fn start(shard_count: u16) -> Self {
-        Self { cluster: Cluster::single_node(shard_count, &CONFIGS), user_count: 0 }
+        Self::start_with(shard_count, &[])
+    }
+
+    pub fn start_with(shard_count: u16, configs: &[(&'static str, &'static str)]) -> Self {
+        Self { cluster: Cluster::single_node(shard_count, &[&CONFIGS, configs].concat()), user_count: 0 }
     }
 
     pub fn broker(&mut self) -> &mut BrokerHost {

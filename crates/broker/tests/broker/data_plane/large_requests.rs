@@ -8,12 +8,16 @@ use ottla_broker::shard::job::Job;
 use ottla_broker::testkit::metadata::ORDERS;
 use ottla_broker::testkit::requests::{batch, fetch_from, idempotent, produce, produced};
 use ottla_broker::testkit::{BrokerHost, Options, Outcome};
+use ottla_protocol::budget::{Budget, Reservation, Tenant};
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::produce_request::ProduceRequest;
+use ottla_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+};
 use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression};
 use ottla_protocol::time::Now;
 
@@ -24,6 +28,11 @@ const GIB: usize = 1 << 30;
 fn start(process_memory: usize) -> (BrokerHost, BrokerBudgets) {
     let budgets = BrokerBudgets::new(ProcessMemory(process_memory));
     (setup::start(Options { budgets: budgets.clone(), ..Options::default() }), budgets)
+}
+
+/// Exceeds a budget with other requests of the test's client.
+fn fill(budget: &Budget) -> Reservation {
+    budget.of(&Tenant::Address([127, 0, 0, 1].into())).reserve(GIB)
 }
 
 /// A batch of one record that decompresses to `size` bytes.
@@ -59,7 +68,7 @@ fn request_that_repeats_long_name_for_every_partition_is_rejected() {
 #[test]
 fn large_request_waits_for_memory_and_keeps_its_connection_in_order() {
     let (mut host, budgets) = start(3 * GIB);
-    let others = budgets.request_bytes.reserve(GIB);
+    let others = fill(&budgets.request_bytes);
     let large = host.send(4, &find_coordinators(1_000)).pending();
     let next = host.send(7, &produce(1, batch(host.now, &["a"]))).pending();
     host.connect();
@@ -76,7 +85,7 @@ fn large_request_waits_for_memory_and_keeps_its_connection_in_order() {
 #[test]
 fn request_that_gets_no_memory_in_time_loses_its_connection() {
     let (mut host, budgets) = start(3 * GIB);
-    let _others = budgets.request_bytes.reserve(GIB);
+    let _others = fill(&budgets.request_bytes);
     let large = host.send(4, &find_coordinators(1_000)).pending();
     host.advance(Duration::from_secs(61));
     assert_eq!(host.closed, [large.connection]);
@@ -123,7 +132,7 @@ fn parked_fetch_is_charged_for_its_session_and_evicted_when_memory_is_short() {
         |session_epoch| FetchRequest { session_id, session_epoch, ..fetch_from(ORDERS, &[], i32::MAX, 1) };
     let parked = host.send(12, &incremental(1)).pending();
     assert!(budgets.request_bytes.used() > 900 * 100);
-    let _others = budgets.request_bytes.reserve(GIB);
+    let _others = fill(&budgets.request_bytes);
     assert_eq!(host.send(12, &incremental(2)).response().error_code, 0, "it cannot be parked");
     host.advance(Duration::from_secs(61));
     assert_eq!(host.closed, [parked.connection]);
@@ -165,7 +174,7 @@ fn batch_validated_by_job_waits_for_sync_of_flush_messages() {
 #[test]
 fn batch_that_decompresses_to_many_megabytes_waits_for_memory() {
     let (mut host, budgets) = start(3 * GIB);
-    let others = budgets.request_bytes.reserve(GIB);
+    let others = fill(&budgets.request_bytes);
     let id = host.send(7, &produce(-1, bomb(host.now, 9 << 20))).pending();
     host.run_jobs();
     assert_eq!(host.responses.len(), 0);
@@ -179,7 +188,7 @@ fn batch_that_decompresses_to_many_megabytes_waits_for_memory() {
 #[test]
 fn batch_gets_retriable_error_when_validation_queue_is_full() {
     let (mut host, budgets) = start(3 * GIB);
-    let _others = budgets.validation_queue_bytes.reserve(GIB);
+    let _others = fill(&budgets.validation_queue_bytes);
     let response = match host.send(7, &produce(1, bomb(host.now, 1 << 20))) {
         Outcome::Pending(id) => host.take_response::<ProduceRequest>(id, 7).unwrap(),
         outcome => outcome.response(),
@@ -188,12 +197,18 @@ fn batch_gets_retriable_error_when_validation_queue_is_full() {
 }
 
 #[test]
-fn oldest_producers_expire_early_when_broker_has_too_many() {
-    // Enough for 100 producers.
-    let (mut host, _) = start(100 * 8 * 320);
-    for producer_id in (0..120).rev() {
-        host.send(7, &produce(1, idempotent(host.now, producer_id, 0, 0, &["a"]))).response();
-    }
+fn new_producer_is_refused_at_the_limit_and_loaded_ones_expire_only_far_above_it() {
+    let memory_for = |producers: usize| producers * 8 * 320;
+    let (mut host, _) = start(memory_for(120));
+    let mut write = |producer_id, sequence| {
+        let request = produce(1, idempotent(host.now, producer_id, 0, sequence, &["a"]));
+        produced(&host.send(7, &request).response()).0
+    };
+    assert!((0..120).rev().all(|producer_id| write(producer_id, 0) == 0));
+    assert_eq!([write(120, 0), write(0, 1)], [89, 0]);
+    host.options.budgets = BrokerBudgets::new(ProcessMemory(memory_for(35)));
+    host.restart();
+    host.call(&describe_producers(ORDERS.name, 1));
     host.advance(Duration::from_secs(60));
     let response = host.call(&describe_producers(ORDERS.name, 1));
     let ids: Vec<_> =
@@ -209,4 +224,17 @@ fn limits_of_one_request_shrink_with_memory() {
     let (error, offset) = produced(&host.take_response::<ProduceRequest>(id, 7).unwrap());
     assert!(error != 0 && offset == -1, "{error}");
     assert_eq!(host.send(4, &find_coordinators(60_000)), Outcome::Closed);
+}
+
+#[test]
+fn producers_that_only_a_marker_has_added_expire_first() {
+    let (mut host, budgets) = start(10 * 8 * 320);
+    host.send(7, &produce(1, idempotent(host.now, 100, 0, 0, &["a"]))).response();
+    let topics = vec![WritableTxnMarkerTopic { name: ORDERS.name.to_owned(), partition_indexes: vec![0] }];
+    for producer_id in 0..20 {
+        let marker = WritableTxnMarker { producer_id, topics: topics.clone(), ..Default::default() };
+        host.call_deferred(&WriteTxnMarkersRequest { markers: vec![marker] });
+    }
+    host.advance(Duration::from_secs(60));
+    assert_eq!(budgets.producer_entries.used(), 1);
 }

@@ -11,7 +11,7 @@ use ottla_broker::testkit::metadata::{ORDERS, quota};
 use ottla_broker::testkit::requests::{
     batch, fetch, fetch_from, fetched_bytes, produce, produce_to, produced,
 };
-use ottla_broker::testkit::{BrokerHost, Options, wire};
+use ottla_broker::testkit::{BrokerHost, Options, Outcome, wire};
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
@@ -46,10 +46,23 @@ fn produce_of_size(host: &BrokerHost, client_id: &str, acks: i16, size: usize) -
     request
 }
 
+/// The result of [`produce_bytes`] if the client is throttled already.
+const HELD: i32 = -1;
+
 /// Produces `size` bytes on a new connection, which is on the next shard. Returns the throttle time.
 fn produce_bytes(host: &mut BrokerHost, client_id: &str, size: usize) -> i32 {
     host.connect();
-    let response = host.send_as(client_id, 8, &produce_of_size(host, client_id, 1, size)).response();
+    produce_again(host, client_id, size)
+}
+
+/// Like [`produce_bytes`], on the current connection.
+fn produce_again(host: &mut BrokerHost, client_id: &str, size: usize) -> i32 {
+    let outcome = host.send_as(client_id, 8, &produce_of_size(host, client_id, 1, size));
+    if let Outcome::Pending(id) = outcome {
+        host.disconnect(id.connection);
+        return HELD;
+    }
+    let response = outcome.response();
     assert_eq!(produced(&response).0, 0, "a throttled request is served");
     response.throttle_time_ms
 }
@@ -57,8 +70,14 @@ fn produce_bytes(host: &mut BrokerHost, client_id: &str, size: usize) -> i32 {
 /// Sends a request on a new connection, and runs until it has its response. Returns the response, and the
 /// time for which the connection is muted.
 fn exchange<R: Request>(host: &mut BrokerHost, version: i16, request: &R) -> (R::Response, Duration) {
-    let connection = host.connect();
-    let (id, dispatch, sink) = host.dispatch(connection, &wire::encode("app", version, request));
+    host.connect();
+    exchange_again(host, version, request)
+}
+
+/// Like [`exchange`], on the current connection.
+fn exchange_again<R: Request>(host: &mut BrokerHost, version: i16, request: &R) -> (R::Response, Duration) {
+    let (id, dispatch, sink) =
+        host.dispatch(host.current_connection(), &wire::encode("app", version, request));
     host.drain();
     if dispatch == Dispatch::Deferred {
         host.run_until_idle();
@@ -98,7 +117,7 @@ fn request_of_15_mb_at_1_mb_per_second_is_written_and_throttled_for_5_seconds() 
 fn connections_on_all_shards_share_one_bucket_that_drains_after_all_windows() {
     let mut host = setup::broker();
     host.publish(&[quota(&[CLIENT], PRODUCE, 1000.0)]);
-    assert_eq!([(); 4].map(|()| produce_bytes(&mut host, "app", 4000)), [0, 0, 2000, 6000]);
+    assert_eq!([(); 4].map(|()| produce_bytes(&mut host, "app", 4000)), [0, 0, 2000, HELD]);
     host.advance(ms(11_000));
     assert_eq!(produce_bytes(&mut host, "app", 4000), 0);
 }
@@ -118,10 +137,10 @@ fn most_specific_entity_applies_and_determines_which_client_ids_share_a_bucket()
     let table: [(&[Component], f64, i32, i32); 8] = [
         (&[USER, CLIENT], 100.0, 110_000, 50_000),
         (&[USER, DEFAULT_CLIENT], 200.0, 50_000, 50_000),
-        (&[USER], 300.0, 30_000, 70_000),
+        (&[USER], 300.0, 30_000, HELD),
         (&[DEFAULT_USER, CLIENT], 400.0, 20_000, 14_000),
         (&[DEFAULT_USER, DEFAULT_CLIENT], 500.0, 14_000, 14_000),
-        (&[DEFAULT_USER], 600.0, 10_000, 30_000),
+        (&[DEFAULT_USER], 600.0, 10_000, HELD),
         (&[CLIENT], 800.0, 5000, 2000),
         (&[DEFAULT_CLIENT], 1000.0, 2000, 2000),
     ];
@@ -132,23 +151,23 @@ fn most_specific_entity_applies_and_determines_which_client_ids_share_a_bucket()
         let times = ["app", "other"].map(|client_id| produce_bytes(&mut host, client_id, 12_000));
         assert_eq!(times, [own, other], "{entity:?}");
         host.publish(&[quota(entity, PRODUCE, 0.0)]);
-        host.advance(ms(11_000));
+        host.advance(ms(110_000));
     }
     assert_eq!(produce_bytes(&mut host, "app", 12_000), 0, "all quotas of this client were deleted");
 }
 
 #[test]
 fn users_share_only_a_client_id_bucket_and_a_token_counts_as_its_owner() {
-    for (entity, bob) in [(DEFAULT_USER, 2000), (CLIENT, 14_000)] {
+    for (entity, expected) in [(DEFAULT_USER, [0, 0, 2000]), (CLIENT, [0, 2000, HELD])] {
         let mut host = setup::broker();
         host.publish(&[quota(&[entity], PRODUCE, 1000.0)]);
         let principals =
             [Principal::User("alice".into()), Principal::User("bob".into()), Principal::Token("bob".into())];
         let times = principals.map(|principal| {
             host.connect_as("PLAINTEXT", principal);
-            host.send_as("app", 8, &produce_of_size(&host, "app", 1, 12_000)).response().throttle_time_ms
+            produce_again(&mut host, "app", 6000)
         });
-        assert_eq!(times, [2000, bob, bob + 12_000], "{entity:?}");
+        assert_eq!(times, expected, "{entity:?}");
     }
 }
 
@@ -170,7 +189,7 @@ fn endless_client_ids_neither_reset_a_bucket_nor_each_get_one() {
     let mut throttle = |id: usize| host.send_as(&id.to_string(), 8, &empty).response().throttle_time_ms;
     let first_throttled = (0..20_000).find(|id| throttle(*id) > 0);
     assert!(first_throttled.is_some_and(|id| id > 10_000), "{first_throttled:?}");
-    assert_eq!(produce_bytes(&mut host, "app", 1000), 3000);
+    assert_eq!(produce_bytes(&mut host, "app", 1000), HELD);
 }
 
 #[test]
@@ -216,7 +235,8 @@ fn batch_larger_than_the_burst_is_fetched_and_throttled() {
     for offset in 0..2 {
         let (response, muted) = exchange(&mut host, 12, &fetch(offset, 0, 1));
         assert_eq!((fetched_bytes(&response), response.throttle_time_ms, muted), (4000, 30_000, ms(30_000)));
-        host.advance(muted);
+        // The bytes around the records are charged too.
+        host.advance(muted + ms(640));
     }
 }
 
@@ -257,15 +277,19 @@ fn request_time_throttles_immediate_and_deferred_responses_for_at_most_one_windo
     // 1 % of ten seconds is 100 ms.
     host.request_time = ms(51);
     let metadata = MetadataRequest::default();
-    assert_eq!([(); 2].map(|()| exchange(&mut host, 12, &metadata).0.throttle_time_ms), [0, 200]);
+    assert_eq!([(); 2].map(|()| exchange_again(&mut host, 12, &metadata).0.throttle_time_ms), [0, 200]);
     host.request_time = Duration::ZERO;
-    let (response, muted) = exchange(&mut host, 2, &ApiVersionsRequest::default());
+    let (response, muted) = exchange_again(&mut host, 2, &ApiVersionsRequest::default());
     assert_eq!((response.throttle_time_ms, muted), (200, ms(200)));
-    let (response, muted) = exchange(&mut host, 4, &HeartbeatRequest::default());
+    let (response, muted) = exchange_again(&mut host, 4, &HeartbeatRequest::default());
     assert_eq!((response.throttle_time_ms, muted), (200, ms(200)));
-    assert_eq!(exchange(&mut host, 2, &metadata).1, ms(200), "a version without the field is muted too");
+    assert_eq!(
+        exchange_again(&mut host, 2, &metadata).1,
+        ms(200),
+        "a version without the field is muted too"
+    );
     host.request_time = ms(5000);
-    assert_eq!(exchange(&mut host, 12, &metadata).0.throttle_time_ms, 1000);
+    assert_eq!(exchange_again(&mut host, 12, &metadata).0.throttle_time_ms, 1000);
 }
 
 #[test]
@@ -318,4 +342,34 @@ fn controllers_throttle_time_mutes_the_connection_unless_the_brokers_is_longer()
         let (response, muted) = deferred::<CreateTopicsRequest>(&mut host, id, 7);
         assert_eq!((response.throttle_time_ms as u64, muted), (expected, ms(expected)));
     }
+}
+
+#[test]
+fn new_connection_waits_for_the_throttle_time_of_another_one() {
+    let mut host = setup::start(Options { shard_count: 2, ..Options::default() });
+    host.publish(&[quota(&[USER], PRODUCE, 1000.0)]);
+    assert_eq!(produce_bytes(&mut host, "app", 60_000), 50_000);
+    // The samples have expired by then.
+    host.advance(ms(20_000));
+    host.connect();
+    let id = host.send_as("other", 8, &produce_of_size(&host, "other", 1, 15_000)).pending();
+    host.advance(ms(29_990));
+    assert!(host.responses.is_empty());
+    host.advance(ms(10));
+    assert_eq!(deferred::<ProduceRequest>(&mut host, id, 8).1, ms(5000));
+    host.publish(&[quota(&[USER], PRODUCE, 1e6)]);
+    assert_eq!(produce_bytes(&mut host, "app", 1000), 0, "a higher quota ends the wait");
+}
+
+#[test]
+fn held_requests_are_not_released_together() {
+    let mut host = setup::broker();
+    host.publish(&[quota(&[USER], PRODUCE, 1000.0)]);
+    assert_eq!(produce_bytes(&mut host, "app", 11_000), 1000);
+    for _ in 0..5 {
+        host.connect();
+        host.send_as("app", 8, &produce_of_size(&host, "app", 1, 30_000)).pending();
+    }
+    (0..50).for_each(|_| host.advance(ms(100)));
+    assert_eq!(host.responses.len(), 1);
 }

@@ -1,11 +1,18 @@
 //! Heartbeat, and the expiry of sessions and rebalance timeouts.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use super::super::coordinator::{Done, GroupCoordinator, Shared, TimerKey};
 use super::super::rebalances::RebalanceCause;
 use super::rebalance::EmptyGroupRecord;
 use super::{ClassicGroup, ClassicState};
+use crate::host::Record;
 use crate::messages::{ErrorCode, HeartbeatRequest};
 use crate::timers::Entry;
+
+/// Time without a request after which a member counts as disconnected: three default heartbeat intervals.
+const SILENCE_MS: i32 = 10_000;
 
 impl GroupCoordinator {
     /// Handles a Heartbeat and returns its error code. Source: Kafka `classicGroupHeartbeat`.
@@ -76,6 +83,25 @@ impl ClassicGroup {
             | TimerKey::DeletionRetry
             | TimerKey::Expiry => None,
         }
+    }
+
+    /// Removes the pending member ids and the disconnected members. Returns the records to write.
+    pub(in super::super) fn evict_silent_members(&mut self, shared: &mut Shared) -> Vec<Record> {
+        let now = shared.now.mono;
+        let silent = self.members.iter().filter(|(_, member)| {
+            let rest_ms = u64::try_from(member.session_timeout_ms.saturating_sub(SILENCE_MS)).unwrap_or(0);
+            let is_waiting = member.waiting_join.is_some() || member.waiting_sync.is_some();
+            !is_waiting && member.session.expires_before(now + Duration::from_millis(rest_ms))
+        });
+        let (pending, mut records): (Vec<_>, _) = (self.pending_joins.keys().cloned().collect(), Vec::new());
+        for id in silent.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
+            // The removal of one member may complete a rebalance, which removes others.
+            if self.members.contains_key(&id) {
+                records.extend(self.expire_member(shared, &id));
+            }
+        }
+        records.extend(pending.iter().filter_map(|id| self.expire_pending(shared, id)));
+        records
     }
 
     /// Removes a pending member id that timed out. Source: Kafka `removePendingMemberAndUpdateClassicGroup`.

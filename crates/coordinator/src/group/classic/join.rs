@@ -9,6 +9,7 @@ use super::super::consumer::ConsumerGroup;
 use super::super::coordinator::{Done, GroupCoordinator, Shared};
 use super::super::error::join_error;
 use super::super::interface::{GroupResponse, RequestContext};
+use super::super::member_ids::PREFIX_SIZE_MAX;
 use super::super::rebalances::RebalanceCause;
 use super::super::share::ShareGroup;
 use super::super::streams::StreamsGroup;
@@ -154,6 +155,10 @@ impl ClassicGroup {
             return None;
         }
         let prefix = join.request.group_instance_id.as_deref().unwrap_or(&join.context.client_id);
+        if prefix.len() > PREFIX_SIZE_MAX {
+            join.reject(shared, "", ErrorCode::INVALID_REQUEST);
+            return None;
+        }
         let member_id = self.unused_member_id(shared, prefix);
         if let Some(instance_id) = &join.request.group_instance_id {
             return match self.static_members.get(instance_id).cloned() {

@@ -1,6 +1,8 @@
 //! Estimated memory of a classic group. Its members are not logged before SyncGroup, so no batch limit bounds
 //! them.
 
+use ottla_protocol::budget::Budget;
+
 use super::super::interface::RequestContext;
 use super::{ClassicGroup, Member};
 use crate::journal::DECISION_SIZE_MAX;
@@ -32,6 +34,12 @@ impl ClassicGroup {
     /// Estimated memory of the group, in bytes. O(members).
     pub(in super::super) fn memory_size(&self) -> usize {
         self.memory.amount() + self.members.values().map(|member| member.memory.amount()).sum::<usize>()
+    }
+
+    /// Charges the members to the tenant of `budget`. O(members).
+    pub(in super::super) fn transfer_members(&mut self, budget: &Budget) {
+        self.pending_memory.transfer(budget);
+        self.members.values_mut().for_each(|member| member.memory.transfer(budget));
     }
 
     /// Recomputes the group's reservation after a change of its protocol or subscribed topics.

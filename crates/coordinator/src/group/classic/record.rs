@@ -87,6 +87,13 @@ impl ClassicGroup {
 
     fn load_member(&mut self, metadata: MemberMetadata, protocol_name: String, budget: &MemoryBudget) {
         let id: Arc<str> = metadata.member_id.into();
+        // A coordinator that cut long ids may have written one twice. The second member joins again.
+        let instance_id = metadata.group_instance_id.as_ref();
+        if self.members.contains_key(&id)
+            || instance_id.is_some_and(|it| self.static_members.contains_key(it))
+        {
+            return;
+        }
         let rebalance_timeout_ms = match metadata.rebalance_timeout {
             -1 => metadata.session_timeout,
             timeout_ms => timeout_ms,
@@ -113,12 +120,7 @@ impl ClassicGroup {
             memory: budget.charge(0),
         };
         member.update_memory();
-        if let Some(replaced) = self.members.insert(id, member) {
-            // No coordinator writes a member twice, but the counts must stay correct if a record does.
-            for protocol in replaced.protocols {
-                *self.protocol_counts.entry(protocol.name).or_insert(1) -= 1;
-            }
-        }
+        self.members.insert(id, member);
     }
 
     /// Starts the members' sessions after the log is loaded. A group that exceeds `group.max.size`

@@ -48,6 +48,12 @@ impl ResolvedRegexes {
 }
 
 impl RegexJob {
+    /// Returns the user whose request has started the job, if ACLs restrict it.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        self.requester.as_ref().map(|requester| &*requester.user)
+    }
+
     /// Returns the client whose request has started the job, or `None` if it may describe every topic.
     #[must_use]
     pub fn requester(&self) -> Option<&Requester> {

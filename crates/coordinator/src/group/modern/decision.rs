@@ -64,7 +64,7 @@ impl<'a, G: ModernGroup> Decision<'a, G> {
         let (memory_size, records_size) = (self.group.memory().amount(), self.records_size);
         let (record_count, change_count) = (self.records.len(), self.undo.len());
         changes.into_iter().for_each(|change| self.apply(change));
-        if self.group.memory().amount() <= memory_size || !budget.is_full(growth) {
+        if self.group.memory().amount() <= memory_size || !budget.is_full_for(self.group.memory(), growth) {
             return Ok(());
         }
         self.group.roll_back(self.undo.split_off(change_count));

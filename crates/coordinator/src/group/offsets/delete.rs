@@ -229,7 +229,7 @@ impl GroupCoordinator {
     /// Writes the tombstones of offsets, in as many batches as they need.
     pub(super) fn write_tombstones(&mut self, keys: Vec<OffsetKey>) {
         for key in keys {
-            self.offsets.begin_write(&key);
+            self.offsets.begin_write(&key, &self.shared.memory.usage);
             let size = records::offset_key_size(&key.group, &key.topic);
             self.shared.journal.push_tombstone(Replay::Offset(key, None), size, None, self.shared.now);
         }

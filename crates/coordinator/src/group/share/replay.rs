@@ -12,10 +12,15 @@ use super::super::modern::{
     FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
 };
 use super::change::Change;
+use super::change::StatePartitions;
 use super::config::group_times;
 use super::jobs::{JobCompletion, ShareOperation};
 use super::{GROUP_SIZE, ShareGroup};
-use crate::memory::MemoryBudget;
+use crate::memory::{MemoryBudget, adjust};
+
+/// Estimated bytes of one partition's state in its share coordinator, without the group id. The group's owner
+/// pays for them here, because that coordinator does not know the owner.
+const SHARE_STATE_SIZE: usize = 750;
 
 impl ModernGroup for ShareGroup {
     type Change = Change;
@@ -69,6 +74,13 @@ impl ModernGroup for ShareGroup {
                 Change::Current(id, before)
             }
             Change::StatePartitions(partitions) => {
+                let size = |state: &Option<Arc<StatePartitions>>| {
+                    let topics =
+                        state.iter().flat_map(|it| it.initializing.values().chain(it.initialized.values()));
+                    topics.map(|topic| topic.partitions.len()).sum::<usize>()
+                        * (SHARE_STATE_SIZE + self.id.len())
+                };
+                adjust(&mut self.memory, size(&partitions), size(&self.state_partitions));
                 Change::StatePartitions(std::mem::replace(&mut self.state_partitions, partitions))
             }
         }

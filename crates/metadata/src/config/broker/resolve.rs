@@ -441,6 +441,7 @@ mod tests {
                 inter_broker_listener: "PLAINTEXT".into(),
                 log_dirs: vec!["/a".into(), "/b".into()],
                 cordoned_log_dirs: vec![],
+                partitions_with_skipped_records: Vec::new(),
                 lost_log_dir_ids: vec![],
                 metadata_log_dir: "/a".into(),
                 shard_count: None,

@@ -15,8 +15,8 @@ use serde_json::json;
 use super::Brokers;
 use super::status::{self, BrokerState, BrokerStatus};
 use crate::cli::BrokerAlterOptions;
-use crate::commands::lookup;
 use crate::commands::output::print_json;
+use crate::commands::{lookup, terminal};
 
 /// A config that only Ottla's brokers report.
 const OTTLA_KEY: &str = "ottla.shard.count";
@@ -63,7 +63,7 @@ impl Brokers {
         } else {
             let names: Vec<&str> = configs.iter().chain(&levels).map(ConfigChange::name).collect();
             let done = options.confirmation.mode.select("altered", "would alter");
-            writeln!(std::io::stdout(), "{done} {resource}: {}", names.join(", "))?;
+            writeln!(terminal::stdout(), "{done} {resource}: {}", names.join(", "))?;
         }
         options.confirmation.mode.finish();
         Ok(ExitCode::SUCCESS)

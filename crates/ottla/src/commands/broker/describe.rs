@@ -12,7 +12,7 @@ use super::status::{self, BrokerStatus, dir_size};
 use super::{Brokers, optional_bytes};
 use crate::cli::BrokerDescribeOptions;
 use crate::commands::output::{align_right, print_json, print_table, table};
-use crate::commands::{explain, lookup};
+use crate::commands::{explain, lookup, terminal};
 
 impl Brokers {
     pub(super) async fn describe(&self, options: &BrokerDescribeOptions) -> anyhow::Result<ExitCode> {
@@ -31,7 +31,7 @@ impl Brokers {
                 Ok(entries) if self.is_json => add_details(&mut json, broker, &entries, options),
                 Ok(entries) => {
                     if !list.is_empty() {
-                        writeln!(io::stdout())?;
+                        writeln!(terminal::stdout())?;
                     }
                     print_broker(broker, &entries, options)?;
                 }
@@ -93,7 +93,7 @@ fn print_broker(
     entries: &[ConfigEntry],
     options: &BrokerDescribeOptions,
 ) -> io::Result<()> {
-    let mut out = io::stdout();
+    let mut out = terminal::stdout();
     let rack = broker.rack.as_ref().map(|rack| format!(", rack {rack}")).unwrap_or_default();
     writeln!(out, "broker {} ({}{rack}, {})", broker.id, broker.address, broker.state().name())?;
     if options.log_levels {

@@ -10,6 +10,7 @@ use ottla_operations::planner::Move;
 use ottla_protocol::types::BrokerId;
 
 use crate::commands::output::bytes;
+use crate::commands::terminal;
 
 /// Time without a line after which the reassignments in progress are reported.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -75,7 +76,7 @@ impl Progress {
         }
         self.printed_at = Instant::now();
         let line = self.line(&step.partition.to_string(), self.copied_bytes);
-        writeln!(std::io::stdout(), "{line}")
+        writeln!(terminal::stdout(), "{line}")
     }
 
     /// Prints how far the reassignments `moving` are, if nothing was printed recently.

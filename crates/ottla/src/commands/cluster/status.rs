@@ -20,8 +20,8 @@ use super::features::level_of;
 use super::{ClusterAdmin, raw_ids, voters};
 use crate::commands::broker::status::BrokerStatus;
 use crate::commands::broker::{self, optional_bytes};
-use crate::commands::diagnose;
 use crate::commands::output::{align_right, print_json, print_table, table};
+use crate::commands::{diagnose, terminal};
 
 /// The state of a cluster, as far as the client may describe it.
 pub struct Status {
@@ -148,7 +148,7 @@ impl Status {
     }
 
     fn print(&self, snapshot: &Snapshot<'_>, findings: &[Finding]) -> std::io::Result<()> {
-        let mut out = std::io::stdout();
+        let mut out = terminal::stdout();
         writeln!(out, "cluster {}", self.cluster_id)?;
         if let Ok(quorum) = &self.quorum {
             let leader = quorum.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());

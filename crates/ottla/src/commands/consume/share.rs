@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 use super::format::Format;
 use super::signals::Signals;
 use crate::cli::{ConsumeOptions, Start};
+use crate::commands::terminal;
 use crate::commands::watchdog::Watchdog;
 
 /// Maximum duration of one poll. Signals interrupt it.
@@ -181,7 +182,7 @@ impl Member {
         let counter = Arc::clone(&flushed);
         // On the runtime's only thread, a full pipe would also block heartbeats and signals.
         let mut writer = tokio::task::spawn_blocking(move || -> io::Result<()> {
-            let mut out = io::stdout().lock();
+            let mut out = terminal::for_records(io::stdout().lock());
             for text in texts {
                 out.write_all(&text)?;
                 out.flush()?;

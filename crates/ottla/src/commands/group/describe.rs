@@ -16,7 +16,7 @@ use super::lag::{self, Lag};
 use crate::commands::explain::print_error;
 use crate::commands::offsets::OffsetReader;
 use crate::commands::output::{align_right, error_json, print_json, print_table, table};
-use crate::commands::{listing, lookup};
+use crate::commands::{listing, lookup, terminal};
 
 /// The result of describing one group ID.
 struct Described {
@@ -39,7 +39,7 @@ impl Described {
     fn print(&self, id: &str) -> std::io::Result<()> {
         match &self.group {
             Some((group, lags)) => describe_text(group, lags)?,
-            None => writeln!(std::io::stdout(), "{id} (does not exist; its configs apply once it does)")?,
+            None => writeln!(terminal::stdout(), "{id} (does not exist; its configs apply once it does)")?,
         }
         if self.configs.is_empty() {
             return Ok(());
@@ -72,7 +72,7 @@ impl Groups {
                 Ok(described) if self.is_json => list.push(described.to_json(id)),
                 Ok(described) => {
                     if index > 0 {
-                        writeln!(std::io::stdout())?;
+                        writeln!(terminal::stdout())?;
                     }
                     described.print(id)?;
                 }
@@ -166,15 +166,16 @@ fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
     let assignor = Some(group.assignor.as_str()).filter(|name| !name.is_empty());
     let details =
         [Some(group.group_type.as_str()), assignor].into_iter().flatten().collect::<Vec<_>>().join(", ");
+    let details = terminal::printable(&details);
     let records = lags.values().filter_map(Lag::records).reduce(|a, b| a + b);
     let records = if lags.is_empty() { Some(0) } else { records };
     let records = records.map_or("an unknown number of records".to_owned(), |count| counted(count, "record"));
     let time_lag =
         max_time_lag(lags).map(|time_lag| format!(", {}", format_duration(time_lag))).unwrap_or_default();
     writeln!(
-        std::io::stdout(),
+        terminal::stdout(),
         "{} ({}, {details}, {members}, coordinator {}), {records}{time_lag} behind",
-        group.id,
+        terminal::printable(&group.id),
         group.state,
         group.coordinator
     )?;

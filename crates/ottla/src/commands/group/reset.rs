@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail, ensure};
-use comfy_table::Table;
 use ottla_client::{Client, EachResult, GroupReset, PlannedOffset, ResetTo, Timestamp, TopicPartition};
 use ottla_protocol::types::Offset;
 use serde_json::json;
@@ -15,8 +14,8 @@ use serde_json::json;
 use super::Groups;
 use crate::cli::{ResetOptions, ResetTarget, TopicPartitions};
 use crate::commands::explain::print_error;
-use crate::commands::lookup;
-use crate::commands::output::{align_right, error_json, print_json, print_table, table};
+use crate::commands::output::{Table, align_right, error_json, print_json, print_table, table};
+use crate::commands::{lookup, terminal};
 
 impl Groups {
     pub(super) async fn reset(&self, options: &ResetOptions) -> anyhow::Result<ExitCode> {
@@ -40,7 +39,7 @@ impl Groups {
             }
         }
         if options.export {
-            let mut out = std::io::stdout().lock();
+            let mut out = terminal::stdout();
             for PlannedOffset { partition, new, .. } in &plan {
                 writeln!(out, "{},{},{new}", csv(&partition.topic), partition.partition)?;
             }

@@ -23,8 +23,8 @@ use ottla_client::{Address, Client, ClientOptions};
 use ottla_metadata::config::broker_def;
 use ottla_migration::problem::Problem;
 use ottla_operations::migrate::survey::{Survey, Surveyor};
+use ottla_protocol::passwords::hide_passwords;
 use ottla_protocol::types::BrokerId;
-use ottla_security::hide_passwords;
 use ottla_server::preflight::{self, LocalNode, Progress};
 
 use self::assessment::{Facts, LiveCluster};

@@ -11,8 +11,8 @@ use ottla_monitor::format::{counted, ids};
 use ottla_operations::migrate::roll::{Baseline, Limits, POLL_INTERVAL, Plan, Roll, Target, describe};
 use ottla_operations::migrate::survey::{Node, Survey, Surveyor};
 use ottla_operations::migrate::way_back::{WayBack, oldest_release};
+use ottla_protocol::passwords::hide_passwords;
 use ottla_protocol::types::BrokerId;
-use ottla_security::hide_passwords;
 use serde_json::{Value, json};
 
 use self::operator::CommandLine;
@@ -171,7 +171,7 @@ fn print_dry_run(options: &RollOptions, plan: &Plan, survey: &Survey) -> anyhow:
 
 /// Returns the state of the cluster after a roll has stopped, and the ways to proceed from there.
 fn way_out(plan: &Plan, survey: &Survey) -> String {
-    let mut lines: Vec<String> = nodes_table(survey).lines().map(|line| line.trim_end().to_owned()).collect();
+    let mut lines: Vec<String> = nodes_table(survey).lines().collect();
     lines.push(String::new());
     let down = survey.ids(|node| !node.is_running());
     let has_broker = survey.nodes.values().any(|node| node.is_serving);

@@ -1,6 +1,6 @@
 //! `ottla migrate rollback`: returns stopped nodes to Kafka with ZooKeeper.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -14,6 +14,7 @@ use ottla_storage::io::posix::PosixDisk;
 use crate::cli::Mode;
 use crate::cli::migrate::rollback::RollbackOptions;
 use crate::commands::output::print_json;
+use crate::commands::terminal;
 
 /// Runs `ottla migrate rollback`. The exit code is 0 also if other nodes remain.
 pub async fn run(options: RollbackOptions) -> anyhow::Result<ExitCode> {
@@ -51,7 +52,7 @@ pub async fn run(options: RollbackOptions) -> anyhow::Result<ExitCode> {
         print_json(&value)?;
         lines.iter().for_each(|line| eprintln!("{line}"));
     } else {
-        lines.iter().try_for_each(|line| writeln!(io::stdout(), "{line}"))?;
+        lines.iter().try_for_each(|line| writeln!(terminal::stdout(), "{line}"))?;
     }
     mode.finish();
     Ok(ExitCode::SUCCESS)

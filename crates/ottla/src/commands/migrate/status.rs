@@ -3,7 +3,6 @@
 use std::process::ExitCode;
 
 use anyhow::bail;
-use comfy_table::Table;
 use ottla_monitor::format::ids;
 use ottla_operations::migrate::level_name;
 use ottla_operations::migrate::program::Program;
@@ -16,7 +15,7 @@ use super::connection::connect;
 use super::finalize::raises_levels;
 use crate::cli::migrate::status::StatusOptions;
 use crate::commands::cluster::raw_ids;
-use crate::commands::output::{print, print_json, print_table, table};
+use crate::commands::output::{Table, print, print_json, print_table, table};
 
 /// Runs `ottla migrate status`.
 pub async fn run(options: StatusOptions) -> anyhow::Result<ExitCode> {

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cli::{Mode, OutputOptions};
 use crate::commands::output::{align_right, bytes, print_json, print_table, table};
+use crate::commands::terminal;
 use crate::commands::time::format_rfc3339;
 
 /// Prints the report.
@@ -42,7 +43,7 @@ fn print_text(plan: &Plan, mode: Mode) -> io::Result<()> {
     }
     align_right(&mut table, &[1, 2, 3, 5, 6]);
     print_table(&table)?;
-    let mut out = io::stdout().lock();
+    let mut out = terminal::stdout();
     writeln!(out)?;
     for (partition, lineage) in plan.partitions() {
         for (producer, offset) in &lineage.open_transactions {

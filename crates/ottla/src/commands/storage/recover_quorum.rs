@@ -16,6 +16,7 @@ use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 
 use crate::cli::RecoverQuorumOptions;
+use crate::commands::terminal;
 use crate::commands::time::format_rfc3339;
 
 /// Maximum number of partitions that are printed by name.
@@ -32,7 +33,7 @@ pub(super) fn run(options: RecoverQuorumOptions) -> anyhow::Result<ExitCode> {
     let path = Path::new(&config.node.metadata_log_dir);
     let endpoint = Configuration::controller_endpoint(&config);
     let recovery = QuorumRecovery::plan(&disk, path, static_config, endpoint, now)?;
-    let mut out = std::io::stdout().lock();
+    let mut out = terminal::stdout();
     describe(&mut out, &recovery)?;
     if confirmation.mode.is_dry_run {
         if let Err(error) = check_configuration(&config) {

@@ -13,8 +13,8 @@ use super::Topics;
 use crate::cli::{Confirmation, TopicAlterOptions};
 use crate::commands::broker::status;
 use crate::commands::cluster::ClusterAdmin;
-use crate::commands::lookup;
 use crate::commands::output::print_json;
+use crate::commands::{lookup, terminal};
 
 impl Topics {
     pub(super) async fn alter(&self, options: &TopicAlterOptions) -> anyhow::Result<ExitCode> {
@@ -77,7 +77,7 @@ impl Topics {
         if self.is_json {
             print_json(&json)?;
         } else {
-            writeln!(std::io::stdout(), "{} topic {topic}", mode.select("altered", "would alter"))?;
+            writeln!(terminal::stdout(), "{} topic {topic}", mode.select("altered", "would alter"))?;
         }
         mode.finish();
         Ok(ExitCode::SUCCESS)

@@ -6,15 +6,14 @@ use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
-use comfy_table::Table;
 use ottla_client::{IsolationLevel, Offset, OffsetSpec, Timestamp, TopicPartition};
 use ottla_monitor::format::counted;
 use serde_json::{Value, json};
 
 use super::{Topics, error_json};
 use crate::cli::{DeleteRecordsOptions, RecordBound, TopicPartitions};
-use crate::commands::output::{align_right, print_json, print_table, table};
-use crate::commands::{explain, lookup};
+use crate::commands::output::{Table, align_right, print_json, print_table, table};
+use crate::commands::{explain, lookup, terminal};
 
 /// The planned change of one partition.
 struct Deletion {
@@ -61,7 +60,7 @@ impl Topics {
             print_table(&deletion_table(done()))?;
             let count: i64 = done().map(|it| it.new_start.0 - it.old_start.0).sum();
             writeln!(
-                std::io::stdout(),
+                terminal::stdout(),
                 "\n{} {}",
                 mode.select("deleted", "would delete"),
                 counted(count, "offset")

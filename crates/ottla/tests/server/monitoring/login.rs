@@ -315,3 +315,43 @@ async fn authorizer_without_logins_gives_the_console_the_rights_of_anonymous() {
     shell.run("acl add alice -o describe --cluster", "").unwrap();
     wait_for_status(&http, "/metrics", 403).await;
 }
+
+#[tokio::test]
+async fn password_guesses_of_one_address_are_limited_across_connections() {
+    let mut server =
+        with_client_listener("SASL_PLAINTEXT").set("connection.failed.authentication.delay.ms", "0");
+    server.start().await;
+    let (http, alice) = (server.http(), basic(&server.http(), "alice", "alice-secret"));
+    assert_eq!(alice.get(NO_HANDLER).await.status, 404);
+    let (began, mut checked) = (Instant::now(), 0);
+    while basic(&http, "alice", "wrong").get(NO_HANDLER).await.status != 429 {
+        checked += 1;
+        assert!(checked <= 20 + began.elapsed().as_secs());
+    }
+    wait_for_status(&alice, NO_HANDLER, 404).await;
+}
+
+#[tokio::test]
+async fn console_without_a_login_has_tls_if_all_client_listeners_have_it() {
+    let mut server = with_client_listener("SSL").set("ssl.keystore.location", &fixture("broker.pem"));
+    server.start().await;
+    assert_eq!(https(&server, &fixture("ca.pem"), None).get(NO_HANDLER).await.status, 404);
+    assert_eq!(server.http().get(NO_HANDLER).await.status, 404, "this machine is exempt");
+}
+
+#[tokio::test]
+async fn open_controller_does_not_serve_the_cluster_metrics_of_secured_brokers() {
+    let controller = Server::new(1).set("process.roles", "controller");
+    let (port, cluster_id) = (controller.port + 1, "MkU3OEVBNTcwNTJENDM2Qg");
+    let mut controller = controller.set("listeners", &format!("CONTROLLER://127.0.0.1:{port}"));
+    let broker = with_client_listener("SASL_PLAINTEXT").set("process.roles", "broker").set("node.id", "2");
+    let listeners = format!("PLAINTEXT://{},CLIENT://127.0.0.1:{}", broker.address(), free_ports());
+    let mut broker = broker.set("listeners", &listeners).set("inter.broker.listener.name", "PLAINTEXT");
+    for node in [&mut controller, &mut broker] {
+        let voters = format!("controller.quorum.voters=1@127.0.0.1:{port}");
+        node.arguments.extend(["--cluster-id", cluster_id, "--set", &voters].map(String::from));
+        node.start().await;
+    }
+    wait_for_status(&controller.http(), "/metrics/cluster", 403).await;
+    assert_eq!(controller.http().get("/metrics").await.status, 200);
+}

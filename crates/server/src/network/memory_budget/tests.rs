@@ -46,7 +46,7 @@ impl Connection {
 
 /// Returns four connections with shares of 10 MB. The first holds enough to put the budget under pressure.
 fn under_pressure() -> (Arc<MemoryBudget>, [Connection; 4]) {
-    let budget = MemoryBudget::new(80 * MB);
+    let budget = MemoryBudget::new(80 * MB, Budget::default());
     let mut connections = [(); 4].map(|()| Connection::of(&budget));
     connections[0].allocation.set(40 * MB, WaitingFor::Client);
     assert!(!budget.is_under_pressure());

@@ -276,7 +276,13 @@ fn read_remote(
         None if request.offset >= request.upper_bound
             || (request.max_bytes == 0 && !request.min_one_batch) => {}
         None if reader.may_read_remote => {
-            match partition.prepare_remote_read(cx, request, is_committed, reader.now)? {
+            match partition.prepare_remote_read(
+                cx,
+                &reader.params.tenant,
+                request,
+                is_committed,
+                reader.now,
+            )? {
                 RemoteAccess::Read(read) => return Ok(Read::Remote(Box::new(read))),
                 RemoteAccess::Held(until) => fetched.held_until = Some(until),
             }

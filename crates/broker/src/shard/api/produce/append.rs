@@ -117,12 +117,17 @@ fn append_to(
         check_verified(partition, &header, verifies, verification_result)?;
     }
     let topic = Arc::clone(partition.topic());
-    let is_empty = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?.log_end_offset().0 == 0;
+    let log = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
+    let is_empty = log.log_end_offset().0 == 0;
+    let is_new_producer = header.has_producer_id() && log.producer_epoch(header.producer_id).is_none();
     // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the
     // producers of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
     if is_empty && header.has_producer_id() && header.base_sequence != 0 && !apis.replicas.was_deleted(&topic)
     {
         return Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
+    }
+    if is_new_producer && !apis.replicas.admit_producer(apis.cx, id, &params.tenant) {
+        return Err(Rejection::Code(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
     }
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
     let log = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;

@@ -115,6 +115,6 @@ pub(crate) fn verified(
             outcome => update_outcome(apis, waiter, batch.index, outcome),
         }
     }
-    validation::enqueue(apis, waiter, params, queued, now);
+    validation::enqueue(apis, waiter, &params, queued, now);
     respond_if_done(apis, waiter);
 }

@@ -21,8 +21,8 @@ use super::append::append;
 use super::{Pending, respond_if_done, update_outcome};
 use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
+use crate::shard::api::Apis;
 use crate::shard::api::verification::VerificationResult;
-use crate::shard::api::{Apis, request_memory};
 use crate::shard::job::Job;
 use crate::shard::job::validation::{Validated, Validation, ValidationJob, validate_within};
 use crate::shard::purgatory::DelayedOperationId;
@@ -98,19 +98,20 @@ impl ValidationQueue {
 pub(super) fn enqueue(
     apis: &mut Apis<'_>,
     waiter: DelayedOperationId,
-    params: AppendParams,
+    params: &AppendParams,
     batches: Vec<(ShardBatch, VerificationResult)>,
     now: Now,
 ) {
     if batches.is_empty() {
         return;
     }
-    let limit = apis.cx.budgets.process_memory.0 / 8;
+    let limit = apis.cx.budgets.process_memory.for_validation();
+    let budget = apis.cx.budgets.validation_queue_bytes.of(&params.tenant);
     for (batch, verification_result) in batches {
         let bytes = size_of::<QueuedBatch>() + batch.records.len();
         let topic_config =
             apis.replicas.partition(batch.id).map(|partition| Arc::clone(partition.topic_config()));
-        let reservation = apis.cx.budgets.validation_queue_bytes.try_reserve(bytes, limit);
+        let reservation = budget.try_reserve(bytes, limit);
         let Some((topic_config, _reservation)) = topic_config.zip(reservation) else {
             let response = super::append::rejected(batch.id.partition, ErrorCode::REQUEST_TIMED_OUT);
             update_outcome(apis, waiter, batch.index, (response, Pending::Nothing));
@@ -123,7 +124,7 @@ pub(super) fn enqueue(
         });
         batches.push_back(QueuedBatch {
             waiter,
-            params,
+            params: params.clone(),
             batch,
             verification_result,
             topic_config,
@@ -140,7 +141,7 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
     if apis.cx.is_stopping {
         apis.state.validation_queue = ValidationQueue::default();
     }
-    let memory_limit = request_memory::large_limit(apis.cx);
+    let memory_limit = apis.cx.budgets.process_memory.for_requests();
     let request_bytes_max = apis.cx.budgets.process_memory.for_one_request();
     let queue = &mut apis.state.validation_queue;
     if queue.is_running {
@@ -159,8 +160,12 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
             let rules = &batches[0].topic_config.rules;
             let copies = if rules.compression.codec().is_some() { 5 } else { 2 };
             let bytes_max = rules.decompressed_bytes_max.min(request_bytes_max / copies);
-            let Some(reservation) =
-                apis.cx.budgets.request_bytes.try_reserve(bytes_max * copies, memory_limit)
+            let Some(reservation) = apis
+                .cx
+                .budgets
+                .request_bytes
+                .of(&batches[0].params.tenant)
+                .try_reserve(bytes_max * copies, memory_limit)
             else {
                 continue;
             };

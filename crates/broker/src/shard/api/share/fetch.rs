@@ -122,7 +122,9 @@ fn try_fetch(
         let id = TopicId(topic.topic_id);
         topic.partitions.iter().map(move |partition| PartitionId { topic_id: id, partition: *partition })
     });
+    let tenant = apis.cx.tenant(&origin.context);
     let session = SessionRequest {
+        tenant: tenant.clone(),
         member: member.clone(),
         epoch: request.share_session_epoch,
         connection: origin.request.connection,
@@ -156,7 +158,7 @@ fn try_fetch(
     let delayed_bytes = targets.len() * BYTES_PER_ELEMENT;
     let is_covered = delayed_bytes
         <= apis.state.request_memory.reservation(origin.request).map_or(0, |held| held.amount());
-    let may_wait = is_covered || request_memory::reserve(apis, origin, delayed_bytes, now);
+    let may_wait = is_covered || request_memory::reserve(apis, origin.request, &tenant, delayed_bytes, now);
     let deadline = if may_wait { deadline } else { now.mono };
     let quota_bytes_max = apis.state.metered.fetch_bytes_max(apis.cx, origin.request);
     let fetch = Fetch::new(apis.cx, &origin.context, request, quota_bytes_max, targets);
@@ -466,6 +468,17 @@ pub(crate) fn end_wait(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now
     {
         delayed.deadline = now.mono;
         is_due(apis, waiter, now);
+    }
+}
+
+/// Moves the end of a ShareFetch's wait for records forward to `deadline`, unless it is earlier already.
+pub(crate) fn limit_wait(apis: &mut Apis<'_>, waiter: DelayedOperationId, deadline: Monotonic) {
+    if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
+        && delayed.fetch.is_some()
+        && deadline < delayed.deadline
+    {
+        delayed.deadline = deadline;
+        apis.state.purgatory.set_deadline(waiter, deadline);
     }
 }
 

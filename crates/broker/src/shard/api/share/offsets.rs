@@ -123,7 +123,14 @@ pub(super) fn describe(
         let mut group = Group { id: wanted.group_id, ..Group::default() };
         match wanted.topics {
             _ if !is_served => group.error = ErrorCode::UNSUPPORTED_VERSION,
-            Some(topics) => group.topics = topics.into_iter().map(|topic| named(apis.cx, topic)).collect(),
+            Some(topics) => {
+                group.topics = topics.into_iter().map(|topic| named(apis.cx, topic)).collect();
+                // The reads of one share partition take turns, so repeating it would take minutes.
+                let mut seen = BTreeSet::new();
+                for topic in group.topics.iter_mut().filter(|topic| topic.id != Uuid::ZERO) {
+                    topic.partitions.retain(|partition| seen.insert((topic.id, partition.index)));
+                }
+            }
             None => {
                 slots.push(groups.len());
                 let sub_request = GroupRequest::SharePartitions { group: group.id.clone() };

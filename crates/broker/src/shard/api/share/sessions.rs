@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_protocol::budget::{Budget, Reservation};
+use ottla_protocol::budget::{Budget, Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::PartitionId;
 
@@ -49,6 +49,8 @@ pub(crate) struct SessionRequest {
     pub member: Member,
     pub epoch: i32,
     pub connection: ConnectionId,
+    /// The tenant to which a new session is charged.
+    pub tenant: Tenant,
     /// Partitions to add to the session.
     pub added: Vec<PartitionId>,
     /// Partitions to remove from the session.
@@ -97,13 +99,17 @@ impl ShareSessions {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         self.sessions.remove(&request.member);
-        let slot = self.slots.try_reserve(1, sessions_max).ok_or(ErrorCode::SHARE_SESSION_LIMIT_REACHED)?;
+        let slot = self
+            .slots
+            .of(&request.tenant)
+            .try_reserve(1, sessions_max)
+            .ok_or(ErrorCode::SHARE_SESSION_LIMIT_REACHED)?;
         let mut session = Session {
             epoch: INITIAL_EPOCH + 1,
             connection: request.connection,
             partitions: Vec::new(),
             known: BTreeSet::new(),
-            memory: self.bytes.reserve(0),
+            memory: self.bytes.of(&request.tenant).reserve(0),
             _slot: slot,
         };
         session.add(request.added);
@@ -143,6 +149,17 @@ impl ShareSessions {
     /// Removes the session of a member that has opened a new one on another shard.
     pub fn forget(&mut self, member: &Member) {
         self.sessions.remove(member);
+    }
+
+    /// Removes sessions of the largest user while a budget is above its limit, and returns their members.
+    pub fn evict(&mut self, sessions_max: usize) -> Vec<Member> {
+        let mut members = Vec::new();
+        for (budget, limit) in [(&self.slots, sessions_max), (&self.bytes, self.bytes_max)] {
+            let Some(tenant) = budget.yielding(limit) else { continue };
+            let is_evicted = |it: &Session| budget.used() > limit && *it.memory.budget().tenant() == tenant;
+            members.extend(self.sessions.extract_if(.., |_, it| is_evicted(it)).map(|(member, _)| member));
+        }
+        members
     }
 
     /// Removes the sessions of a closed connection, and returns their members.
@@ -194,6 +211,7 @@ mod tests {
             member: member(id),
             epoch,
             connection: ConnectionId(1),
+            tenant: Tenant::Unknown,
             added: added.iter().map(|index| partition(*index)).collect(),
             forgotten: Vec::new(),
             has_acknowledgements: false,

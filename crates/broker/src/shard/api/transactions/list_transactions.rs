@@ -77,7 +77,7 @@ pub(super) fn finish(
         return cx.respond_with(origin, &response);
     }
     let sizes = response.transaction_states.iter().map(|it| size_of_val(it) + it.transactional_id.len());
-    match cx.reserve_response(JOB_SIZE + sizes.sum::<usize>()) {
+    match cx.reserve_response(&cx.tenant(&origin.context), JOB_SIZE + sizes.sum::<usize>()) {
         Ok(_memory) => {
             let listing = TransactionListing { origin: origin.clone(), pattern, response, _memory };
             cx.rpc.push(ShardEffect::Run(Job::FilterTransactions(Box::new(listing))));

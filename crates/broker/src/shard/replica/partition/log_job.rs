@@ -128,7 +128,9 @@ impl Partition {
         };
         tracing::error!(partition = self.name(), %error, "failed to open log; the partition is offline");
         match error {
-            OpenError::Storage(error) if !error.is_corruption() => self.disk_failure = Some(error),
+            OpenError::Storage(error) if !error.is_corruption() && !error.is_name_too_long() => {
+                self.disk_failure = Some(error)
+            }
             OpenError::Corrupt(_) => self.corrupt = Some(Box::new((partition_dir.clone(), open.clone()))),
             OpenError::Storage(_) | OpenError::InconsistentTopicId { .. } => {}
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset};
@@ -161,6 +162,7 @@ impl Partition {
     pub fn prepare_remote_read(
         &mut self,
         cx: &ShardContext,
+        tenant: &Tenant,
         request: ReadRequest,
         is_committed: bool,
         now: Now,
@@ -195,7 +197,8 @@ impl Partition {
         }
         // The overdue read fills the cache. Another one would only occupy a thread, and delay the request.
         let is_overdue = remote.reads.iter().any(|(at, due)| *at == offset && *due <= now.mono);
-        let permit = cx.budgets.remote_reads.try_reserve(1, cx.config.remote_storage.pending_reads_max);
+        let permit =
+            cx.budgets.remote_reads.of(tenant).try_reserve(1, cx.config.remote_storage.pending_reads_max);
         let Some(permit) = permit.filter(|_| !is_overdue) else { return held };
         let local_start = log.local_log_start_offset();
         let aborted = is_committed.then(|| log.aborted_transactions(local_start, local_start)).transpose();

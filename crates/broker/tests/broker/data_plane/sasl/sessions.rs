@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ottla_broker::testkit::requests::fetch;
 use ottla_broker::testkit::sasl::{authenticate, bearer};
 
 use super::{ALICE, Client, user};
@@ -75,4 +76,14 @@ fn session_ends_with_earlier_of_token_and_configured_lifetime() {
         client.host.advance(LIFETIME);
         assert_eq!(client.principal().is_some(), expiry == i64::MAX, "{expiry}");
     }
+}
+
+#[test]
+fn waiting_fetch_ends_with_its_session() {
+    let mut client = logged_in();
+    let id = client.host.send(12, &fetch(0, i32::MAX, 1)).pending();
+    client.host.advance(LIFETIME - Duration::from_millis(1));
+    assert!(client.host.take_frame(id).is_none());
+    client.host.advance(Duration::from_millis(1));
+    assert!(client.host.take_frame(id).is_some());
 }

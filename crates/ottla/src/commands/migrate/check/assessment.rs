@@ -8,8 +8,8 @@ use ottla_migration::problem::Problem;
 use ottla_monitor::format::counted;
 use ottla_operations::migrate::program::Program;
 use ottla_operations::migrate::survey::{Node, Survey};
+use ottla_protocol::passwords::hide_passwords;
 use ottla_protocol::types::BrokerId;
-use ottla_security::hide_passwords;
 use ottla_server::preflight::{Inspection, LocalNode, Progress, ZooKeeperState};
 
 use super::inventory::Inventory;

@@ -151,7 +151,7 @@ impl Report {
             );
         }
         writeln!(f)?;
-        table.lines().try_for_each(|line| writeln!(f, "{}", line.trim_end()))
+        table.lines().try_for_each(|line| writeln!(f, "{line}"))
     }
 }
 

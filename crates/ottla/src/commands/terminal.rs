@@ -1,0 +1,75 @@
+//! The escaping of control characters. Clients choose their ids and their records, and must not be able to
+//! clear the operator's screen, forge lines, or set the clipboard.
+
+use std::borrow::Cow;
+use std::io::{self, IsTerminal, Stdout, Write};
+
+/// A writer that escapes control characters other than line breaks and tabs, and bytes that are not UTF-8.
+pub struct Escaping<W> {
+    inner: W,
+    is_enabled: bool,
+}
+
+/// Returns standard output, for text.
+pub fn stdout() -> Escaping<Stdout> {
+    Escaping { inner: io::stdout(), is_enabled: true }
+}
+
+/// Returns standard error, for text.
+pub fn stderr() -> impl Write {
+    Escaping { inner: io::stderr(), is_enabled: true }
+}
+
+/// Wraps a writer of records to standard output. A pipe or a file gets their bytes unchanged.
+pub fn for_records<W: Write>(inner: W) -> Escaping<W> {
+    Escaping { inner, is_enabled: io::stdout().is_terminal() }
+}
+
+/// Escapes all control characters of a name, including line breaks.
+pub fn printable(name: &str) -> Cow<'_, str> {
+    escape(name, |_| false)
+}
+
+/// Uses JSON's notation, so that JSON stays valid.
+fn escape(text: &str, is_kept: fn(char) -> bool) -> Cow<'_, str> {
+    // These reverse the direction of the text that follows.
+    let is_directional = |it| matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_escaped = |it: char| (it.is_control() || is_directional(it)) && !is_kept(it);
+    if !text.contains(is_escaped) {
+        return text.into();
+    }
+    text.chars()
+        .map(|it| if is_escaped(it) { format!("\\u{:04x}", u32::from(it)) } else { it.into() })
+        .collect()
+}
+
+impl<W: Write> Write for Escaping<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !self.is_enabled {
+            return self.inner.write(bytes);
+        }
+        for chunk in bytes.utf8_chunks() {
+            self.inner.write_all(escape(chunk.valid(), |it| matches!(it, '\n' | '\t')).as_bytes())?;
+            chunk.invalid().iter().try_for_each(|byte| write!(self.inner, "\\x{byte:02x}"))?;
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_and_malformed_bytes_are_escaped() {
+        let mut out = Escaping { inner: Vec::new(), is_enabled: true };
+        out.write_all("\x1b[2J\r\u{9b}\u{202e}ä\t\n".as_bytes()).unwrap();
+        out.write_all(b"\x9b").unwrap();
+        assert_eq!(String::from_utf8(out.inner).unwrap(), "\\u001b[2J\\u000d\\u009b\\u202eä\t\n\\x9b");
+        assert_eq!(printable("a\nb"), "a\\u000ab");
+    }
+}
