@@ -82,6 +82,11 @@ pub const SUITES: &[Suite] = &[
         "hostile requests, including the largest",
         &["pytest compat/ottla_compat/bad_input -m full"],
     ),
+    long(
+        "isolation",
+        "a good tenant beside two hostile users, who send the most expensive form of every API",
+        &["pytest compat/ottla_compat/isolation -m full -s"],
+    ),
     long("kill9", "500 kills with torn writes under load", &["pytest compat/ottla_compat/kill9 -m full"]),
     long(
         "power-loss",

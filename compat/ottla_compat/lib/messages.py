@@ -15,6 +15,27 @@ from ottla_compat.lib import paths, wire
 
 NUMBERS = {"bool": "?", "int8": "b", "int16": "h", "uint16": "H", "int32": "i", "int64": "q", "float64": "d"}
 ZERO_UUID = bytes(16)
+# In the item of a `Repeated`, these stand for its index.
+TEXT_MARK, NUMBER_MARK = "@@@@@@", 0x7A7B7C7D
+
+
+class Repeated:
+    """The value of an array with `count` copies of `item`, which is encoded only once."""
+
+    def __init__(self, item, count):
+        self.item, self.count = item, count
+
+    def __len__(self):
+        return self.count
+
+    def expand(self, encoded):
+        text, number = TEXT_MARK.encode(), NUMBER_MARK.to_bytes(4)
+        if text not in encoded and number not in encoded:
+            return encoded * self.count
+        copies = (
+            encoded.replace(text, b"%06d" % it).replace(number, it.to_bytes(4)) for it in range(self.count)
+        )
+        return b"".join(copies)
 
 
 class Connection(wire.Connection):
@@ -45,6 +66,27 @@ def versions(api):
     schema = _schema(f"{api}Request")
     valid = [version for version in range(100) if _includes(schema["validVersions"], version)]
     return valid[:-1] if schema.get("latestVersionUnstable") else valid
+
+
+@functools.cache
+def broker_apis():
+    """Returns the names of the APIs that a broker's listeners serve."""
+    names = (re.fullmatch(r"common/message/(\w+)Request\.json", path) for path in _jar().namelist())
+    apis = sorted(name[1] for name in names if name)
+    return [
+        api for api in apis if "broker" in _schema(f"{api}Request").get("listeners", ()) and versions(api)
+    ]
+
+
+def request_fields(api, version):
+    """Returns the schemas of a request's fields in one version. Each struct has its own in `fields`."""
+    codec = _Codec(f"{api}Request", version)
+
+    def resolve(field):
+        nested = field.get("fields") or codec.common.get(field["type"].removeprefix("[]"))
+        return {**field, "fields": [resolve(it) for it in codec.present(nested)]} if nested else field
+
+    return [resolve(field) for field in codec.present(codec.schema["fields"])]
 
 
 @functools.cache
@@ -80,17 +122,20 @@ class _Codec:
         self.is_flexible = _includes(self.schema["flexibleVersions"], version)
         self.common = {common["name"]: common["fields"] for common in self.schema.get("commonStructs", [])}
 
-    def _present(self, fields):
+    def present(self, fields):
         return [
             field for field in fields if _includes(field["versions"], self.version) and "tag" not in field
         ]
+
+    def _is_nullable(self, field, kind):
+        return kind == field["type"] and _includes(field.get("nullableVersions", "none"), self.version)
 
     def encode_struct(self, fields, values):
         if unknown := set(values) - {field["name"] for field in fields}:
             raise KeyError(f"{self.schema['name']} has no field {unknown}")
         parts = [
             self._encode(field, field["type"], values.get(field["name"], _default(field)))
-            for field in self._present(fields)
+            for field in self.present(fields)
         ]
         return b"".join(parts) + b"\0" * self.is_flexible
 
@@ -99,12 +144,17 @@ class _Codec:
             return struct.pack(f">{NUMBERS[kind]}", value)
         if kind == "uuid":
             return value
-        if kind.startswith("[]"):
+        if isinstance(value, Repeated):
+            content = value.expand(self._encode(field, kind[2:], value.item))
+        elif kind.startswith("[]"):
             content = b"".join(self._encode(field, kind[2:], item) for item in value or ())
         elif kind in ("string", "bytes", "records"):
             content = value = value.encode() if isinstance(value, str) else value
+        elif value is None:
+            return b"\xff"
         else:
-            return self.encode_struct(field.get("fields") or self.common[kind], value)
+            presence = b"\1" * self._is_nullable(field, kind)
+            return presence + self.encode_struct(field.get("fields") or self.common[kind], value)
         length = -1 if value is None else len(value)
         form = ">h" if kind == "string" else ">i"
         return (wire.uvarint(length + 1) if self.is_flexible else struct.pack(form, length)) + (
@@ -112,9 +162,7 @@ class _Codec:
         )
 
     def decode_struct(self, fields, reader):
-        values = {
-            field["name"]: self._decode(field, field["type"], reader) for field in self._present(fields)
-        }
+        values = {field["name"]: self._decode(field, field["type"], reader) for field in self.present(fields)}
         self.skip_tagged_fields(reader)
         return values
 
@@ -125,10 +173,7 @@ class _Codec:
         if kind == "uuid":
             return reader.take(16)
         if not kind.startswith("[]") and kind not in ("string", "bytes", "records"):
-            is_nullable = kind == field["type"] and _includes(
-                field.get("nullableVersions", "none"), self.version
-            )
-            if is_nullable and reader.take(1) == b"\xff":
+            if self._is_nullable(field, kind) and reader.take(1) == b"\xff":
                 return None
             return self.decode_struct(field.get("fields") or self.common[kind], reader)
         length = (

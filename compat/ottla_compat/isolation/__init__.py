@@ -1,0 +1,1 @@
+"""Suite `isolation`: hostile users beside a good tenant."""
