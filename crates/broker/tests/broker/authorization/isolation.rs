@@ -88,7 +88,7 @@ fn user_that_fills_the_coordinators_leaves_room_for_others_also_after_a_reload()
         for round in 0..2 {
             fill(&mut cluster, filling, &format!("hostile-{round}-"));
             let unowned = cluster.broker().options.budgets.coordinator_state.own();
-            assert!(round > 0 || unowned == 0, "{unowned} bytes are charged to nobody");
+            assert!(round > 0 || unowned == 0, "{unowned} bytes have no owner");
             cluster.connect(BROKER, GOOD);
             let growths = GROWTHS.iter().enumerate().skip(2 * round).take(2);
             growths.for_each(|(index, growth)| {
@@ -174,7 +174,7 @@ fn large_requests_of_a_restricted_user_are_paced_and_those_without_any_right_ref
         cluster.connect(BROKER, user);
         cluster.broker().send(9, &MetadataRequest { allow_auto_topic_creation: false, ..request.clone() })
     };
-    assert!(matches!(send("nobody"), Outcome::Closed));
+    assert!(matches!(send("guest"), Outcome::Closed));
     assert!([HOSTILE, GOOD, ADMIN, ADMIN].into_iter().all(|user| send(user).is_response()));
     let paced = send(HOSTILE).pending();
     cluster.advance(Duration::from_secs(2));
