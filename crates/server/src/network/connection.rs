@@ -482,7 +482,9 @@ impl<H: ConnectionHost> Connection<'_, H> {
         };
         self.mailbox.allocation.borrow_mut().set(bytes as u64, waiting_for);
         let (unsent, before) = (self.output.sink.bytes.len(), self.mailbox.unsent.borrow().amount());
-        self.mailbox.unsent.borrow_mut().resize(unsent);
+        if unsent != before {
+            self.mailbox.unsent.borrow_mut().resize(unsent);
+        }
         if unsent > before {
             self.host.limit_unsent_responses(self.state().id());
         }

@@ -105,7 +105,9 @@ impl RequestMemory {
 
     /// Releases the reservation of a request whose response is built.
     pub fn release(&mut self, request: RequestId) {
-        self.admitted.remove(&request);
+        if !self.admitted.is_empty() {
+            self.admitted.remove(&request);
+        }
     }
 
     /// Drops the reservations and the waiting requests of a closed connection.
@@ -155,12 +157,19 @@ pub(super) fn admit(
     if estimate > limit {
         return Err(RequestError::TooLarge { api, estimate, limit });
     }
+    let is_next = held_until.is_none() && !apis.state.request_memory.waiting.contains_key(&connection);
+    // Most requests are these, and none of the following rules applies to them.
+    if is_next
+        && estimate <= UNRESERVED_MAX
+        && matches!(request.handler, Handler::Shard(ShardApi::Produce | ShardApi::Fetch))
+    {
+        return Ok(Admission::Admitted(request));
+    }
     let is_restricted = || !request.is_from_node && apis.cx.authorizer.is_restricted(&request.origin.context);
     let pause = pause_after(api, body.len(), estimate, elements).filter(|_| is_restricted());
     if pause.is_some() && elements > DENIED_ELEMENTS_MAX {
         check_large(apis.cx, &request, elements)?;
     }
-    let is_next = held_until.is_none() && !apis.state.request_memory.waiting.contains_key(&connection);
     if is_next && try_start(apis, &request, estimate, pause, now) {
         return Ok(Admission::Admitted(request));
     }
