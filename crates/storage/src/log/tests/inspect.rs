@@ -178,3 +178,15 @@ fn log_without_its_oldest_segment_is_emptied_only_if_another_replica_has_it() {
         );
     }
 }
+
+#[test]
+fn log_whose_tiering_was_disabled_may_begin_after_its_log_start_offset() {
+    let mut log = closed();
+    for name in log.names().into_iter().filter(|name| name.starts_with(&LOG_0[..20])) {
+        log.disk.remove_file(&log.path(&name)).unwrap();
+    }
+    Arc::make_mut(&mut log.config).was_tiered = true;
+    log.open.on_corruption = OnCorruption::Truncate;
+    assert!(!log.reopen().unwrap().lacks_oldest_segments);
+    assert_eq!(log.log().log_end_offset(), Offset(24));
+}
