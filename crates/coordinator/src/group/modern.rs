@@ -8,12 +8,14 @@
 mod decision;
 mod member;
 mod offsets;
+mod static_member;
 mod target;
 mod timers;
 
 pub(super) use decision::{Decision, GroupUpdate};
 pub(super) use member::{GroupMember, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, Member, update_member};
 pub(super) use offsets::{Admission, admit_commit, admit_fetch};
+pub(super) use static_member::{check_instance, unreleased_instance};
 pub(super) use target::TargetAssignment;
 pub(super) use timers::{MemberTimer, MemberTimers};
 

@@ -50,6 +50,7 @@ mod record;
 mod replay;
 mod request;
 mod snapshot;
+mod static_member;
 mod target;
 mod task_offsets;
 mod tasks;

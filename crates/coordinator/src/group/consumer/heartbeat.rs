@@ -228,7 +228,9 @@ impl Heartbeat<'_> {
         let owned = self.request.topic_partitions.as_deref();
         if let Some(instance_id) = &self.request.instance_id {
             return match epoch {
-                JOIN_EPOCH => decision.join_static(member_id, instance_id, false),
+                JOIN_EPOCH if !decision.group.is_held_by(instance_id, &member_id) => {
+                    decision.join_static(member_id, instance_id, false)
+                }
                 _ => {
                     let (id, member) = decision.group.known_static_member(&member_id, instance_id)?;
                     check_epoch(member.current(), epoch, owned)?;

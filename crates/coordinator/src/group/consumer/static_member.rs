@@ -4,13 +4,23 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 
-use super::super::modern::{GroupMember, JOIN_EPOCH, LEAVE_STATIC_EPOCH};
+use super::super::modern::{
+    GroupMember, JOIN_EPOCH, LEAVE_STATIC_EPOCH, check_instance, unreleased_instance,
+};
 use super::super::rebalances::RebalanceEvent;
 use super::member::{CurrentAssignment, Member};
 use super::{Change, ConsumerGroup, Decision};
-use crate::messages::ErrorCode;
 
 impl ConsumerGroup {
+    /// Returns `true` if `member_id` owns `instance_id` in the consumer protocol, and has not left. Such a
+    /// member joins again after a lost response or FENCED_MEMBER_EPOCH, as a dynamic one does. Kafka 4.3
+    /// responds with UNRELEASED_INSTANCE_ID, which is fatal for its consumer.
+    pub(super) fn is_held_by(&self, instance_id: &str, member_id: &str) -> bool {
+        self.static_member(instance_id).is_some_and(|(id, member)| {
+            &**id == member_id && member.classic().is_none() && member.epoch() != LEAVE_STATIC_EPOCH
+        })
+    }
+
     /// Returns the member with `instance_id`. Errors: UNKNOWN_MEMBER_ID if there is none, FENCED_INSTANCE_ID
     /// if its id is not `member_id`.
     pub(super) fn known_static_member(
@@ -18,17 +28,7 @@ impl ConsumerGroup {
         member_id: &str,
         instance_id: &str,
     ) -> Result<(&Arc<str>, &Member), ApiError> {
-        let Some((id, member)) = self.static_member(instance_id) else {
-            let message = format!("Instance id {instance_id} is unknown.");
-            return Err(ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, message));
-        };
-        if &**id != member_id {
-            let message = format!(
-                "Static member {member_id} with instance id {instance_id} was fenced by member {id}."
-            );
-            return Err(ApiError::new(ErrorCode::FENCED_INSTANCE_ID, message));
-        }
-        Ok((id, member))
+        check_instance(self.static_member(instance_id), member_id, instance_id)
     }
 }
 
@@ -48,13 +48,7 @@ impl Decision<'_> {
         };
         // In the consumer protocol the previous owner must leave first, to release the instance id.
         if !is_classic && old.classic().is_none() && old.epoch() != LEAVE_STATIC_EPOCH {
-            return Err(ApiError::new(
-                ErrorCode::UNRELEASED_INSTANCE_ID,
-                format!(
-                    "Static member {member_id} with instance id {instance_id} cannot join the group because the \
-                     instance id is owned by {old_id} member."
-                ),
-            ));
+            return Err(unreleased_instance(&member_id, instance_id, old_id));
         }
         let (old_id, old) = (Arc::clone(old_id), old.clone());
         let current = CurrentAssignment {

@@ -51,7 +51,7 @@ impl GroupChange for Change {
                 let tags = metadata.client_tags.iter().flat_map(|tag| [&tag.key, &tag.value]);
                 let host = metadata.user_endpoint.iter().map(|endpoint| &endpoint.host);
                 let texts = [&metadata.client_id, &metadata.process_id].into_iter().chain(&metadata.rack_id);
-                800 + 2 * id.len() + strings_size(texts.chain(host).chain(tags))
+                800 + 2 * id.len() + strings_size(texts.chain(&metadata.instance_id).chain(host).chain(tags))
             }
             Self::Target(id, Some(target)) => {
                 let subtopologies = target.iter().flat_map(|(_, tasks)| tasks);

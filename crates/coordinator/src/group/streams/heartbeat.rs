@@ -16,6 +16,7 @@ use super::change::MemberMetadata;
 use super::describe::GROUP_TYPE;
 use super::member::{CurrentAssignment, Member};
 use super::request::error_response;
+use super::static_member::affects_assignment;
 use super::tasks::{ByKind, HeldTasks, OwnedTasks, is_subset, owns_exactly};
 use super::topology::{self, ConfiguredTopology, StatusCode};
 use super::{Change, Decision, StreamsGroup};
@@ -112,15 +113,24 @@ struct Heartbeat<'a> {
 impl Heartbeat<'_> {
     fn decide(&mut self, decision: &mut Decision<'_>) -> Result<StreamsHeartbeat, ApiError> {
         let request = self.request;
+        let static_join = request.instance_id.as_deref().filter(|_| request.member_epoch == JOIN_EPOCH);
+        if let Some(instance_id) = static_join {
+            decision.maybe_replace_static(&request.member_id, instance_id, &self.shared.memory)?;
+        }
         let (member_id, before) = self.find_member(decision.group)?;
         let was_empty = decision.group.is_empty();
         let mut status = Vec::new();
         let metadata = self.metadata(before.metadata());
         let topology_epoch = metadata.topology_epoch;
-        let has_changed = metadata != *before.metadata();
+        let mut has_changed = metadata != *before.metadata();
         if has_changed {
+            has_changed = static_join.is_none()
+                || before.metadata.is_none()
+                || affects_assignment(before.metadata(), &metadata);
             let change = Change::Member(Arc::clone(&member_id), Some(Arc::new(metadata)));
             decision.try_apply([change], &self.shared.memory, Growth::New)?;
+        }
+        if has_changed {
             let is_new = before.metadata.is_none();
             let cause = if is_new { RebalanceCause::MemberJoined } else { RebalanceCause::MemberChanged };
             decision.add_cause(cause, Some(&member_id));
@@ -171,7 +181,7 @@ impl Heartbeat<'_> {
         let member_id = self.request.member_id.as_str();
         let size_max = self.shared.config.streams_groups.size_max;
         if self.request.member_epoch == JOIN_EPOCH {
-            if group.members.len() >= size_max {
+            if group.members.len() >= size_max && !group.members.contains_key(member_id) {
                 return Err(ApiError::new(
                     ErrorCode::GROUP_MAX_SIZE_REACHED,
                     format!("The streams group has reached its maximum capacity of {size_max} members."),
@@ -183,7 +193,7 @@ impl Heartbeat<'_> {
                 |(id, member)| (Arc::clone(id), member.clone()),
             ));
         }
-        let (id, member) = group.member(member_id)?;
+        let (id, member) = group.known_member(member_id, self.request.instance_id.as_deref())?;
         check_epoch(member.current(), self.request.member_epoch, owned(self.request).as_ref())?;
         Ok((Arc::clone(id), member.clone()))
     }
@@ -205,7 +215,7 @@ impl Heartbeat<'_> {
             tags
         });
         MemberMetadata {
-            instance_id: None,
+            instance_id: self.request.instance_id.clone().or_else(|| before.instance_id.clone()),
             rack_id: rack_id.clone().or_else(|| before.rack_id.clone()),
             client_id: self.context.client_id.clone(),
             client_host: self.context.client_host.clone(),

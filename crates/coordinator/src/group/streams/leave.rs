@@ -6,8 +6,10 @@ use ottla_metadata::api_error::ApiError;
 
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::{GroupResponse, RequestContext, StreamsHeartbeat};
+use super::super::modern::LEAVE_STATIC_EPOCH;
 use super::super::rebalances::RebalanceCause;
 use super::describe::GROUP_TYPE;
+use super::static_member::departed_assignment;
 use super::{Change, Decision, StreamsGroup};
 use crate::host::RequestToken;
 use crate::messages::{
@@ -29,7 +31,8 @@ impl GroupCoordinator {
         if request.shutdown_application && group.shutdown_requested_by.is_none() {
             group.shutdown_requested_by = Some(request.member_id.as_str().into());
         }
-        let member_id = Arc::clone(group.member(&request.member_id)?.0);
+        let (member_id, member) = group.known_member(&request.member_id, request.instance_id.as_deref())?;
+        let member_id = Arc::clone(member_id);
         let response = StreamsGroupHeartbeatResponse {
             member_id: request.member_id.clone(),
             member_epoch: request.member_epoch,
@@ -39,7 +42,15 @@ impl GroupCoordinator {
         let response = GroupResponse::StreamsGroupHeartbeat(Box::new(response));
         let group_id = Arc::clone(&group.id);
         let reply = Some(Reply { token, api_version: context.api_version, response });
-        self.fence_streams_member(&group_id, &member_id, RebalanceCause::MemberLeft, reply);
+        if request.member_epoch != LEAVE_STATIC_EPOCH {
+            self.fence_streams_member(&group_id, &member_id, RebalanceCause::MemberLeft, reply);
+            return Ok(());
+        }
+        let current = departed_assignment(member);
+        let mut decision = Decision::new(group);
+        decision.apply(Change::Current(member_id, Some(Arc::new(current))));
+        let update = decision.into_update(reply);
+        self.write_update(update);
         Ok(())
     }
 

@@ -51,7 +51,6 @@ fn reject_if(condition: bool, message: &str) -> Result<(), ApiError> {
 }
 
 fn check_features(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
-    reject_if(request.instance_id.is_some(), "Static membership is not yet supported.")?;
     let mut subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
     reject_if(
         subtopologies.any(|subtopology| !subtopology.source_topic_regex.is_empty()),
@@ -70,6 +69,7 @@ fn has_any(tasks: Option<&[StreamsOwnedTasks]>) -> bool {
 fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     reject_if(is_blank(&request.member_id), "MemberId can't be empty.")?;
     reject_if(is_blank(&request.group_id), "GroupId can't be empty.")?;
+    reject_if(request.instance_id.as_deref().is_some_and(is_blank), "InstanceId can't be empty.")?;
     reject_if(request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty.")?;
     let (active, standby, warmup) = (&request.active_tasks, &request.standby_tasks, &request.warmup_tasks);
     match request.member_epoch {
@@ -82,7 +82,7 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
             reject_if(request.topology.is_none(), "Topology must be non-null when (re-)joining.")?;
             check_changelogs(request)?;
         }
-        LEAVE_STATIC_EPOCH => return Err(ApiError::invalid_request("InstanceId can't be null.")),
+        LEAVE_STATIC_EPOCH => reject_if(request.instance_id.is_none(), "InstanceId can't be null.")?,
         epoch if epoch < LEAVE_STATIC_EPOCH => {
             return Err(ApiError::invalid_request(format!(
                 "MemberEpoch is {epoch}, but must be greater than or equal to -2."

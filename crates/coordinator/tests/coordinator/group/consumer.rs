@@ -353,6 +353,21 @@ fn static_member_keeps_partitions_during_temporary_leave() {
 }
 
 #[test]
+fn static_member_rejoins_with_its_own_id() {
+    check(
+        r"
+        topics t=2              =>
+        beat a epoch=0 instance=i => writes a reads t; writes g epoch 2; writes a wants t:0,1
+                                => writes g target epoch 2; writes a @2 has t:0,1
+                                => beat a: epoch 2 has t:0,1
+        beat a epoch=0 instance=i => beat a: epoch 2 has t:0,1
+        beat a epoch=9 instance=i => beat a: FENCED_MEMBER_EPOCH
+        beat a epoch=0 instance=i => beat a: epoch 2 has t:0,1
+    ",
+    );
+}
+
+#[test]
 fn departed_static_member_is_removed_on_session_timeout() {
     check(
         r"

@@ -319,3 +319,39 @@ fn failed_append_is_rolled_back() {
     ",
     );
 }
+
+#[test]
+fn static_member_is_replaced_without_a_rebalance() {
+    check(
+        r"
+        config streams_delay=0s
+        topics in=2                 =>
+        stream a epoch=0 instance=i process=p => writes a in p; writes topology of 1; writes g epoch 2
+                                    => writes a wants 0:0,1; writes target epoch 2; writes a @2 has 0:0,1
+                                    => stream a: epoch 2 has 0:0,1
+        stream a epoch=0 instance=i process=p => stream a: epoch 2 has 0:0,1
+        stream b epoch=0 instance=i process=p => stream b: UNRELEASED_INSTANCE_ID
+        stream a epoch=-2           => stream a: INVALID_REQUEST
+        stream a epoch=-2 instance=i => writes a @-2 has 0:0,1; stream a: epoch -2
+        stream b epoch=0 instance=i process=p endpoint=h => writes a current gone; writes a target gone
+                                    => writes a member gone; writes b in p; writes b wants 0:0,1
+                                    => writes b @0 has 0:0,1; writes b in p; writes b @2 has 0:0,1
+                                    => stream b: epoch 2 has 0:0,1 h=in:0,1
+        stream a epoch=2 instance=i => stream a: FENCED_INSTANCE_ID
+        stream a epoch=-1 instance=i => stream a: FENCED_INSTANCE_ID
+        stream b epoch=2 instance=j => stream b: UNKNOWN_MEMBER_ID
+        streams g                   => streams g: g Stable 2/2 (b @2 0:0,1)
+        # A member with another state directory needs a new assignment.
+        stream b epoch=-2 instance=i => writes b @-2 has 0:0,1; stream b: epoch -2
+        after 1s                    =>
+        stream c epoch=0 instance=i process=q endpoint=h => writes b current gone; writes b target gone
+                                    => writes b member gone; writes c in p; writes c wants 0:0,1
+                                    => writes c @0 has 0:0,1; writes c in q; writes g epoch 3
+                                    => writes target epoch 3; writes c @3 has 0:0,1
+                                    => stream c: epoch 3 has 0:0,1 h=in:0,1
+        stream c epoch=-2 instance=i => writes c @-2 has 0:0,1; stream c: epoch -2
+        after 45s                   => writes c current gone; writes c target gone; writes c member gone
+                                    => writes g epoch 4
+    ",
+    );
+}

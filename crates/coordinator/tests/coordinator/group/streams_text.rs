@@ -79,7 +79,7 @@ fn tasks(text: &str) -> Vec<TaskIds> {
 }
 
 /// Parses a heartbeat: `stream a epoch=0 [topology=..] [process=p] [owned=0:0] [standby=0:1] [endpoint=h]
-/// [timeout_ms=9]`. `shutdown` requests an application shutdown.
+/// [instance=i]`. `shutdown` requests an application shutdown.
 pub fn heartbeat(group: &str, plain: &[&str], keyed: &[(&str, &str)]) -> StreamsGroupHeartbeatRequest {
     let get = |wanted: &str| keyed.iter().find(|(key, _)| *key == wanted).map(|(_, value)| *value);
     let epoch: i32 = get("epoch").unwrap().parse().unwrap();
@@ -92,7 +92,7 @@ pub fn heartbeat(group: &str, plain: &[&str], keyed: &[(&str, &str)]) -> Streams
         member_id: member.to_owned(),
         member_epoch: epoch,
         endpoint_information_epoch: get("endpoints").map_or(-1, |epoch| epoch.parse().unwrap()),
-        instance_id: None,
+        instance_id: get("instance").map(str::to_owned),
         rack_id: None,
         rebalance_timeout_ms: if is_joining { 60_000 } else { -1 },
         topology: topology.map(|text| Topology {
