@@ -425,7 +425,8 @@ impl Controller {
                 ..Default::default()
             });
         };
-        let transition = BrokerTransition { removed: Some(id), ..Default::default() };
+        // Any later broker may register with this id, so it must not stay eligible to lead.
+        let transition = BrokerTransition { unclean_shutdown: Some(id), ..Default::default() };
         let mut records = self.leader_and_isr_updates(transition, |_, partition| {
             partition.isr.contains(&id) || partition.elr.contains(&id)
         });

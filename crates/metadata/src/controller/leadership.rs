@@ -31,11 +31,12 @@ pub(super) enum Election {
 /// A change of broker state that the cluster image does not reflect yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BrokerTransition {
-    /// A broker that is being fenced, shut down or unregistered. It leaves the ISRs and cannot lead.
+    /// A broker that is being fenced or shut down. It leaves the ISRs and cannot lead.
     pub(super) removed: Option<BrokerId>,
     /// A broker that is being unfenced. It can lead.
     pub(super) added: Option<BrokerId>,
-    /// A broker that restarted after an unclean shutdown. It leaves the ISRs and ELRs and cannot lead.
+    /// A broker that restarted after an unclean shutdown, or is being unregistered. It leaves the ISRs and
+    /// ELRs and cannot lead.
     pub(super) unclean_shutdown: Option<BrokerId>,
 }
 

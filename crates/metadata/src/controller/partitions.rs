@@ -150,13 +150,15 @@ fn check_count(records: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns the replication factor of the topic's first partition.
+/// Returns the replication factor that the topic's first partition has after any reassignment. Kafka also
+/// counts the replicas that are being removed.
 fn replication_factor(topic: &TopicImage) -> Result<i16, ApiError> {
     let first = topic.partitions.values().next().ok_or_else(|| {
         let reason = format!("Invalid state: topic {} appears to have no partitions.", topic.name);
         ApiError::new(ErrorCode::UNKNOWN_SERVER_ERROR, reason)
     })?;
-    Ok(i16::try_from(first.replicas.len()).unwrap_or(i16::MAX))
+    Ok(i16::try_from(first.replicas.iter().filter(|id| !first.removing_replicas.contains(id)).count())
+        .unwrap_or(i16::MAX))
 }
 
 fn no_active_replica(is_manual: bool, index: i32, factor: usize) -> ApiError {

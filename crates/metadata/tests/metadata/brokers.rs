@@ -239,15 +239,21 @@ fn replicas_in_offline_directory_leave_isr() {
 }
 
 #[test]
-fn unregistered_broker_leaves_isr() {
-    let mut scenario = Scenario::new(&[1, 2]);
-    scenario.create_ok(with_configs(assigned("a", &[&[1, 2]]), &[("min.insync.replicas", Some("2"))]));
+fn unregistered_broker_leaves_isr_and_elr() {
+    let mut scenario = Scenario::new(&[1, 2, 3]);
+    let topic = assigned("a", &[&[1, 2], &[1, 3]]);
+    scenario.create_ok(with_configs(topic, &[("min.insync.replicas", Some("2"))]));
+    scenario.heartbeat(3, fence());
+    assert_eq!(scenario.partition("a", 1), "1 / 1 / 3 /  / 0.1");
     let mut unregister = |broker_id: i32| {
         let request = UnregisterBrokerRequest { broker_id };
         scenario.run(|controller, _| controller.unregister_broker(&request)).error_code
     };
-    assert_eq!((unregister(2), unregister(2)), (0, 102));
-    assert_eq!(scenario.partition("a", 0), "1 / 1 / 2 /  / 0.1");
+    assert_eq!((unregister(2), unregister(2), unregister(3)), (0, 102, 0));
+    assert_eq!(
+        [0, 1].map(|index| scenario.partition("a", index)),
+        ["1 / 1 /  /  / 0.1", "1 / 1 /  /  / 0.2"]
+    );
     assert!(scenario.image().cluster.broker(BrokerId(2)).is_none());
 }
 

@@ -10,6 +10,7 @@ use ottla_protocol::messages::assign_replicas_to_dirs_request as assign;
 use ottla_protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
+use ottla_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use ottla_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
 use ottla_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
@@ -212,6 +213,17 @@ fn reassignment_without_adding_replicas_completes_immediately() {
         (assignment(&scenario), scenario.partition("a", 0)),
         ("2,3 + -".into(), "2 / 2,3 /  /  / 1.2".into())
     );
+}
+
+#[test]
+fn partitions_added_during_reassignment_get_its_target_factor() {
+    let mut scenario = Scenario::new(&[1, 2, 3, 4]);
+    scenario.create_ok(assigned("a", &[&[1]]));
+    reassign(&mut scenario, Some(&[3, 4]), true);
+    let topics = vec![CreatePartitionsTopic { name: "a".into(), count: 2, assignments: None }];
+    let request = CreatePartitionsRequest { topics, ..Default::default() };
+    scenario.run(|controller, context| controller.create_partitions(&request, context));
+    assert_eq!(scenario.image().topics.by_name("a").unwrap().partition(1).unwrap().replicas.len(), 2);
 }
 
 #[test]
