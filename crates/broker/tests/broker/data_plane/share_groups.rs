@@ -233,6 +233,11 @@ fn share_group_offsets_can_be_altered_and_group_deleted() {
     let altered = host.call_deferred(&request);
     assert_eq!((altered.error_code, altered.responses[0].partitions[0].error_code), (0, 0));
     assert_eq!(start_of(&mut host), (7, 3));
+    let mut beyond_end = request.clone();
+    beyond_end.topics[0].partitions[0].start_offset = 12;
+    host.call_deferred(&beyond_end);
+    assert_eq!(start_of(&mut host), (12, 0), "the lag is never negative");
+    host.call_deferred(&request);
     let read = |partition| ReadShareGroupStateRequest {
         group_id: GROUP.to_owned(),
         topics: vec![ReadStateData {

@@ -99,7 +99,8 @@ impl Partition {
             },
             Some(Ok(end)) => {
                 let lag = end.saturating_sub(start_offset);
-                let lag = lag.saturating_sub(summary.delivery_complete_count.into());
+                // The start offset is beyond the end after a reset to a later offset, or a truncation.
+                let lag = lag.saturating_sub(summary.delivery_complete_count.into()).max(0);
                 DescribeShareGroupOffsetsResponsePartition { start_offset, leader_epoch, lag, ..response }
             }
             None => DescribeShareGroupOffsetsResponsePartition { start_offset, leader_epoch, ..response },
