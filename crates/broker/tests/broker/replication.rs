@@ -13,6 +13,7 @@ mod share_groups;
 mod tiered;
 mod tiered_faults;
 mod tiered_limits;
+mod tiered_offsets;
 mod transactions;
 
 use std::time::Duration;

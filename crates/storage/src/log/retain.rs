@@ -166,7 +166,13 @@ impl Log {
                 size: self.segments[index].size,
                 later_size: self.segments.size_of(index + 1..count),
             };
-            let Some(reason) = rules.reason(&candidate, || self.largest_timestamp(index))? else { break };
+            let time = || match self.largest_timestamp(index)? {
+                // The record would keep its segment and all later ones on the disk, although they have
+                // remote copies. Source: KAFKA-20609.
+                largest if largest > rules.now && copied_end.is_some() => self.modified_at(index),
+                largest => Ok(largest),
+            };
+            let Some(reason) = rules.reason(&candidate, time)? else { break };
             reasons.push(reason);
             if copied_end.is_some_and(|copied_end| !self.is_replaceable(index, copied_end)) {
                 break;
@@ -180,14 +186,16 @@ impl Log {
         if self.segments[index].max_timestamp().is_none() {
             self.ensure_indexes(index)?;
         }
-        let segment = &self.segments[index];
-        match segment.max_timestamp() {
+        match self.segments[index].max_timestamp() {
             Some(max) if max.timestamp >= Timestamp(0) => Ok(max.timestamp),
-            _ => {
-                let stat = self.disk.stat(&segment.path(&self.dir, FileKind::Log))?;
-                Ok(stat.map_or(segment.created, |stat| stat.modified))
-            }
+            _ => self.modified_at(index),
         }
+    }
+
+    fn modified_at(&self, index: usize) -> Result<Timestamp, StorageError> {
+        let segment = &self.segments[index];
+        let stat = self.disk.stat(&segment.path(&self.dir, FileKind::Log))?;
+        Ok(stat.map_or(segment.created, |stat| stat.modified))
     }
 
     /// Removes a segment from the log, and renames its files and the producer snapshot at its base offset to

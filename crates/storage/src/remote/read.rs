@@ -2,6 +2,9 @@
 //!
 //! Source: Kafka `RemoteLogManager.read`, `RemoteLogManager.findOffsetByTimestamp`.
 
+use std::cell::Cell;
+use std::cmp::Reverse;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -69,7 +72,7 @@ pub struct RemoteSearch {
     /// The remote log.
     pub log: Arc<RemoteLog>,
     /// The offsets to search: from the log start offset to the local one.
-    pub offsets: std::ops::Range<Offset>,
+    pub offsets: Range<Offset>,
     /// The timestamp to find.
     pub target: Timestamp,
 }
@@ -104,11 +107,11 @@ impl RemoteRead {
     fn read_batches(
         &self,
         cursor: &mut Cursor<'_>,
-        offsets: &std::ops::Range<Offset>,
+        offsets: &Range<Offset>,
     ) -> Result<Option<Region>, RemoteError> {
         let (from, end) = (self.request.offset.max(offsets.start), self.request.upper_bound.min(offsets.end));
         let size_max = self.request.max_bytes.min(READ_SIZE_MAX) as usize;
-        let (mut bytes, mut read) = (Vec::new(), None::<std::ops::Range<Offset>>);
+        let (mut bytes, mut read) = (Vec::new(), None::<Range<Offset>>);
         while let Some(header) = cursor.next {
             // An unverified header must not end a read that has no batch yet: the segment would be skipped.
             if read.is_some() && (bytes.len() + header.size_bytes() > size_max || header.last_offset() >= end)
@@ -250,7 +253,7 @@ impl RemoteSearch {
                 return Err(gap_error(&self.storage, Some(&range.segment), next));
             }
             if range.segment.max_timestamp >= self.target
-                && let Some(found) = self.search(&range.segment, next..range.offsets.end)?
+                && let Some(found) = self.search(&range.segment, next..range.offsets.end, self.target)?
             {
                 return Ok(Some(found));
             }
@@ -262,21 +265,73 @@ impl RemoteSearch {
         Ok(None)
     }
 
+    /// Returns the first record with the largest timestamp, if that is at least the target.
+    ///
+    /// Errors: the store fails, or a segment is corrupt.
+    pub fn find_largest(self) -> Result<Option<TimestampedOffset>, RemoteError> {
+        let clipped = self.log.ranges().iter().map(|range| {
+            (
+                &range.segment,
+                range.offsets.start.max(self.offsets.start)..range.offsets.end.min(self.offsets.end),
+            )
+        });
+        let mut candidates: Vec<_> = clipped.filter(|(_, offsets)| !offsets.is_empty()).collect();
+        candidates.sort_by_key(|(segment, _)| Reverse(segment.max_timestamp));
+        let rank = |found: &TimestampedOffset| (found.timestamp, Reverse(found.offset));
+        let mut best = None;
+        for (segment, offsets) in candidates {
+            let bound = (segment.max_timestamp, Reverse(offsets.start));
+            if segment.max_timestamp < self.target || best.as_ref().is_some_and(|best| rank(best) > bound) {
+                continue;
+            }
+            let mut found = self.search(segment, offsets.clone(), segment.max_timestamp)?;
+            // The record with the segment's largest timestamp is deleted, or belongs to another lineage.
+            if found.is_none() {
+                let largest = self.largest_in(segment, offsets.clone())?;
+                found = self.search(segment, offsets, largest.max(self.target))?;
+            }
+            best = best.into_iter().chain(found).max_by_key(rank);
+        }
+        Ok(best)
+    }
+
+    /// Returns the largest timestamp of the records at `offsets`, all of whose batches are read.
+    fn largest_in(&self, segment: &RemoteSegment, offsets: Range<Offset>) -> Result<Timestamp, RemoteError> {
+        let (mut cursor, largest) =
+            (Cursor::at(&self.storage, segment, offsets.start)?, Cell::new(Timestamp::NONE));
+        let track = |timestamp: Timestamp, offset| {
+            if offsets.contains(&offset) {
+                largest.set(timestamp.max(largest.get()));
+            }
+            false
+        };
+        while let Some(header) = cursor.next.filter(|_| cursor.next_offset < offsets.end) {
+            let batch = cursor.take()?;
+            if header.max_timestamp() > largest.get() {
+                first_record(Path::new(""), &batch, &header, track).map_err(|error| {
+                    RemoteError::new(RemoteErrorKind::Unavailable, &cursor.key(), error.source)
+                })?;
+            }
+        }
+        Ok(largest.get())
+    }
+
     fn search(
         &self,
         segment: &RemoteSegment,
-        offsets: std::ops::Range<Offset>,
+        offsets: Range<Offset>,
+        target: Timestamp,
     ) -> Result<Option<TimestampedOffset>, RemoteError> {
         let times = &self.storage.indexes(segment)?.times;
-        let floor = floor(times, |entry: &TimeEntry| entry.timestamp < self.target);
+        let floor = floor(times, |entry: &TimeEntry| entry.timestamp < target);
         let floor = segment.start_offset.plus(floor.map_or(0, |entry| entry.relative_offset.into()));
         let mut cursor = Cursor::at(&self.storage, segment, floor.max(offsets.start))?;
         while let Some(header) = cursor.next.filter(|_| cursor.next_offset < offsets.end) {
             let batch = cursor.take()?;
-            if header.max_timestamp() < self.target {
+            if header.max_timestamp() < target {
                 continue;
             }
-            let is_wanted = |timestamp, offset| timestamp >= self.target && offsets.contains(&offset);
+            let is_wanted = |timestamp, offset| timestamp >= target && offsets.contains(&offset);
             let found = first_record(Path::new(""), &batch, &header, is_wanted).map_err(|error| {
                 RemoteError::new(RemoteErrorKind::Unavailable, &cursor.key(), error.source)
             })?;

@@ -281,13 +281,12 @@ fn find_in_tiers(
     if remote.first_gap(offsets.clone()).is_some() {
         return Err(if is_loaded { ErrorCode::KAFKA_STORAGE_ERROR } else { ErrorCode::LEADER_NOT_AVAILABLE });
     }
-    let remote_only = remote
+    let mut remote_only = remote
         .ranges()
         .iter()
         .filter(|it| it.offsets.end.min(offsets.end) > it.offsets.start.max(offsets.start));
-    let largest =
-        remote_only.map(|range| range.segment.max_timestamp).max().filter(|largest| largest.0 >= timestamp);
-    let (Some(largest), Some(storage)) = (largest, cx.remote_storage.clone()) else {
+    let may_match = remote_only.any(|range| range.segment.max_timestamp.0 >= timestamp);
+    let Some(storage) = cx.remote_storage.clone().filter(|_| may_match) else {
         return Ok(Found::Search(local, bound));
     };
     let permit = cx
@@ -296,8 +295,7 @@ fn find_in_tiers(
         .of(&cx.tenant(context))
         .try_reserve(1, cx.config.remote_storage.pending_reads_max);
     let (finds_maximum, permit) = (timestamp == MAX_TIMESTAMP, permit.ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?);
-    let target = if finds_maximum { largest } else { Timestamp(timestamp) };
-    let remote = RemoteSearch { storage, log: remote, offsets, target };
+    let remote = RemoteSearch { storage, log: remote, offsets, target: Timestamp(timestamp) };
     Ok(Found::SearchTiers(Box::new(TieredSearch { remote, local, finds_maximum, _permit: permit }), bound))
 }
 

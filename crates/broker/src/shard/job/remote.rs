@@ -11,7 +11,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
 use ottla_storage::deleted_topics;
 use ottla_storage::io::Disk;
-use ottla_storage::log::{LocalStart, TimestampLookup, TimestampedOffset};
+use ottla_storage::log::{LocalStart, TimestampLookup};
 use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner, Series};
 use ottla_storage::remote::writers::{Renewal, Writer};
 use ottla_storage::remote::{
@@ -362,13 +362,17 @@ pub struct TieredSearch {
 
 impl TieredSearch {
     pub(super) fn run(self, waiter: DelayedOperationId, index: ResponseIndex) -> JobDone {
-        let Self { remote, local, finds_maximum, _permit } = self;
-        let is_larger = |found: &TimestampedOffset| finds_maximum && found.timestamp > remote.target;
-        let result = match local.run() {
-            Ok(Some(found)) if is_larger(&found) => Ok(Some(found)),
-            Ok(local) => remote.run().map(|found| found.or(local)).map_err(|error| error.to_string()),
-            Err(error) => Err(error.to_string()),
-        };
+        let Self { mut remote, local, finds_maximum, _permit } = self;
+        let result = local.run().map_err(|error| error.to_string()).and_then(|local| {
+            // Of two records that match equally, the remote one has the lower offset.
+            let found = if finds_maximum {
+                remote.target = local.as_ref().map_or(Timestamp(0), |it| it.timestamp);
+                remote.find_largest()
+            } else {
+                remote.run()
+            };
+            found.map(|found| found.or(local)).map_err(|error| error.to_string())
+        });
         JobDone::Searched { waiter, index, result }
     }
 }
