@@ -34,7 +34,7 @@ const OPTIONS: [&str; 6] = [
 
 fn run(input: &[u8]) -> bool {
     let text = String::from_utf8_lossy(input);
-    let file = jaas::parse_file(&text, &jaas::jvm_properties("-Ddir=/etc"));
+    let file = jaas::parse_file(&text, &ottla_security::jvm::parse("JAVA_TOOL_OPTIONS", "-Ddir=/etc"));
     jaas::parse_entry(&text).is_ok() || file.is_ok()
 }
 

@@ -1,6 +1,7 @@
 """The image's entry point, its users, its defaults, and its stand-ins for Kafka's tools."""
 
 import os
+import re
 import signal
 
 import pytest
@@ -49,6 +50,7 @@ def test_arguments_select_a_command_of_ottla_or_another_program(host):
     assert host.run("--version") == (0, client.ottla("--version"))
     assert host.run("sh", "-c", "test -s /etc/ssl/certs/ca-certificates.crt && exit 7") == (7, "")
     assert "Apache License" in host.run("cat", "/usr/local/share/doc/ottla/LICENSE")[1]
+    assert "rustls" in host.run("head", "-n500", "/usr/local/share/doc/ottla/THIRD-PARTY-LICENSES")[1]
     code, output = host.run("topc")
     assert (code, "topic" in output) == (2, True)
 
@@ -67,25 +69,63 @@ def test_health_checks_and_topic_setup_of_compose_files_work(host):
         f"{create} --replication-factor 1 --config retention.ms=1000 && {create}": "",
         f"/opt/kafka/bin/kafka-topics.sh {server} --list | grep -x orders": "orders",
         f"/opt/bitnami/kafka/bin/kafka-topics.sh {server} --topic orders --describe": "retention.ms",
-        f"kafka-broker-api-versions --bootstrap-server={BOOTSTRAP}": "responds",
+        f"kafka-broker-api-versions --bootstrap-server={BOOTSTRAP}": "Produce(0)",
+        f"cub kafka-ready -b {BOOTSTRAP} 1 20": "",
+        f"kafka-get-offsets.sh {server} --topic orders": "orders:1:0",
         f"kafka-metadata-quorum.sh {server} describe --status": "1",
         f"kafka-cluster cluster-id {server}": f"Cluster ID: {DEFAULT_CLUSTER_ID}\n",
         "nc -z localhost 9092": "",
         "</dev/tcp/localhost/9092": "",
     }.items():
         assert expected in client.output(container.exec("sh", "-c", line)), line
-    for line, hint in {
-        f"kafka-topics {server} --delete --topic orders": "`ottla topic`",
-        f"kafka-console-consumer.sh {server} --topic orders": "`ottla consume`",
-        "zookeeper-server-start zookeeper.properties": "KRaft",
-    }.items():
-        done = container.exec("sh", "-c", line)
-        assert (done.returncode, hint in done.stderr) == (2, True), line
+    done = container.exec("zookeeper-server-start", "zookeeper.properties")
+    assert (done.returncode, "KRaft" in done.stderr) == (2, True)
+
+
+@pytest.mark.compat
+def test_quick_start_of_kafka_prints_what_it_prints_with_kafka(host):
+    environment = {"KAFKA_CREATE_TOPICS": "declared:2:1:compact"}
+    container = host.create("kafka", environment=environment).start().wait_until_healthy()
+
+    def run(line, input=""):
+        line = f"cd /opt/kafka; bin/{line} --topic quickstart-events --bootstrap-server {BOOTSTRAP}"
+        return client.output(container.exec("sh", "-c", line, input=input))
+
+    events = "This is my first event\nThis is my second event\n"
+    assert run("kafka-topics.sh --create") == "Created topic quickstart-events.\n"
+    assert re.fullmatch(
+        r"Topic: quickstart-events\tTopicId: [\w-]{22}\tPartitionCount: 1\tReplicationFactor: 1"
+        r"\tConfigs: \S*\n"
+        r"\tTopic: quickstart-events\tPartition: 0\tLeader: 1\tReplicas: 1\tIsr: 1\tElr: \tLastKnownElr: \n",
+        run("kafka-topics.sh --describe"),
+    )
+    assert run("kafka-console-producer.sh", events) == ""
+    assert run("kafka-console-consumer.sh --from-beginning --max-messages 2") == events
+    declared = container.exec("kafka-topics", "-b", BOOTSTRAP, "--describe", "--topic", "declared")
+    assert re.search("PartitionCount: 2.*cleanup.policy=compact", client.output(declared))
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "echo num.partitions=3 >/opt/bitnami/kafka/config/server.properties && /entrypoint.sh /run.sh",
+        "cd /opt/bitnami/scripts/kafka && ./setup.sh && exec ./entrypoint.sh ./run.sh",
+        "kafka-server-start.sh /dev/null --override num.partitions=3",
+        "for _ in 1 2; do kafka-storage format --ignore-formatted -t $(kafka-storage random-uuid)"
+        " -c /dev/null || exit; done; /etc/confluent/docker/run",
+    ],
+    ids=["bitnami-links", "bitnami-scripts", "override", "format-twice"],
+)
+def test_start_command_of_another_image_works(host, line):
+    host.create(
+        "kafka", PORTS, environment=variables(), command=["sh", "-c", line]
+    ).start().wait_until_healthy()
 
 
 def test_health_checks_of_compose_files_fail_without_a_broker(host):
     lines = ["kafka-topics --list", "kafka-broker-api-versions", "kafka-cluster cluster-id"]
-    checks = [host.create(f"check-{i}", command=[*it.split(), "-b", BOOTSTRAP]) for i, it in enumerate(lines)]
+    options = ["-b", BOOTSTRAP, "--command-property", "default.api.timeout.ms=1000"]
+    checks = [host.create(f"check-{i}", command=[*it.split(), *options]) for i, it in enumerate(lines)]
     for check in [it.start() for it in checks]:
         wait("the check ends", lambda: check.process.poll() is not None)
         assert (check.process.returncode, BOOTSTRAP in check.logs()) == (1, True)

@@ -17,7 +17,7 @@ CA = "basicConstraints=critical,CA:TRUE\nkeyUsage=keyCertSign"
 CLIENT = "basicConstraints=CA:FALSE\nextendedKeyUsage=clientAuth"
 SERVER = "extendedKeyUsage=serverAuth,clientAuth\nsubjectAltName=IP:127.0.0.1,DNS:localhost"
 
-# The arguments of `_issue` for each identity. An issuer precedes the certificates that it signs.
+# The arguments of `issue` for each identity. An issuer precedes the certificates that it signs.
 IDENTITIES = {
     "ca": {"subject": "/CN=Test CA", "issuer": None, "extensions": CA},
     "intermediate": {"extensions": CA},
@@ -25,6 +25,10 @@ IDENTITIES = {
     "node-renewed": {"subject": "/CN=node", "extensions": SERVER},
     "node-renamed": {"extensions": SERVER},
     "node-fewer-names": {"subject": "/CN=node", "extensions": SERVER.removesuffix(",DNS:localhost")},
+    "node-pss": {"extensions": SERVER, "algorithm": ("-algorithm", "RSA-PSS")},
+    "name-a": {"extensions": "subjectAltName=DNS:a.example"},
+    "name-b": {"extensions": "subjectAltName=DNS:*.b.example,DNS:kafka.1"},
+    "es512": {"algorithm": (*EC[:-1], "ec_paramgen_curve:P-521")},
     "admin": {},
     "alice": {},
     "mallory": {"algorithm": RSA},
@@ -100,7 +104,7 @@ def _build(target):
     chains = {}
     for serial, (name, options) in enumerate(IDENTITIES.items(), 1):
         options = {"subject": f"/CN={name}", "issuer": "ca", **options}
-        key, certificate = _issue(target, name, serial, **options)
+        key, certificate = issue(target, name, serial, **options)
         chains[name] = certificate + (b"" if options["issuer"] in ("ca", None) else chains[options["issuer"]])
         write(f"{name}.crt", chains[name])
         write(f"{name}.pem", key + chains[name])
@@ -108,25 +112,30 @@ def _build(target):
     # Java 17 does not read OpenSSL's default encryption, PBES2.
     encrypt = ("pkcs8", "-topk8", "-v1", "PBE-SHA1-3DES", "-passout", f"pass:{KEY_PASSWORD}")
     write("node-encrypted.pem", openssl(*encrypt, "-in", "node.key", cwd=target) + chains["node"])
-    for name in ("node", "node-renewed", "node-renamed", "node-fewer-names"):
+    write("ca-trusted.crt", openssl("x509", "-trustout", "-addtrust", "clientAuth", stdin=chains["ca"]))
+    for name in ("node", "node-renewed", "node-renamed", "node-fewer-names", "node-pss", "name-a", "name-b"):
         export = ("pkcs12", "-export", "-name", "node", "-passout", f"pass:{STORE_PASSWORD}")
         write(f"{name}.p12", openssl(*export, "-in", f"{name}.pem", "-certfile", "ca.crt", cwd=target))
     convert = ("-importkeystore", "-srckeystore", "node.p12", "-srcstorepass", STORE_PASSWORD)
     convert += ("-srcalias", "node", "-deststorepass", STORE_PASSWORD)
     keytool(*convert, "-destkeystore", "node.jks", "-deststoretype", "JKS", "-destkeypass", KEY_PASSWORD)
     keytool(*convert, "-destkeystore", "node-keytool.p12", "-deststoretype", "PKCS12")
+    for name in ("name-a", "name-b"):
+        source = ("-srckeystore", f"{name}.p12", "-srcstorepass", STORE_PASSWORD, "-srcalias", "node")
+        destination = ("-destkeystore", "names.p12", "-deststorepass", STORE_PASSWORD, "-destalias", name)
+        keytool("-importkeystore", *source, *destination)
     for store, store_type in (("trusted.jks", "JKS"), ("trusted.p12", "PKCS12")):
         trust = ("-importcert", "-alias", "ca", "-file", "ca.crt", "-storepass", STORE_PASSWORD)
         keytool(*trust, "-keystore", store, "-storetype", store_type)
 
 
-def _issue(target, name, serial, subject, issuer, extensions=CLIENT, algorithm=EC, days=3650):
+def issue(target, name, serial, subject, issuer, extensions=CLIENT, algorithm=EC, days=3650, signing=()):
     """Writes `NAME.key`. Returns the key and its certificate, which is self-signed if `issuer` is `None`."""
     key = openssl("genpkey", *algorithm)
     with open(os.path.join(target, f"{name}.key"), "wb") as file:
         file.write(key)
     request = openssl("req", "-new", "-utf8", "-key", f"{name}.key", "-subj", subject, cwd=target)
-    sign = ["x509", "-req", "-days", str(days), "-set_serial", str(serial)]
+    sign = ["x509", "-req", "-days", str(days), "-set_serial", str(serial), *signing]
     sign += ["-CA", f"{issuer}.crt", "-CAkey", f"{issuer}.key"] if issuer else ["-signkey", f"{name}.key"]
     if extensions:
         with open(os.path.join(target, "extensions"), "w") as file:

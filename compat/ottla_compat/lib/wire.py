@@ -229,12 +229,16 @@ class Closed(Exception):
 
 
 class Connection:
-    def __init__(self, address, timeout=10.0, tls=None, tls_session=None, client_id=CLIENT_ID):
+    def __init__(
+        self, address, timeout=10.0, tls=None, tls_session=None, client_id=CLIENT_ID, server_name=None
+    ):
         host, port = address.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)), timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls := tls or TLS_CONTEXTS.get(address):
-            self.socket = tls.wrap_socket(self.socket, server_hostname=host, session=tls_session)
+            self.socket = tls.wrap_socket(
+                self.socket, server_hostname=server_name or host, session=tls_session
+            )
         self.correlation, self.client_id = 0, client_id
 
     def __enter__(self):

@@ -17,10 +17,12 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
 from kazoo.security import ACL, Id, make_digest_acl_credential
 
-from ottla_compat.lib import broker, cluster, paths, pki
+from ottla_compat.lib import broker, clients, cluster, paths, pki
 
 # The Kafka release whose ZooKeeper (3.8.4) is the default. Kafka 2.8.2 has 3.5.9, and 2.4.1 has 3.5.7.
 KAFKA_VERSION = "3.9.1"
+# A server of this release runs with the other jars of Kafka 2.8.2. It is that of wurstmeister's image.
+OLD_RELEASE = "3.4.13"
 SASL_USER, SASL_PASSWORD = "kafka", "zookeeper-secret-1414"
 # The tests' own connection has this identity of the scheme `digest`, to which no ACL applies.
 SUPER_USER, SUPER_PASSWORD = "super", "super-secret-1732"
@@ -35,7 +37,10 @@ def jvm(version, directory):
 
     The JVM logs to `server.log` in `directory`.
     """
-    jars = sorted(glob.glob(f"{paths.kafka_libs(version)}/*.jar"))
+    jars = sorted(glob.glob(f"{paths.kafka_libs('2.8.2' if version == OLD_RELEASE else version)}/*.jar"))
+    if version == OLD_RELEASE:
+        jars = [jar for jar in jars if "zookeeper" not in os.path.basename(jar)]
+        jars += glob.glob(clients.once("zookeeper-old", [__file__], _download_old_release) + "/*.jar")
     # pom.xml adds log4j 2 for Kafka 4. These releases have their own binding, to log4j 1.
     jars = [
         jar for jar in jars if not os.path.basename(jar).startswith(("log4j-api", "log4j-core", "log4j-slf"))
@@ -52,6 +57,12 @@ def jvm(version, directory):
         "-cp",
         ":".join(jars),
     ]
+
+
+def _download_old_release(target):
+    artifact = f"-Dartifact=org.apache.zookeeper:zookeeper:{OLD_RELEASE}"
+    options = ("--quiet", "--batch-mode", artifact, f"-DoutputDirectory={target}")
+    clients.run(paths.need("mvn"), "dependency:copy", *options, cwd=target)
 
 
 def write_properties(path, values):

@@ -11,7 +11,7 @@ from ottla_compat.lib import pki
 
 ISSUER, AUDIENCE = "https://issuer.example", "brokers"
 # The key ID and the identity in `pki` of the provider's key for each algorithm.
-KEYS = {"RS256": ("rsa", "node"), "ES256": ("ec", "node-renewed")}
+KEYS = {"RS256": ("rsa", "node"), "ES256": ("ec", "node-renewed"), "ES512": ("p-521", "es512")}
 
 
 def jwt(subject, algorithm="RS256", key=None, key_id=None, **claims):
@@ -31,7 +31,11 @@ def jwks():
     point = pki.openssl("pkey", "-in", pki.path("node-renewed.key"), "-pubout", "-outform", "DER")[-64:]
     rsa = {"kty": "RSA", "kid": "rsa", "use": "sig", "n": _base64(bytes.fromhex(modulus)), "e": "AQAB"}
     ec = {"kty": "EC", "kid": "ec", "crv": "P-256", "x": _base64(point[:32]), "y": _base64(point[32:])}
-    return json.dumps({"keys": [rsa, ec]})
+    point = pki.openssl("pkey", "-in", pki.path("es512.key"), "-pubout", "-outform", "DER")[-132:]
+    x, y = (_base64(it.lstrip(b"\0")) for it in (point[:66], point[66:]))
+    large = {"kty": "EC", "kid": "p-521", "crv": "P-521", "x": x, "y": y}
+    padded = rsa | {"kid": "padded", "n": base64.b64encode(bytes.fromhex("00" + modulus)).decode()}
+    return json.dumps({"keys": [rsa, ec, large, padded]})
 
 
 class JwksEndpoint:
@@ -66,12 +70,13 @@ def _sign(algorithm, key_path, data):
     if algorithm == "HS256":
         # The key confusion attack: the public key serves as the HMAC secret.
         return hmac.digest(pki.openssl("pkey", "-in", key_path, "-pubout"), data, "sha256")
-    signature = pki.openssl("dgst", "-sha256", "-sign", key_path, stdin=data)
+    signature = pki.openssl("dgst", f"-sha{algorithm[2:]}", "-sign", key_path, stdin=data)
     if algorithm == "RS256":
         return signature
     # JWS concatenates the two integers of the DER sequence.
-    end = 4 + signature[3]
-    return b"".join(part[-32:].rjust(32, b"\0") for part in (signature[4:end], signature[end + 2 :]))
+    integers = pki.openssl("asn1parse", "-inform", "DER", stdin=signature).decode().splitlines()[1:]
+    size = 66 if algorithm == "ES512" else 32
+    return b"".join(int(line.split(":")[-1], 16).to_bytes(size, "big") for line in integers)
 
 
 def _base64(data):

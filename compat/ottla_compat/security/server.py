@@ -23,6 +23,8 @@ TLS_LISTENERS = (
     "oneway",
     "mapped",
     "reload",
+    "names",
+    "pss",
     "sasl",
 )
 LISTENERS = (*TLS_LISTENERS, "clear", "reauth")

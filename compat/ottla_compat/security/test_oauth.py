@@ -28,10 +28,14 @@ def outcome(server, token, listener="sasl", authzid=""):
         return response["ErrorMessage"]
 
 
-@pytest.mark.parametrize("algorithm", ["RS256", "ES256"])
+@pytest.mark.parametrize("algorithm", ["RS256", "ES256", "ES512"])
 def test_valid_token(server, algorithm):
     assert outcome(server, jwt("alice", algorithm, scope="read write")) == "alice"
     assert outcome(server, jwt("alice", algorithm, aud=None), "clear") == "alice"
+
+
+def test_modulus_with_leading_zero_padding_and_standard_alphabet(server):
+    assert outcome(server, jwt("alice", key_id="padded")) == "alice"
 
 
 def test_session_ends_with_token(server):

@@ -38,6 +38,23 @@ def test_every_store_authenticates_both_sides(server, listener, version):
 
 
 @VERSIONS
+@pytest.mark.parametrize(
+    ("name", "identity"), [("a.example", "name-a"), ("x.b.example", "name-b"), ("kafka.1", "name-b")]
+)
+def test_server_name_selects_certificate(server, name, identity, version):
+    context = pki.client_context("alice", version)
+    context.check_hostname = False
+    with server.connect("names", tls=context, server_name=name) as connection:
+        assert connection.socket.getpeercert(True) == ssl.PEM_cert_to_DER_cert(pki.read(f"{identity}.crt"))
+        assert principal(connection) == "CN=alice"
+
+
+def test_pss_keys_and_trusted_certificate_block(server):
+    assert principal_of(server, "pss", "alice") == "CN=alice"
+    assert principal_of(server, "pss", "node-pss") == "unknown"
+
+
+@VERSIONS
 def test_client_without_certificate(server, version):
     assert principal_of(server, "pem", None, version) == "closed"
     assert principal_of(server, "inline", None, version) == "ANONYMOUS"

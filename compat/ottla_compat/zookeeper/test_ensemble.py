@@ -131,6 +131,20 @@ def test_cluster_that_kafka_protected_is_taken_over_and_rolled_back(
     assert sample.read_values(target.node.address, 0) == sample.VALUES
 
 
+@pytest.mark.compat
+def test_cluster_on_zookeeper_3_4_is_taken_over_and_rolled_back(sample_cluster, tmp_path):
+    with zookeeper.Server(str(tmp_path), version=zookeeper.OLD_RELEASE) as server:
+        chroot = server.chroot()
+        target = sample_cluster(chroot=chroot)
+        check_sample_is_served(target)
+        assert "/ottla/cluster" in chroot.dump()
+        create_user(target.node, "bob")
+        target.stop()
+        done = target.node.migrate("rollback")
+        assert done.returncode == 0, done.stderr
+        assert "/config/users/bob" in chroot.dump() and "/ottla" not in chroot.dump()
+
+
 @pytest.mark.full
 def test_tls_failure_is_explained(secure_server, sample_cluster):
     chroot = secure_server.chroot()

@@ -98,7 +98,7 @@ pub(crate) use boot::{dry_run, keep_existing_logs, repair_topic_id, stray_reason
 pub use event_log::CLUSTER_EVENT_TARGET;
 pub use job::{NodeJob, NodeJobDone};
 pub use lifecycle::registration::{JoiningNode, claim};
-pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput};
+pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput, TlsChange};
 pub use metadata_log::{OpenMetadataLogError, StoredMetadata, read_stored};
 
 /// Stage of the node between startup and shutdown.
@@ -192,6 +192,8 @@ pub struct Node {
     unchecked_release_version: Option<MetadataVersion>,
     /// See [`Self::set_initial_topics`]. Empty once they are created.
     initial_topics: Vec<CreatableTopic>,
+    /// See [`Self::set_optional_topics`].
+    optional_topics: Vec<CreatableTopic>,
     /// The time of the last input.
     now: Now,
     /// Number of jobs in progress.
@@ -258,6 +260,7 @@ impl Node {
             kraft_version: KRaftLevel::default(),
             unchecked_release_version: parts.release_version,
             initial_topics: Vec::new(),
+            optional_topics: Vec::new(),
             now,
             jobs: 0,
             effects: VecDeque::new(),

@@ -11,7 +11,7 @@ use ottla_metadata::features::MetadataVersion;
 use ottla_migration::ensemble::EnsembleConfig;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::scram::ScramMechanism;
-use ottla_security::jaas;
+use ottla_security::jvm;
 
 use super::bitnami::{self, User};
 use super::flags::{self, Flags, Given};
@@ -20,7 +20,8 @@ use super::listeners::{self, Defaults};
 use super::review::{self, Rejected, Warning};
 use super::settings::{Settings, Source};
 use super::{
-    Environment, Options, confluent, controller_listener, discovery, providers, variables, zookeeper,
+    Environment, Options, confluent, controller_listener, declared_topics, discovery, jvm_options, providers,
+    variables, zookeeper,
 };
 use crate::ephemeral::{self, TemporaryDirectory};
 use crate::secure_mode::{SecureMode, SecureOptions};
@@ -41,7 +42,6 @@ pub(super) const REPLICATION_DEFAULTS: [(&str, &str); 3] = [
     ("share.coordinator.state.topic.min.isr", "1"),
 ];
 const EPHEMERAL: Source = Source::Default("default of --ephemeral");
-const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
 
 /// The static configuration of a node with the source of each value, and the options that are not keys.
 #[derive(Clone)]
@@ -69,7 +69,9 @@ pub struct Configuration {
     pub release_version: Option<MetadataVersion>,
     /// The topics of an ephemeral broker.
     pub topics: Vec<CreatableTopic>,
-    /// The `-D` properties of `KAFKA_OPTS`.
+    /// The topics of `KAFKA_CREATE_TOPICS`, which every start creates if they are missing.
+    pub declared_topics: Vec<CreatableTopic>,
+    /// The `-D` properties of `KAFKA_OPTS` and of the JVM's other variables.
     pub jvm_properties: BTreeMap<String, String>,
     /// The variables, which include the credentials of the object store.
     pub(crate) environment: Environment,
@@ -136,12 +138,14 @@ impl Configuration {
             || flags.controller_listen.as_ref().is_some_and(|given| given.value.has_port());
         listeners::complete(&mut settings, &flags, defaults, &mut warnings)?;
 
-        let mut jvm_properties = jvm_properties(environment)?;
+        let mut jvm_properties = jvm_options::properties(environment, &settings, &mut warnings)?;
         confluent::apply(environment, &mut settings, &mut warnings)?;
-        let has_jaas_file = jvm_properties.contains_key(JAAS_FILE_PROPERTY);
+        let has_jaas_file = jvm_properties.contains_key(jvm::JAAS_FILE);
         let scram_users = bitnami::apply(environment, &mut settings, has_jaas_file, &mut warnings)?;
         let controller_model = match defaults {
-            Defaults::ZooKeeper => controller_listener::complete(&mut settings, &flags, &mut jvm_properties)?,
+            Defaults::ZooKeeper => {
+                controller_listener::complete(&mut settings, &flags, &mut jvm_properties, &mut warnings)?
+            }
             _ => None,
         };
         let zookeeper = has_zookeeper.then(|| zookeeper::ensemble(environment, &settings, &jvm_properties));
@@ -165,6 +169,7 @@ impl Configuration {
             secure_mode,
             release_version: flags.release_version,
             topics,
+            declared_topics: declared_topics::parse(environment)?,
             jvm_properties,
             environment: environment.clone(),
         };
@@ -311,14 +316,6 @@ fn set_secure_defaults(mode: &SecureMode, settings: &mut Settings) {
     }
     let super_users = settings.get("super.users").unwrap_or_default();
     settings.amend("super.users", format!("{super_users};{}", SecureMode::node_principal()));
-}
-
-fn jvm_properties(environment: &Environment) -> anyhow::Result<BTreeMap<String, String>> {
-    let mut properties = jaas::jvm_properties(&environment.secret("KAFKA_OPTS")?.unwrap_or_default());
-    if let Some(path) = bitnami::mounted_jaas_file(environment) {
-        properties.entry(JAAS_FILE_PROPERTY.to_owned()).or_insert(path.display().to_string());
-    }
-    Ok(properties)
 }
 
 fn format_flags(options: &Options) -> Vec<String> {

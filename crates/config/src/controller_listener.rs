@@ -11,6 +11,7 @@ use super::listeners::{
     ADVERTISED, CONTROLLER_NAMES, DEFAULT_PROTOCOL_MAP, Entry, LISTENERS, PROTOCOL_MAP, bound, entries, ip,
     joined, protocol,
 };
+use super::review::Warning;
 use super::settings::{Settings, Source};
 
 /// Distance of the default port from that of the inter-broker listener. The next ports often belong to TLS
@@ -28,6 +29,7 @@ pub(super) fn complete(
     settings: &mut Settings,
     flags: &Flags,
     jvm_properties: &mut BTreeMap<String, String>,
+    warnings: &mut Vec<Warning>,
 ) -> anyhow::Result<Option<String>> {
     let (mut listeners, mut advertised) = (bound(settings)?, entries(settings, ADVERTISED)?);
     let model = inter_broker_listener(settings, &listeners)?;
@@ -35,8 +37,12 @@ pub(super) fn complete(
     let name = named.unwrap_or_else(|| unused_name(settings));
     settings.set(CONTROLLER_NAMES, &name, &DEFAULT);
     let existing = listeners.iter().position(|listener| listener.is_named(&name));
+    // Containers that bind the same port are told apart by the published port that they advertise.
+    let published = advertised.iter().find(|it| it.is_named(&model.name)).map(|it| it.port);
+    let published = published.filter(|port| *port != model.port && model.port != 0 && existing.is_none());
     if existing.is_none() {
-        listeners.push(Entry::new(&name, &model.host, default_port(settings, model.port, &listeners)));
+        let port = default_port(settings, published.unwrap_or(model.port), &listeners);
+        listeners.push(Entry::new(&name, &model.host, port));
         copy_security(settings, &model.name, &name);
         jvm_properties.insert(section_property(&name), model.name.to_lowercase());
     }
@@ -53,6 +59,14 @@ pub(super) fn complete(
         (Some(entry), _) if own.port != before.port => entry.port = own.port,
         (None, Some(host)) => advertised.push(Entry::new(&name, &host, own.port)),
         _ => {}
+    }
+    if published.is_some() && own.port == before.port {
+        let reason = format!(
+            "listener {} is advertised with another port than it binds. If the cluster has several nodes, \
+             publish port {1} of the added controller listener too ({1}:{1})",
+            model.name, own.port
+        );
+        warnings.push(Warning::new("controller port may be unreachable", ADVERTISED, &DEFAULT, reason));
     }
     extend(settings, LISTENERS, joined(&listeners));
     settings.amend(ADVERTISED, joined(&advertised));

@@ -7,7 +7,7 @@ use ottla_migration::settings::old_key;
 use super::review::{self, Warning};
 use super::settings::{Settings, Source, is_continued};
 use super::variable_names::{is_irrelevant, is_service_variable, key_of, variable_of};
-use super::{Environment, bitnami, confluent, flags, listeners};
+use super::{Environment, bitnami, confluent, declared_topics, flags, listeners};
 use crate::remote_storage::plugin::{PREFIXES, PluginKeys};
 
 const PREFIX: &str = "KAFKA_";
@@ -79,6 +79,7 @@ fn is_config(name: &str, value: &str) -> bool {
     name.strip_prefix(PREFIX).is_some_and(|rest| {
         let is_convention = |name: &str| {
             ["KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "KAFKA_INITIAL_CONTROLLERS"].contains(&name)
+                || declared_topics::VARIABLES.contains(&name)
                 || confluent::is_variable(name)
                 || bitnami::is_variable(name)
         };

@@ -2,22 +2,23 @@
 //!
 //! The HTTP client's own TLS support is off, because it cannot use Java's trust stores.
 
+mod proxy;
+
 use std::io::{Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::{ClientConnection, StreamOwned};
 use ureq::http::Response;
-use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector, Transport,
     TransportAdapter,
 };
 use ureq::{Agent, Body};
 
-use crate::Configs;
+use self::proxy::Proxy;
 use crate::tls::{ClientTls, TlsConfigError};
+use crate::{Configs, jvm};
 
 /// Timeout of a whole request, from the name lookup to the end of the body.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -48,7 +49,8 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Creates a client. `tls_options` are the `ssl.*` options of the JAAS entry.
+    /// Creates a client that uses the proxy of the JVM properties. `tls_options` are the `ssl.*` options of
+    /// the JAAS entry.
     ///
     /// Errors: the URL has another scheme, or the TLS options are invalid.
     pub fn new(url: &str, tls_options: &dyn Configs) -> Result<Self, HttpError> {
@@ -57,21 +59,24 @@ impl Endpoint {
             Some("https") => Some(ClientTls::from_configs(tls_options).map_err(HttpError::Tls)?),
             _ => return Err(HttpError::Scheme),
         };
-        Ok(Self::with_tls(url, tls.as_ref()))
+        Ok(Self::with_proxy(url, tls, Proxy(jvm::of_process().clone())))
     }
 
-    /// Creates a client that uses TLS if it has `tls`, which the URL's scheme must match.
+    /// Creates a client without a proxy. It uses TLS if it has `tls`, which the URL's scheme must match.
     #[must_use]
     pub fn with_tls(url: &str, tls: Option<&ClientTls>) -> Self {
-        let tls = tls.map(ClientTls::config);
+        Self::with_proxy(url, tls.cloned(), Proxy::default())
+    }
+
+    fn with_proxy(url: &str, tls: Option<ClientTls>, proxy: Proxy) -> Self {
         let config = Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
             // A redirect must not lead from `https` to `http`.
             .https_only(tls.is_some())
             .proxy(None)
             .max_idle_connections(0);
-        let connector = ().chain(TcpConnector::default()).chain(TlsConnector(tls));
-        let agent = Agent::with_parts(config.build(), connector, DefaultResolver::default());
+        let connector = ().chain(TcpConnector::default()).chain(proxy.clone()).chain(TlsConnector(tls));
+        let agent = Agent::with_parts(config.build(), connector, proxy);
         Self { url: url.to_owned(), agent }
     }
 
@@ -105,7 +110,7 @@ fn read_body(response: Result<Response<Body>, ureq::Error>) -> Result<Vec<u8>, H
 
 /// The step of the connector chain that adds TLS to a TCP connection, if it has a config.
 #[derive(Debug)]
-struct TlsConnector(Option<Arc<ClientConfig>>);
+struct TlsConnector(Option<ClientTls>);
 
 impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
     type Out = Either<Tcp, TlsTransport<Tcp>>;
@@ -116,11 +121,11 @@ impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
         tcp: Option<Tcp>,
     ) -> Result<Option<Self::Out>, ureq::Error> {
         let Some(tcp) = tcp else { return Ok(None) };
-        let Some(config) = &self.0 else { return Ok(Some(Either::A(tcp))) };
+        let Some(tls) = &self.0 else { return Ok(Some(Either::A(tcp))) };
         let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
+        let (config, name) = tls.for_host(host);
         // The first write performs the handshake.
-        let connection = ClientConnection::new(Arc::clone(config), name).map_err(std::io::Error::other)?;
+        let connection = ClientConnection::new(config, name).map_err(std::io::Error::other)?;
         let socket = TransportAdapter::new(tcp, Arc::clone(&details.current_time));
         let buffers =
             LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());

@@ -11,6 +11,8 @@ use std::fmt;
 
 use lexer::{Lexer, Token};
 
+use crate::jvm;
+
 /// The class name of PLAIN's login module.
 pub const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 /// The class name of SCRAM's login module.
@@ -67,7 +69,7 @@ pub fn parse_entry(text: &str) -> Result<LoginModule, JaasError> {
 }
 
 /// Parses a JAAS file, `Name { entry; entry; };`, and returns the entries by section name. `${name}` in a
-/// value is replaced by that entry of `properties`, which are the JVM properties.
+/// value is replaced by that JVM property.
 ///
 /// Errors: the text is malformed, repeats a section, or refers to a property that is not set.
 pub fn parse_file(
@@ -97,14 +99,6 @@ pub fn parse_file(
     }
 }
 
-/// Returns the `-Dname=value` properties in `options`, which is the value of `KAFKA_OPTS`. Kafka's scripts
-/// split that variable at white space and do not interpret quotes.
-pub fn jvm_properties(options: &str) -> BTreeMap<String, String> {
-    let properties = options.split_whitespace().filter_map(|option| option.strip_prefix("-D"));
-    let pairs = properties.map(|property| property.split_once('=').unwrap_or((property, "")));
-    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
-}
-
 /// Parses the entry that starts with the token `first`, up to and including its semicolon.
 fn entry(
     first: Token,
@@ -129,25 +123,12 @@ fn entry(
             return Err(lexer.error("expected a value after '='"));
         };
         let value = match properties {
-            Some(properties) => expand(&value, properties)
+            Some(properties) => jvm::expand(&value, properties)
                 .ok_or_else(|| lexer.error("a ${property} is not set; add -Dproperty=value to KAFKA_OPTS"))?,
             None => value,
         };
         options.insert(key, value);
     }
-}
-
-/// Replaces each `${name}` in `value`. Returns `None` if a property is not set.
-fn expand(mut value: &str, properties: &BTreeMap<String, String>) -> Option<String> {
-    let mut expanded = String::new();
-    while let Some((before, rest)) = value.split_once("${")
-        && let Some((name, after)) = rest.split_once('}')
-    {
-        expanded.push_str(before);
-        expanded.push_str(if name == "/" { "/" } else { properties.get(name)? });
-        value = after;
-    }
-    Some(expanded + value)
 }
 
 /// Returns the name of the JVM property that names another listener, whose section in the JAAS file
@@ -196,7 +177,7 @@ mod tests {
 
     #[test]
     fn file_has_sections_and_expands_properties() {
-        let properties = jvm_properties("-Xmx1g -Ddir=/etc  -Dflag");
+        let properties = jvm::parse("KAFKA_OPTS", "-Xmx1g -Ddir=/etc  -Dflag");
         let text = "KafkaServer { a.B required keyTab=\"${dir}${/}k${\"; c.D optional; };\nx.KafkaServer {};";
         let sections = parse_file(text, &properties).unwrap();
         assert_eq!(sections["KafkaServer"], [module("a.B", &[("keyTab", "/etc/k${")]), module("c.D", &[])]);

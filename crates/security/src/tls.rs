@@ -5,6 +5,7 @@
 
 mod client;
 mod der;
+mod differences;
 mod host_name;
 mod jks;
 mod mapping_rules;
@@ -14,6 +15,8 @@ mod pkcs12;
 mod policy;
 mod replacement;
 mod server;
+mod server_name;
+mod signature;
 mod store_format;
 mod stores;
 #[cfg(test)]
@@ -21,10 +24,15 @@ mod tests;
 mod trust;
 mod verifiers;
 
+use std::fmt;
+use std::sync::Arc;
+
 pub use client::ClientTls;
+pub use differences::differences;
 pub use mapping_rules::PrincipalMappingRules;
 pub use replacement::{check_handshake, check_replacement};
 pub use server::{ClientAuth, ServerTls};
+pub use server_name::hide_server_name;
 pub use store_format::{Passwords, StoreContents, StoreError};
 pub use stores::{Stores, store_files};
 
@@ -49,4 +57,20 @@ fn non_blank(configs: &dyn crate::Configs, key: &str) -> Option<crate::Config> {
     let config = configs.get(key)?;
     let value = config.value.trim().to_owned();
     (!value.is_empty()).then_some(crate::Config { key: config.key, value })
+}
+
+/// Returns the error for a broken rule that rustls has no variant for.
+fn violation(rule: &'static str) -> rustls::CertificateError {
+    #[derive(thiserror::Error)]
+    #[error("{0}")]
+    struct Violation(&'static str);
+
+    // rustls displays the debug form.
+    impl fmt::Debug for Violation {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str(self.0)
+        }
+    }
+
+    rustls::CertificateError::Other(rustls::OtherError(Arc::new(Violation(rule))))
 }

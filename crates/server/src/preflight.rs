@@ -16,6 +16,7 @@ use ottla_client::{Address, ConnectionOptions};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, validate};
 use ottla_migration::problem::Problem;
 use ottla_protocol::types::BrokerId;
+use ottla_security::jvm;
 use ottla_security::kerberos::EnvironmentError;
 use ottla_storage::io::posix::PosixDisk;
 
@@ -29,10 +30,6 @@ use ottla_config::{Configuration, Environment, Options, Warning, check_addresses
 
 use crate::doctor::permissions;
 use crate::security::{NodeSecurity, uses_sasl, uses_tls};
-
-/// The variables in which Kafka's scripts and images accept options of the JVM.
-const JVM_VARIABLES: [&str; 5] =
-    ["EXTRA_ARGS", "JAVA_TOOL_OPTIONS", "KAFKA_JMX_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_OPTS"];
 
 /// The result of [`inspect`].
 pub struct Inspection {
@@ -140,6 +137,9 @@ fn inspect_security(
             problems.push(problem);
         }
         if classes.is_empty() {
+            problems.extend(
+                security.differences().into_iter().map(|(key, reason)| Problem::warning(key, reason)),
+            );
             return Ok(security);
         }
         // A rejected class hides the later errors of its mechanism.
@@ -182,7 +182,7 @@ fn connection(security: &NodeSecurity, listener: &str) -> Option<ConnectionOptio
 /// Returns a warning for each agent of the JVM. Its arguments are omitted, because they may be secrets.
 fn java_agents(environment: &Environment) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for name in JVM_VARIABLES {
+    for name in jvm::VARIABLES {
         let options = environment.secret(name).ok().flatten().unwrap_or_default();
         let words = options.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
         for word in words

@@ -1,5 +1,6 @@
 //! The threads that host the sans-IO core, and the process resources that they use.
 
+mod declared_topics;
 mod descriptors;
 mod job_pools;
 mod monitor_thread;

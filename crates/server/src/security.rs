@@ -5,7 +5,7 @@ mod sasl;
 mod tls;
 mod tls_reload;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_client::{ConnectionOptions, Sasl};
@@ -41,6 +41,12 @@ impl NodeSecurity {
         let mut errors = Vec::new();
         let security = Self::load_usable(config, layers, jvm, &mut errors)?;
         errors.into_iter().next().map_or_else(|| Ok(Arc::new(security)), Err)
+    }
+
+    /// Returns the key and the description of each part that Kafka supports further than Ottla does.
+    pub(crate) fn differences(&self) -> BTreeSet<(String, String)> {
+        let tls = self.tls.differences().into_iter().map(|difference| (difference.key, difference.reason));
+        tls.chain(self.sasl.differences.iter().cloned()).collect()
     }
 
     /// Like [`Self::new`], but adds the error of each listener, mechanism and login to `errors`, and omits

@@ -234,8 +234,8 @@ impl Node {
             self.effects.push_back(rejection);
             return Ok(());
         }
-        if let Some(layers) = self.tls_change(&request, is_from_client) {
-            return self.validate_tls(request, layers);
+        if let Some(change) = self.tls_change(&request, is_from_client) {
+            return self.validate_tls(request, change);
         }
         let is_served_here = is_active
             || is_served_by_any_node(api)

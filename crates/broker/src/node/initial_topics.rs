@@ -1,4 +1,4 @@
-//! Topics that a new node in single-node mode creates before it is ready, as `ottla serve --ephemeral` does.
+//! Topics that a node in single-node mode creates before it is ready.
 
 use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::messages::Message;
@@ -25,9 +25,16 @@ impl Node {
         ]);
     }
 
+    /// Like [`Self::set_initial_topics`], but only for `topics`, and a rejected or existing one is skipped.
+    pub fn set_optional_topics(&mut self, topics: Vec<CreatableTopic>) {
+        self.optional_topics = topics;
+    }
+
     /// Appends the records of the initial topics. The local broker must be unfenced.
     pub(super) fn create_initial_topics(&mut self) -> Result<(), NodeFailure> {
-        for topic in std::mem::take(&mut self.initial_topics) {
+        let required = std::mem::take(&mut self.initial_topics).into_iter().map(|topic| (topic, true));
+        let optional = std::mem::take(&mut self.optional_topics).into_iter().map(|topic| (topic, false));
+        for (topic, is_required) in required.chain(optional) {
             let name = topic.name.clone();
             let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
             let (now, seed) = (self.now, self.random.next_u64());
@@ -42,7 +49,7 @@ impl Node {
                 }
                 Err(error) => Some(error.to_string()),
             };
-            if let Some(reason) = rejection {
+            if let Some(reason) = rejection.filter(|_| is_required) {
                 return Err(NodeFailure::InitialTopic { name, reason });
             }
         }

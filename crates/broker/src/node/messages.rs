@@ -62,8 +62,8 @@ pub enum NodeEffect {
     ValidateTls {
         /// The request that proposes the configs.
         request: Box<NodeRequest>,
-        /// The layers that the node would have.
-        layers: Box<ConfigLayers>,
+        /// Its effect.
+        change: Box<TlsChange>,
     },
     /// Start the shards, which then report [`NodeMessage::ShardReady`]. Emitted in cluster mode, once the
     /// broker has caught up with the metadata log. The shards must receive every later image.
@@ -196,4 +196,13 @@ impl NodeInput {
         let Self::FromShard(NodeMessage::Request(request)) = self else { return false };
         request.is_from_client() || request.context.api_key == ApiKey::Envelope
     }
+}
+
+/// The TLS configs that a request proposes.
+#[derive(Debug)]
+pub struct TlsChange {
+    /// The layers that the node would have.
+    pub layers: ConfigLayers,
+    /// The `ssl.*` keys that the request names. Setting a store's location again announces a renewed file.
+    pub keys: Vec<String>,
 }

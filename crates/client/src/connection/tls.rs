@@ -6,7 +6,6 @@ use std::sync::Arc;
 use ottla_security::tls::ClientTls;
 use tokio::io::BufReader;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
 
 use crate::error::{CloseReason, ConnectFailure, RequestError};
@@ -23,10 +22,9 @@ pub(super) async fn handshake(
     reader: BoxReader,
     writer: BoxWriter,
 ) -> Result<(BoxReader, BoxWriter), ConnectFailure> {
-    let name = ServerName::try_from(host.to_owned())
-        .map_err(|_| ConnectFailure::Tls(format!("`{host}` is not a valid host name")))?;
+    let (config, name) = settings.for_host(host);
     let stream = tokio::io::join(BufReader::with_capacity(BUFFER_SIZE, reader), writer);
-    let connecting = TlsConnector::from(settings.config())
+    let connecting = TlsConnector::from(config)
         .connect_with(name, stream, |connection| connection.set_buffer_limit(Some(BUFFER_SIZE)));
     let stream = connecting.await.map_err(|error| match explain(&error) {
         Some(reason) => ConnectFailure::Tls(reason),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use ottla_security::jaas::{self, KERBEROS_MODULE, LoginModule};
+use ottla_security::jvm;
 use ottla_security::kerberos::{CLIENT_KEYTAB, check_environment};
 use zookeeper_client::SaslOptions;
 
@@ -13,7 +14,6 @@ use super::EnsembleError;
 use super::config::{boolean, text};
 use crate::problem::Problem;
 
-const JAAS_FILE: &str = "java.security.auth.login.config";
 const SECTION: &str = "zookeeper.sasl.clientconfig";
 
 /// The place from which the credentials are taken.
@@ -42,7 +42,7 @@ pub(super) enum Login {
 impl LoginConfig {
     pub(super) fn parse(properties: &BTreeMap<String, String>) -> Result<Self, Problem> {
         let is_enabled = boolean(properties, "zookeeper.sasl.client")?.unwrap_or(true);
-        let has_file = text(properties, JAAS_FILE).is_some();
+        let has_file = jvm::jaas_file(properties).is_some();
         Ok(if is_enabled && has_file { Self::File(properties.clone()) } else { Self::Anonymous })
     }
 
@@ -57,9 +57,7 @@ impl LoginConfig {
             Self::Given(login) => return Ok(Some(login.clone())),
             Self::File(properties) => properties,
         };
-        // Java accepts a URL, and a second `=` that excludes the JVM's own files.
-        let path = text(properties, JAAS_FILE).unwrap_or_default();
-        let path = path.trim_start_matches('=').trim_start_matches("file:");
+        let path = &jvm::jaas_file(properties).unwrap_or_default();
         let invalid = |reason: String| EnsembleError::Credentials(format!("{path}: {reason}"));
         let content = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
         let sections = jaas::parse_file(&content, properties).map_err(|error| invalid(error.to_string()))?;

@@ -1,16 +1,17 @@
-//! A loopback relay that adds TLS to the connections of the ZooKeeper client.
+//! A loopback relay between the ZooKeeper client and a server. It adds what the client library lacks:
 //!
-//! The client library cannot use a given stream, and its own TLS accepts neither Java's stores nor the
-//! certificates that Java accepts. A relay authenticates with the node's certificate, so it serves only
-//! connections of this process's user.
+//! * TLS. The library cannot use a given stream, and its own TLS accepts neither Java's stores nor the
+//!   certificates that Java accepts. Such a relay authenticates with the node's certificate, so it serves
+//!   only connections of this process's user.
+//! * ZooKeeper 3.4. In a transaction the library always sends the operation `create2` of 3.5, which differs
+//!   from `create` only in its response. Source: ZooKeeper `MultiOperationRecord`.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ottla_security::tls::ClientTls;
-use rustls::pki_types::ServerName;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
@@ -21,6 +22,15 @@ const SOCKET_TABLE: &str = "/proc/self/net/tcp";
 /// The kernel does not read the table atomically, so one pass can miss a socket while others are closed.
 const TABLE_READ_COUNT_MAX: usize = 3;
 
+const CREATE: i32 = 1;
+const DELETE: i32 = 2;
+const SET_DATA: i32 = 5;
+const CHECK: i32 = 13;
+const MULTI: i32 = 14;
+const CREATE2: i32 = 15;
+/// Maximum size of a request in bytes. A server accepts 1 MiB by default.
+const REQUEST_SIZE_MAX: u32 = 64 << 20;
+
 /// A relay to one server. It stops when it is dropped.
 pub(super) struct Relay {
     pub address: SocketAddr,
@@ -30,16 +40,15 @@ pub(super) struct Relay {
 
 impl Relay {
     /// Errors: no loopback port can be bound.
-    pub(super) async fn start(server: &Server, tls: &ClientTls) -> io::Result<Self> {
+    pub(super) async fn start(server: &Server, tls: Option<&ClientTls>) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let (address, last_error) = (listener.local_addr()?, Arc::new(Mutex::new(None)));
-        let (server, connector, errors) =
-            (server.clone(), TlsConnector::from(tls.config()), Arc::clone(&last_error));
+        let (server, tls, errors) = (server.clone(), tls.cloned(), Arc::clone(&last_error));
         // The client has one connection at a time.
         let task = tokio::spawn(async move {
             while let Ok((mut local, _)) = listener.accept().await {
                 // The error is stored before `local` is closed, which is when the client fails.
-                if let Err(error) = forward(&mut local, &server, &connector).await {
+                if let Err(error) = forward(&mut local, &server, tls.as_ref()).await {
                     *errors.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
                 }
             }
@@ -59,22 +68,36 @@ impl Drop for Relay {
     }
 }
 
-async fn forward(local: &mut TcpStream, server: &Server, connector: &TlsConnector) -> io::Result<()> {
-    check_peer(local)?;
-    let name = ServerName::try_from(server.host.clone()).map_err(io::Error::other)?;
+async fn forward(local: &mut TcpStream, server: &Server, tls: Option<&ClientTls>) -> io::Result<()> {
+    // A server may also grant rights to this machine's address, which other users have anyway.
+    if tls.is_some() {
+        check_peer(local)?;
+    }
     let socket = TcpStream::connect((server.host.as_str(), server.port)).await?;
     socket.set_nodelay(true)?;
     local.set_nodelay(true)?;
-    let remote = connector.connect(name, socket).await.map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidData => error,
-        _ => io::Error::other(format!("{error} (the port must be ZooKeeper's secureClientPort)")),
-    })?;
+    let Some((config, name)) = tls.map(|tls| tls.for_host(&server.host)) else {
+        // The session explains a closed connection better than the socket's error does.
+        return exchange(local, socket).await.or(Ok(()));
+    };
+    let remote =
+        TlsConnector::from(config).connect(name, socket).await.map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => error,
+            _ => io::Error::other(format!("{error} (the port must be ZooKeeper's secureClientPort)")),
+        })?;
+    exchange(local, remote).await
+}
+
+async fn exchange(local: &mut TcpStream, remote: impl AsyncRead + AsyncWrite) -> io::Result<()> {
     let ((mut from_local, mut to_local), (mut from_remote, mut to_remote)) =
         (local.split(), tokio::io::split(remote));
     let requests = async {
-        // If the server has closed the connection, its alert explains more than the failed write.
-        if tokio::io::copy(&mut from_local, &mut to_remote).await.is_err() {
-            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        while let Some(request) = read_request(&mut from_local).await {
+            if to_remote.write_all(&request).await.and(to_remote.flush().await).is_err() {
+                // If the server has closed the connection, its alert explains more than the failed write.
+                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+                break;
+            }
         }
         to_remote.shutdown().await
     };
@@ -84,6 +107,54 @@ async fn forward(local: &mut TcpStream, server: &Server, connector: &TlsConnecto
     }
 }
 
+/// Returns the next request with its size, in a form that ZooKeeper 3.4 understands.
+async fn read_request(client: &mut (impl AsyncRead + Unpin)) -> Option<Vec<u8>> {
+    let size = client.read_u32().await.ok().filter(|size| *size <= REQUEST_SIZE_MAX)?;
+    let mut request = size.to_be_bytes().to_vec();
+    client.take(size.into()).read_to_end(&mut request).await.ok()?;
+    // The id of a request is positive. The first message of a connection has the version 0 in that place.
+    if let [_, _, _, _, a, b, c, d, operations @ ..] = &mut request[..]
+        && i32::from_be_bytes([*a, *b, *c, *d]) > 0
+        && operations.starts_with(&MULTI.to_be_bytes())
+    {
+        replace_create2(&mut operations[4..]);
+    }
+    Some(request)
+}
+
+/// Replaces `create2` by `create` in the operations of a transaction.
+fn replace_create2(mut rest: &mut [u8]) -> Option<()> {
+    fn number(rest: &mut &mut [u8]) -> Option<i32> {
+        Some(i32::from_be_bytes(rest.split_off_mut(..4)?.try_into().ok()?))
+    }
+    fn skip_bytes(rest: &mut &mut [u8]) -> Option<()> {
+        let size = usize::try_from(number(rest)?).unwrap_or(0);
+        rest.split_off_mut(..size).map(drop)
+    }
+    loop {
+        if rest.starts_with(&CREATE2.to_be_bytes()) {
+            rest[..4].copy_from_slice(&CREATE.to_be_bytes());
+        }
+        let operation = number(&mut rest)?;
+        // The flag for the end and the error code, and then the path.
+        rest.split_off_mut(..5)?;
+        skip_bytes(&mut rest)?;
+        match operation {
+            CREATE => {
+                skip_bytes(&mut rest)?;
+                // Each ACL has permissions, a scheme and an id.
+                for _ in 0..number(&mut rest)? {
+                    number(&mut rest).and(skip_bytes(&mut rest)).and(skip_bytes(&mut rest))?;
+                }
+            }
+            SET_DATA => skip_bytes(&mut rest)?,
+            DELETE | CHECK => {}
+            _ => return None,
+        }
+        // The flags or the version.
+        number(&mut rest)?;
+    }
+}
 fn check_peer(stream: &TcpStream) -> io::Result<()> {
     let (peer, own) = (stream.peer_addr()?, stream.local_addr()?);
     for _ in 0..TABLE_READ_COUNT_MAX {
@@ -126,6 +197,22 @@ mod tests {
             line("000A", "000B", "01", 5) + &line("000B", "000A", "01", 6) + &line("000C", "000A", "05", 0);
         let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         assert_eq!([11, 12, 13].map(|port| owner(&table, address(port), address(10))), [Some(6), None, None]);
+    }
+
+    #[tokio::test]
+    async fn only_create2_in_a_transaction_is_replaced() {
+        let request = |id: i32, create: i32| {
+            let numbers =
+                |numbers: &[i32]| numbers.iter().flat_map(|it| it.to_be_bytes()).collect::<Vec<_>>();
+            let operation = |code, rest: &[i32]| [numbers(&[code]), vec![0; 5], numbers(rest)].concat();
+            let creation = operation(create, &[4, CREATE2, -1, 1, 31, 4, CREATE2, 0, 0]);
+            let others = [operation(CHECK, &[0, 1]), operation(SET_DATA, &[0, 4, CREATE2, 1])].concat();
+            let body =
+                [numbers(&[id, MULTI]), creation.clone(), others, creation, operation(-1, &[])].concat();
+            [numbers(&[body.len() as i32]), body].concat()
+        };
+        assert_eq!(read_request(&mut &request(1, CREATE2)[..]).await, Some(request(1, CREATE)));
+        assert_eq!(read_request(&mut &request(0, CREATE2)[..]).await, Some(request(0, CREATE2)));
     }
 
     #[tokio::test]

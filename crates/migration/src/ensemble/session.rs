@@ -125,24 +125,22 @@ async fn attempt(
     credentials: &Credentials,
 ) -> Result<Client, Failure> {
     let unreachable = |error: io::Error| Failure::Unreachable(error.to_string());
-    let relay = match &credentials.tls {
-        Some(tls) => Some(Relay::start(server, tls).await.map_err(unreachable)?),
-        None => None,
-    };
-    let address = relay.as_ref().map_or_else(|| server.to_string(), |relay| relay.address.to_string());
+    let relay = Relay::start(server, credentials.tls.as_ref()).await.map_err(unreachable)?;
+    let address = relay.address.to_string();
     let anonymous = Client::connector().with_session_timeout(config.session_timeout).with_fail_eagerly();
+    let anonymous = anonymous.with_server_version(3, 4, 0);
     let connector = match credentials.login.as_ref().and_then(|login| login.options(&server.host)) {
         Some(options) => anonymous.clone().with_sasl(options),
         None => anonymous.clone(),
     };
     let error = match connector.connect(&address).await {
         Ok(client) => {
-            relay.into_iter().for_each(|relay| keep_for_session(relay, &client));
+            keep_for_session(relay, &client);
             return Ok(client);
         }
         Err(error) => error,
     };
-    match (&credentials.login, relay.as_ref().and_then(Relay::take_error)) {
+    match (&credentials.login, relay.take_error()) {
         (Some(login), _) if error == Error::AuthFailed => Err(Failure::Login(login.remedy(&server.host))),
         (None, _) if error == Error::AuthFailed => Err(Failure::Login(
             "the server requires a login. Use the JAAS file of the Kafka brokers, with its section Client \

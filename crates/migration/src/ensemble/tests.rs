@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_security::Configs;
-use ottla_security::jaas::jvm_properties;
+use ottla_security::jvm;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
@@ -15,7 +15,7 @@ fn parse(settings: &str) -> Result<EnsembleConfig, String> {
     let mut config = BTreeMap::from([("zookeeper.connect".to_owned(), "a".to_owned())]);
     let pairs = settings.split(' ').filter(|it| !it.starts_with("-D")).filter_map(|it| it.split_once('='));
     config.extend(pairs.map(|(key, value)| (format!("zookeeper.{key}"), value.to_owned())));
-    EnsembleConfig::parse(&config, &jvm_properties(settings)).map_err(|problem| problem.to_string())
+    EnsembleConfig::parse(&config, &jvm::parse("KAFKA_OPTS", settings)).map_err(|problem| problem.to_string())
 }
 
 fn load_login(jaas: &str, settings: &str) -> Result<Option<Login>, String> {

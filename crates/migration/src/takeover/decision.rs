@@ -13,6 +13,10 @@ use crate::problem::Problem;
 use crate::tree::Tree;
 use crate::znodes::{self, ClusterIdZnode, ConfigZnode, ControllerZnode, paths};
 
+/// Compose keeps ZooKeeper's container when only the broker's image changes, and the broker's data is gone.
+const DEVELOPMENT_HINT: &str = "A development stack whose data does not matter can start over with an empty \
+                                ZooKeeper: `docker compose down --volumes`";
+
 /// Decides the next step of a node whose first start is incomplete. `import` is that of `tree`.
 ///
 /// Errors: the reasons for which the node must not start, at least one.
@@ -173,12 +177,11 @@ impl<'a> View<'a> {
         let has_kafka = self.cluster_id.is_some() || self.tree.children(paths::TOPICS).next().is_some();
         let running = running_kafka(self.tree);
         Ok(match self.content {
-            Content::Empty if has_kafka || running.is_some() => Step::Wait(
+            Content::Empty if has_kafka || running.is_some() => Step::Wait(format!(
                 "ZooKeeper has a Kafka cluster that has not been taken over, and this node's directories \
                  are empty: start Ottla on a broker that has its data first. For a new cluster, use another \
-                 chroot in zookeeper.connect"
-                    .to_owned(),
-            ),
+                 chroot in zookeeper.connect. {DEVELOPMENT_HINT}"
+            )),
             Content::Empty => Step::Claim(Origin::New),
             Content::Kafka => match (running, &self.missing()[..]) {
                 (Some(reason), _) => Step::WaitForKafka(reason),
@@ -276,7 +279,7 @@ impl<'a> View<'a> {
                 "node {} has run this cluster alone, and its metadata log is not in these directories. \
                  ZooKeeper is outdated since then, so it is not imported again: restore that disk. To \
                  discard everything that was written since then, delete the znodes {ROOT_PATH} and \
-                 /controller (for a new cluster also /cluster), and start again",
+                 /controller (for a new cluster also /cluster), and start again. {DEVELOPMENT_HINT}",
                 claim.node_id
             );
             let hint = match self.node_id {

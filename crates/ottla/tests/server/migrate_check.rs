@@ -60,7 +60,9 @@ fn every_setting_that_prevents_a_start_is_reported_at_once() {
         ("metric.reporters=a.Reporter\nconfluent.license=none".into(), "cannot read the JAAS file"),
     ];
     let lines: Vec<_> = settings.iter().map(|(lines, _)| lines.as_str()).collect();
-    let jvm = format!("-javaagent:/agent.jar=token={SECRET} -Djava.security.auth.login.config=/missing.conf");
+    let jvm = format!(
+        "-javaagent:/agent.jar=token={SECRET} -Djava.security.auth.login.config=/missing.conf -Djdk.tls.a={SECRET}"
+    );
     let shell = Shell::default().with("KAFKA_OPTS", jvm);
     let kraft = "process.roles=broker\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
                  controller.quorum.voters=2@127.0.0.1:1";
@@ -75,7 +77,12 @@ fn every_setting_that_prevents_a_start_is_reported_at_once() {
         for text in settings.iter().map(|(_, text)| *text).chain([failure, "cannot be checked"]) {
             assert!(has(&report, "blockers", text), "{text}: {report:#}");
         }
-        for text in ["metric.reporters", "only Confluent Server", "-javaagent:/agent.jar (KAFKA_OPTS)"] {
+        for text in [
+            "metric.reporters",
+            "only Confluent Server",
+            "-javaagent:/agent.jar (KAFKA_OPTS)",
+            "-Djdk.tls.a: ",
+        ] {
             assert!(has(&report, "warnings", text), "{text}: {report:#}");
         }
         let text = shell.run(&format!("migrate check {arguments}"), "").unwrap_err();

@@ -235,6 +235,7 @@ async fn cluster_with_mutual_tls_forms_replicates_and_detects_crash() {
     let seeds = nodes.each_ref().map(Server::address).join(",");
     for node in &mut nodes {
         node.arguments.extend(["--join".into(), seeds.clone()]);
+        node.environment.push(("KAFKA_CREATE_TOPICS".into(), "t:3:3".into()));
         node.spawn();
     }
     for node in &mut nodes {
@@ -242,8 +243,8 @@ async fn cluster_with_mutual_tls_forms_replicates_and_detects_crash() {
     }
     nodes.sort_by_key(|node| node.port);
     let admin = client(&nodes[0], Some("alice")).await.admin();
-    let topic = NewTopic::new("t").partitions(3).replication_factor(3);
-    eventually("the topic is created", async || admin.create_topic(&topic).await.ok()).await;
+    let declared = eventually("the topic is created", async || admin.client().topic("t").await.ok()).await;
+    assert_eq!((declared.partitions.len(), declared.partitions[0].replicas.len()), (3, 3));
     check_round_trip(&nodes[1], Some("alice"), "t", &[10, 500_000, 70_000, 3]).await;
     let has_isr_of = async |size| {
         let topics = admin.list_topics().await.ok()?;

@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::{env, fmt, io};
 
-use crate::jaas;
+use crate::jvm;
 
 /// The variable that names the key table with which a listener accepts tickets.
 pub const SERVER_KEYTAB: &str = "KRB5_KTNAME";
@@ -42,8 +42,7 @@ pub struct MissingEnvironment(Vec<(&'static str, String)>);
 ///
 /// Errors: a variable is not set, or names another file.
 pub fn check_environment(variable: &'static str, keytab: Option<&str>) -> Result<(), EnvironmentError> {
-    let properties = jaas::jvm_properties(&env::var("KAFKA_OPTS").unwrap_or_default());
-    let krb5_conf = properties.get("java.security.krb5.conf").map(String::as_str);
+    let krb5_conf = jvm::of_process().get("java.security.krb5.conf").map(String::as_str);
     let mut missing = Vec::new();
     let has_private_cache = env::var(TICKET_CACHE).is_ok_and(|cache| cache == PRIVATE_CACHE);
     if variable == CLIENT_KEYTAB && keytab.is_some() && !has_private_cache {
@@ -69,7 +68,12 @@ impl MissingEnvironment {
     #[must_use]
     pub fn restart_process(&self) -> io::Error {
         let error = match env::current_exe() {
-            Ok(program) => Command::new(program).args(env::args_os().skip(1)).envs(self.0.clone()).exec(),
+            Ok(program) => {
+                // The name under which the program was started selects one of Kafka's tools.
+                let mut arguments = env::args_os();
+                let name = arguments.next().unwrap_or_default();
+                Command::new(program).arg0(name).args(arguments).envs(self.0.clone()).exec()
+            }
             Err(error) => error,
         };
         io::Error::new(error.kind(), format!("{self}; restarting with them failed: {error}"))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 use rustls::client::Resumption;
+use rustls::pki_types::ServerName;
 
 use super::stores::Stores;
 use super::trust::Role;
@@ -17,11 +18,13 @@ use crate::Configs;
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<ClientConfig>,
+    /// `None` if any server is accepted.
+    verifier: Option<Arc<ServerVerifier>>,
 }
 
 impl ClientTls {
     /// Reads the `ssl.*` keys of a Kafka client and loads the stores that they name. Without a trust store
-    /// the public roots of the operating system are trusted.
+    /// that of the JVM properties applies, or else the public roots of the operating system.
     ///
     /// Errors: a config is invalid, or a store cannot be loaded.
     pub fn from_configs(configs: &dyn Configs) -> Result<Self, TlsConfigError> {
@@ -42,14 +45,14 @@ impl ClientTls {
                 return Err(TlsConfigError::new(&config.key, reason));
             }
         };
-        let verifier = ServerVerifier { trust_store: stores.trust(), checks_host_name };
+        let verifier = Arc::new(ServerVerifier { trust_store: stores.trust(), checks_host_name, host: None });
         let mut config = policy::config_builder(configs, Role::Client, ClientConfig::builder_with_provider)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_cert_resolver(Arc::new(KeySelector(stores.keys.clone())));
+            .with_custom_certificate_verifier(Arc::<ServerVerifier>::clone(&verifier))
+            .with_client_cert_resolver(KeySelector::new(&stores.keys));
         // Sessions are cached by host name, but brokers on one host differ only in their port.
         config.resumption = Resumption::disabled();
-        Ok(Self { config: Arc::new(config) })
+        Ok(Self { config: Arc::new(config), verifier: Some(verifier) })
     }
 
     /// Returns settings that accept any server, so a connection must not carry credentials or secrets.
@@ -61,13 +64,28 @@ impl ClientTls {
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(AnyServer))
                 .with_no_client_auth();
-        Ok(Self { config: Arc::new(config) })
+        Ok(Self { config: Arc::new(config), verifier: None })
     }
 
     /// Returns the rustls config for new connections.
     #[must_use]
     pub fn config(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.config)
+    }
+
+    /// Returns the rustls config and the server name for a connection to `host`. A name that rustls cannot
+    /// represent, such as `kafka.1`, is verified but not sent.
+    #[must_use]
+    pub fn for_host(&self, host: &str) -> (Arc<ClientConfig>, ServerName<'static>) {
+        if let Ok(name) = ServerName::try_from(host.to_owned()) {
+            return (self.config(), name);
+        }
+        let mut config = ClientConfig::clone(&self.config);
+        if let Some(verifier) = &self.verifier {
+            let verifier = ServerVerifier { host: Some(host.to_owned()), ..ServerVerifier::clone(verifier) };
+            config.dangerous().set_certificate_verifier(Arc::new(verifier));
+        }
+        (Arc::new(config), std::net::Ipv4Addr::UNSPECIFIED.into())
     }
 }
 

@@ -47,6 +47,11 @@ impl<'a> Element<'a> {
     pub fn child(&self, index: usize) -> Option<Self> {
         self.children()?.get(index).copied()
     }
+
+    /// Returns the dotted form of an element that is an OID.
+    pub fn oid(&self) -> String {
+        x509_parser::asn1_rs::Oid::new(self.content.into()).to_id_string()
+    }
 }
 
 /// Encodes an element whose content is the concatenation of `parts`.

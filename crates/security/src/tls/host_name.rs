@@ -4,40 +4,33 @@
 
 use std::net::IpAddr;
 
-use rustls::pki_types::ServerName;
 use x509_parser::prelude::{GeneralName, X509Certificate};
 
-/// Returns `true` if `certificate` is valid for `server`. An IP address must be among the subject alternative
+/// Returns `true` if `certificate` is valid for `host`. An IP address must be among the subject alternative
 /// names. A DNS name is compared with the common name if the certificate has no DNS names.
-pub(super) fn matches(certificate: &X509Certificate<'_>, server: &ServerName<'_>) -> bool {
+pub(super) fn matches(certificate: &X509Certificate<'_>, host: &str) -> bool {
     let Ok(extension) = certificate.subject_alternative_name() else { return false };
     let names = extension.map_or(&[][..], |extension| &extension.value.general_names);
-    match server {
-        ServerName::IpAddress(address) => {
-            let octets = match IpAddr::from(*address) {
-                IpAddr::V4(address) => address.octets().to_vec(),
-                IpAddr::V6(address) => address.octets().to_vec(),
-            };
-            names.iter().any(|name| matches!(name, GeneralName::IPAddress(bytes) if *bytes == octets))
-        }
-        ServerName::DnsName(host) => {
+    let octets = match host.parse() {
+        Ok(IpAddr::V4(address)) => address.octets().to_vec(),
+        Ok(IpAddr::V6(address)) => address.octets().to_vec(),
+        Err(_) => {
             let mut patterns: Vec<_> = names.iter().filter_map(dns_name).collect();
             if patterns.is_empty() {
                 patterns
                     .extend(certificate.subject().iter_common_name().last().and_then(|cn| cn.as_str().ok()));
             }
-            patterns.iter().any(|pattern| matches_pattern(pattern, host.as_ref()))
+            return patterns.iter().any(|pattern| matches_pattern(pattern, host));
         }
-        _ => false,
-    }
+    };
+    names.iter().any(|name| matches!(name, GeneralName::IPAddress(bytes) if *bytes == octets))
 }
-
 fn dns_name<'a>(name: &GeneralName<'a>) -> Option<&'a str> {
     if let GeneralName::DNSName(name) = name { Some(name) } else { None }
 }
 
 /// Compares without case. A `*` in the first of several labels stands for any text within that label.
-fn matches_pattern(pattern: &str, host: &str) -> bool {
+pub(super) fn matches_pattern(pattern: &str, host: &str) -> bool {
     let (pattern, host) = (pattern.to_ascii_lowercase(), host.trim_end_matches('.').to_ascii_lowercase());
     let (Some((first, domain)), Some((label, host_domain))) = (pattern.split_once('.'), host.split_once('.'))
     else {

@@ -2,9 +2,7 @@
 //!
 //! Source: RFC 2253; the JDK's `AVA.toRFC2253String`.
 
-use std::borrow::Cow;
-
-use x509_parser::asn1_rs::Oid;
+use std::collections::BTreeSet;
 
 use super::der::Element;
 
@@ -21,6 +19,44 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
+/// A distinguished name in the form in which names are compared: without regard to case, repeated blanks and
+/// string types. Source: RFC 5280 section 7.1.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CanonicalName(Vec<BTreeSet<(Vec<u8>, Value)>>);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Value {
+    Text(String),
+    Encoded(Vec<u8>),
+}
+
+impl CanonicalName {
+    /// Returns `None` if the DER-encoded `name` is malformed.
+    pub fn parse(name: &[u8]) -> Option<Self> {
+        let attribute = |attribute: &Element<'_>| {
+            let (oid, value) = (attribute.child(0)?, attribute.child(1)?);
+            let words =
+                |text: String| text.split(' ').filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" ");
+            let text = decode_string(&value).map(|text| Value::Text(words(text).to_lowercase()));
+            Some((oid.content.to_vec(), text.unwrap_or_else(|| Value::Encoded(value.encoded.to_vec()))))
+        };
+        let rdns = Element::parse(name)?.children()?;
+        rdns.iter()
+            .map(|rdn| rdn.children()?.iter().map(attribute).collect())
+            .collect::<Option<_>>()
+            .map(Self)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns `true` if this name is in the subtree of `base`.
+    pub fn starts_with(&self, base: &Self) -> bool {
+        self.0.starts_with(&base.0)
+    }
+}
+
 /// Formats the DER-encoded `name`, last RDN first. Returns `None` if it is malformed.
 pub(super) fn rfc2253(name: &[u8]) -> Option<String> {
     let format_rdn = |rdn: &Element<'_>| {
@@ -31,8 +67,7 @@ pub(super) fn rfc2253(name: &[u8]) -> Option<String> {
 }
 
 fn format_attribute(attribute: &Element<'_>) -> Option<String> {
-    let (oid, value) = (attribute.child(0)?, attribute.child(1)?);
-    let oid = Oid::new(Cow::Borrowed(oid.content)).to_id_string();
+    let (oid, value) = (attribute.child(0)?.oid(), attribute.child(1)?);
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
     Some(match keyword.zip(decode_string(&value)) {
         Some((keyword, text)) => format!("{keyword}={}", escape(&text)),

@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::CertificateDer;
 use zeroize::Zeroizing;
 
+use super::der::Element;
 use super::pkcs12;
 use super::store_format::StoreError;
 
@@ -21,8 +22,12 @@ pub(super) fn is_pem(bytes: &[u8]) -> bool {
 pub(super) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let certificates = blocks(text)?
         .into_iter()
-        .filter(|(label, _)| label == "CERTIFICATE" || label == "X509 CERTIFICATE")
-        .map(|(_, body)| Ok(CertificateDer::from(decode(body)?.to_vec())))
+        .filter(|(label, _)| ["CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE"].contains(&&**label))
+        .map(|(_, body)| {
+            // OpenSSL appends its trust settings to a trusted certificate. Java ignores them.
+            let bytes = decode(body)?;
+            Ok(CertificateDer::from(Element::parse(&bytes).map_or(&bytes[..], |it| it.encoded).to_vec()))
+        })
         .collect::<Result<Vec<_>, StoreError>>()?;
     if certificates.is_empty() {
         return Err(StoreError::invalid("the PEM text contains no CERTIFICATE block"));

@@ -68,11 +68,12 @@ fn parse_parts(
             let password = passwords.key.or(passwords.store).unwrap_or_default();
             parse_part(&data_part(&bags), password).map_err(|error| key_error(&error))?
         } else {
-            parse_part(part.encoded, passwords.store.unwrap_or_default()).map_err(|_| {
-                match passwords.store {
-                    Some(_) => StoreError::StorePassword,
-                    None => StoreError::invalid("the PKCS12 store is encrypted; set its password"),
-                }
+            parse_part(part.encoded, passwords.store.unwrap_or_default()).map_err(|error| match passwords
+                .store
+            {
+                _ if matches!(error, Error::UnsupportedEncryptionScheme) => unreadable(&error),
+                Some(_) => StoreError::StorePassword,
+                None => StoreError::invalid("the PKCS12 store is encrypted; set its password"),
             })?
         };
         archive.keys.extend(parsed.keys);
@@ -120,8 +121,9 @@ fn certificate(bag: &CertificateBag) -> CertificateDer<'static> {
 fn key_error(error: &Error) -> StoreError {
     match error {
         Error::UnsupportedEncryptionScheme | Error::InvalidParameters => StoreError::invalid(
-            "the private key uses an unsupported cipher or over 1,000,000 iterations; encrypt it with AES \
-             (PBES2) or PBE-SHA1-3DES",
+            "the private key uses an obsolete cipher or over 1,000,000 iterations; convert a PKCS12 store with \
+             `keytool -importkeystore -srckeystore OLD -destkeystore NEW`, and a PEM key with `openssl pkcs8 \
+             -topk8 -v1 PBE-SHA1-3DES -provider legacy -provider default -in OLD -out NEW`",
         ),
         _ => StoreError::KeyPassword,
     }
@@ -129,6 +131,7 @@ fn key_error(error: &Error) -> StoreError {
 
 fn unreadable(error: &Error) -> StoreError {
     StoreError::invalid(format!(
-        "the file is not a supported PKCS12 store ({error}); rewrite it with `keytool -importkeystore`"
+        "the file is not a supported PKCS12 store ({error}); convert it with `keytool -importkeystore \
+         -srckeystore OLD -destkeystore NEW`"
     ))
 }

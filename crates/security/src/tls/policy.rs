@@ -11,7 +11,9 @@ use rustls::{
     ConfigBuilder, ConfigSide, SupportedCipherSuite, SupportedProtocolVersion, WantsVerifier, WantsVersions,
 };
 
-use super::trust::{PROVIDER, Role};
+use super::server_name::CIPHER_SUITES;
+use super::signature::PROVIDER;
+use super::trust::Role;
 use super::{TlsConfigError, non_blank};
 use crate::{Config, Configs};
 
@@ -30,10 +32,11 @@ pub(super) fn config_builder<Side: ConfigSide>(
 ) -> Result<ConfigBuilder<Side, WantsVerifier>, TlsConfigError> {
     check_plugins(configs)?;
     let versions = versions(configs, role)?;
-    let mut provider = CryptoProvider::clone(&PROVIDER);
+    let mut provider =
+        CryptoProvider { cipher_suites: CIPHER_SUITES.clone(), ..CryptoProvider::clone(&PROVIDER) };
     let listed = non_blank(configs, "ssl.cipher.suites");
     if let Some(listed) = &listed {
-        let find = |name| PROVIDER.cipher_suites.iter().copied().find(|suite| iana_name(*suite) == name);
+        let find = |name| CIPHER_SUITES.iter().copied().find(|suite| iana_name(*suite) == name);
         provider.cipher_suites = entries(listed).filter_map(find).collect();
     }
     // A version without a cipher suite must not be negotiated: the handshake would fail.
@@ -47,6 +50,22 @@ pub(super) fn config_builder<Side: ConfigSide>(
         );
         TlsConfigError::new(listed.as_ref().map_or("ssl.cipher.suites", |listed| &listed.key), reason)
     })
+}
+
+/// Returns the entries of both lists that are never negotiated.
+pub(super) fn unsupported_entries(configs: &dyn Configs) -> Vec<TlsConfigError> {
+    let suites: Vec<_> = CIPHER_SUITES.iter().copied().map(iana_name).collect();
+    let versions = vec!["TLSv1.2".to_owned(), "TLSv1.3".to_owned()];
+    let unsupported = |(key, supported): (&str, Vec<String>)| {
+        let list = non_blank(configs, key)?;
+        let names: Vec<_> = entries(&list).filter(|name| !supported.iter().any(|it| it == name)).collect();
+        let reason = format!("{}: not supported, so peers need another entry of the list", names.join(", "));
+        (!names.is_empty()).then(|| TlsConfigError::new(&list.key, reason))
+    };
+    [("ssl.enabled.protocols", versions), ("ssl.cipher.suites", suites)]
+        .into_iter()
+        .filter_map(unsupported)
+        .collect()
 }
 
 fn versions(

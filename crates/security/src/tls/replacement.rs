@@ -3,13 +3,13 @@
 use std::io;
 use std::sync::Arc;
 
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
 use super::server::ServerTls;
 use super::stores::Stores;
-use super::trust::{Role, parse_certificate};
+use super::trust::{Role, check_validity, parse_certificate};
 use super::verifiers::{KeySelector, ServerVerifier};
 use super::{TlsConfigError, name, non_blank, policy};
 use crate::Configs;
@@ -18,7 +18,8 @@ use crate::Configs;
 /// subject alternative names.
 ///
 /// Errors: a store was added or removed, the number of keys changed, a subject changed without
-/// `ssl.allow.dn.changes`, or an alternative name was lost without `ssl.allow.san.changes`.
+/// `ssl.allow.dn.changes`, an alternative name was lost without `ssl.allow.san.changes`, or a valid
+/// certificate would be replaced by one that has expired or is not valid yet.
 pub fn check_replacement(configs: &dyn Configs, old: &Stores, new: &Stores) -> Result<(), TlsConfigError> {
     if old.trust_store.is_some() != new.trust_store.is_some() {
         let reason = "a trust store cannot be added to or removed from a running listener";
@@ -35,6 +36,9 @@ pub fn check_replacement(configs: &dyn Configs, old: &Stores, new: &Stores) -> R
     let allows =
         |key| non_blank(configs, key).is_some_and(|config| config.value.eq_ignore_ascii_case("true"));
     for (old, new) in identities(&old.keys).into_iter().zip(identities(&new.keys)) {
+        if let (None, Some(invalidity)) = (&old.invalidity, &new.invalidity) {
+            return fail(format!("{invalidity}, and must not replace a valid certificate"));
+        }
         if old.subject != new.subject && !allows("ssl.allow.dn.changes") {
             return fail(format!(
                 "the subject changes from {} to {}; set ssl.allow.dn.changes=true to allow this",
@@ -62,11 +66,11 @@ pub fn check_handshake(
     client: &Stores,
     server: &Stores,
 ) -> Result<(), TlsConfigError> {
-    let verifier = ServerVerifier { trust_store: client.trust(), checks_host_name: false };
+    let verifier = ServerVerifier { trust_store: client.trust(), checks_host_name: false, host: None };
     let client_config = policy::config_builder(configs, Role::Client, ClientConfig::builder_with_provider)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_cert_resolver(Arc::new(KeySelector(client.keys.clone())));
+        .with_client_cert_resolver(KeySelector::new(&client.keys));
     let result = handshake(Arc::new(client_config), ServerTls::new(configs, server)?.config(), "node");
     result.map(drop).map_err(|error| {
         let reason = format!(
@@ -110,6 +114,8 @@ fn transfer(sender: &mut Connection, receiver: &mut Connection) -> io::Result<()
 struct Identity {
     subject: String,
     alternative_names: Vec<String>,
+    /// The reason that the chain is not valid now.
+    invalidity: Option<String>,
 }
 
 /// Returns the identities of a key store's entries, sorted, because a store has no order.
@@ -121,9 +127,22 @@ fn identities(keys: &[Arc<CertifiedKey>]) -> Vec<Identity> {
         Identity {
             subject: name::rfc2253(leaf.subject().as_raw()).unwrap_or_default(),
             alternative_names: names.map(ToString::to_string).collect(),
+            invalidity: invalidity(key),
         }
     };
     let mut identities: Vec<_> = keys.iter().map(identity).collect();
     identities.sort();
     identities
+}
+
+/// Describes the first certificate that is not valid now. Peers ignore the dates of a root.
+fn invalidity(key: &CertifiedKey) -> Option<String> {
+    let chain = key.cert.iter().filter_map(|der| parse_certificate(der).ok()).enumerate();
+    let mut checked = chain.filter(|(index, it)| *index == 0 || it.subject() != it.issuer());
+    let (_, invalid) = checked.find(|(_, it)| check_validity(it, UnixTime::now()).is_err())?;
+    let (subject, validity) = (name::rfc2253(invalid.subject().as_raw())?, invalid.validity());
+    Some(format!(
+        "the certificate {subject} is valid only from {} to {}",
+        validity.not_before, validity.not_after
+    ))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::server::NoServerSessionStorage;
+use rustls::sign::CertifiedKey;
 
 use super::mapping_rules::PrincipalMappingRules;
 use super::stores::Stores;
@@ -33,6 +34,7 @@ pub struct ServerTls {
     config_without_client_auth: Arc<ServerConfig>,
     client_auth: ClientAuth,
     rules: Arc<PrincipalMappingRules>,
+    keys: Arc<[Arc<CertifiedKey>]>,
 }
 
 impl ServerTls {
@@ -56,6 +58,7 @@ impl ServerTls {
             config_without_client_auth: rustls_config(configs, stores, ClientAuth::None)?,
             client_auth,
             rules: Arc::new(rules),
+            keys: stores.keys.clone().into(),
         })
     }
 
@@ -69,6 +72,16 @@ impl ServerTls {
     #[must_use]
     pub fn config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.config)
+    }
+
+    /// Returns the rustls config for a connection whose server name
+    /// [`hide_server_name`](super::hide_server_name) has returned.
+    #[must_use]
+    pub fn config_for(&self, server_name: String) -> Arc<ServerConfig> {
+        let mut config = ServerConfig::clone(&self.config);
+        config.cert_resolver =
+            Arc::new(KeySelector { keys: self.keys.to_vec(), server_name: Some(server_name) });
+        Arc::new(config)
     }
 
     /// Returns the listener's `ssl.client.auth`.
@@ -107,7 +120,7 @@ fn rustls_config(
             is_required: client_auth == ClientAuth::Required,
         })),
     };
-    let mut config = builder.with_cert_resolver(Arc::new(KeySelector(stores.keys.clone())));
+    let mut config = builder.with_cert_resolver(KeySelector::new(&stores.keys));
     // A resumed session would skip the validation of a certificate that has expired since.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

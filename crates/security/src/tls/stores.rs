@@ -6,15 +6,14 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use rustls::crypto::aws_lc_rs::sign::any_supported_type;
-use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
+use super::signature::{PublicKey, signing_key};
 use super::store_format::{KeyEntry, Passwords, StoreContents, StoreError};
 use super::trust::{TrustStore, parse_certificate};
 use super::{TlsConfigError, non_blank, pem};
-use crate::{Config, Configs};
+use crate::{Config, Configs, jvm};
 
 /// The files of a key store that is a directory, as Kubernetes mounts a TLS secret: the key and its chain.
 const KEY_DIRECTORY_FILES: [&str; 2] = ["tls.key", "tls.crt"];
@@ -136,9 +135,13 @@ fn load_key_store(configs: &dyn Configs) -> Result<(String, Vec<Arc<CertifiedKey
 
 fn load_trust_store(configs: &dyn Configs) -> Result<(String, Option<TrustStore>), TlsConfigError> {
     check_type(configs, "ssl.truststore.type")?;
-    let password = non_blank(configs, "ssl.truststore.password");
-    let location = non_blank(configs, "ssl.truststore.location");
-    match (location, non_blank(configs, "ssl.truststore.certificates"), &password) {
+    let [location, inline, password] = ["location", "certificates", "password"]
+        .map(|name| non_blank(configs, &format!("ssl.truststore.{name}")));
+    let (location, password) = match (location, &inline, password) {
+        (None, None, None) => jvm::trust_store(jvm::of_process()),
+        (location, _, password) => (location, password),
+    };
+    match (location, inline, &password) {
         (Some(location), None, _) => {
             let trust_store = StoreContents::parse_trust_store(&read(&location)?, value(password.as_ref()))
                 .and_then(|contents| TrustStore::new(contents.trusted))
@@ -171,8 +174,7 @@ fn load_system_roots() -> Arc<TrustStore> {
 
 /// Prepares `entry` for signing. rustls's own comparison of key and certificate rejects X.509 version 1.
 fn certified_key(entry: KeyEntry) -> Result<Arc<CertifiedKey>, StoreError> {
-    let key = PrivateKeyDer::try_from(&entry.key[..]).ok().and_then(|key| any_supported_type(&key).ok());
-    let key = key.ok_or_else(|| {
+    let key = signing_key(&entry.key).ok_or_else(|| {
         StoreError::invalid(
             "the private key is not supported; use RSA with 2048 to 8192 bits, ECDSA on P-256, P-384 or \
              P-521, or Ed25519",
@@ -180,7 +182,7 @@ fn certified_key(entry: KeyEntry) -> Result<Arc<CertifiedKey>, StoreError> {
     })?;
     let leaf = entry.chain.first().and_then(|leaf| parse_certificate(leaf).ok());
     let leaf = leaf.ok_or_else(|| StoreError::invalid("the private key has no valid certificate"))?;
-    if key.public_key().is_some_and(|public_key| public_key.as_ref() != leaf.public_key().raw) {
+    if !PublicKey::parse(leaf.public_key().raw).is_ok_and(|public_key| public_key.belongs_to(&*key)) {
         return Err(StoreError::invalid(
             "the private key does not match the first certificate; the chain must start with the leaf",
         ));

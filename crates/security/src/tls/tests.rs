@@ -186,14 +186,14 @@ fn client_certificate_is_accepted_or_rejected_as_in_java() {
             ("server-only", Err("InvalidPurpose")),
             ("v1-expired", Err("Expired")),
             ("v3-expired", Err("Expired")),
-            ("v1-by-forged-ca", Err("UnknownIssuer")),
+            ("v1-by-forged-ca", Err("BadSignature")),
             ("v3-by-forged-ca", Err("BadSignature")),
             ("v1-by-alice", Err("UnknownIssuer")),
             ("v3-by-alice", Err("invalid peer certificate")),
             ("v1-by-v1", Err("UnknownIssuer")),
             ("v1-by-too-deep", Err("UnknownIssuer")),
             ("v3-by-too-deep", Err("invalid peer certificate")),
-            ("v1-by-constrained", Err("UnhandledCriticalExtension")),
+            ("v1-by-constrained", Err("outside the name constraints")),
         ] {
             match (principal(&client_with(name), version), expected) {
                 (Err(error), Err(reason)) if error.contains(reason) => {}
@@ -303,6 +303,7 @@ fn replacement_must_keep_subject_names_and_stores() {
         ("keystore.location=@broker-other-subject.pem allow.dn.changes=true", None),
         ("keystore.location=@broker-lost-name.pem", Some("lacks the alternative name")),
         ("keystore.location=@broker-lost-name.pem allow.san.changes=true", None),
+        ("keystore.location=@v3-expired.pem", Some("must not replace a valid certificate")),
         ("keystore.location=", Some("number of keys")),
         ("truststore.location=", Some("trust store cannot be added")),
     ] {
@@ -345,4 +346,65 @@ fn certificate_without_dns_name_cannot_escape_name_constraints() {
         principal(&ClientTls::from_configs(&client).unwrap(), &listener).is_ok()
     };
     assert_eq!([vec!["a.team.example".to_owned()], vec![]].map(is_accepted), [true, false]);
+}
+
+#[test]
+fn certificates_that_issue_each_other_cost_few_signature_checks() {
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+
+    // Each one is a valid issuer of all others, so there are 9! paths.
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let chain = vec![params.self_signed(&key).unwrap().der().clone(); 10];
+    let (store, start) = (stores(TRUSTS_CA).trust(), std::time::Instant::now());
+    let result =
+        store.verify(&chain[0], &chain[1..], trust::Role::Client, rustls::pki_types::UnixTime::now());
+    assert_eq!(result, Err(rustls::CertificateError::UnknownIssuer));
+    assert!(start.elapsed().as_secs() < 10);
+}
+
+#[test]
+fn host_name_that_ends_in_a_number_is_verified() {
+    let (certified, dir) =
+        (rcgen::generate_simple_self_signed(["kafka.1".into()]).unwrap(), tempfile::tempdir().unwrap());
+    let path = dir.path().join("node.pem");
+    fs::write(&path, certified.signing_key.serialize_pem() + &certified.cert.pem()).unwrap();
+    let client =
+        ClientTls::from_configs(&configs(&format!("truststore.location={}", path.display()))).unwrap();
+    let listener = server(&format!("keystore.location={}", path.display())).unwrap();
+    let is_accepted = |host| {
+        let (config, name) = client.for_host(host);
+        handshake(config, listener.config(), &name.to_str()).is_ok()
+    };
+    assert_eq!(["kafka.1", "kafka.2"].map(is_accepted), [true, false]);
+}
+
+#[test]
+fn differences_name_what_only_kafka_would_accept() {
+    let found = |text: &str, verifies_peers| {
+        let found = differences(&configs(text), &stores(text), verifies_peers);
+        found.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+    };
+    assert_eq!(found(BROKER, true), "");
+    assert_eq!(found("truststore.location=@v3-expired.pem", false), "");
+    for (text, expected) in [
+        ("truststore.location=@v3-expired.pem", "renew it (CN=v3)"),
+        ("truststore.location=@v1-by-constrained.pem", "outside them (CN=constrained)"),
+        ("truststore.location=@weak.pem", "or Ed25519 (CN=weak)"),
+        ("truststore.location=@weak.pem", "with SHA-256 (CN=weak)"),
+        ("keystore.location=@pss.pem", "TLS 1.3 (CN=localhost)"),
+        ("enabled.protocols=TLSv1.1,TLSv1.2", "ssl.enabled.protocols: TLSv1.1: not supported"),
+        (
+            "cipher.suites=TLS_AES_256_GCM_SHA384,TLS_RSA_WITH_AES_128_CBC_SHA",
+            ": TLS_RSA_WITH_AES_128_CBC_SHA: ",
+        ),
+    ] {
+        assert!(found(text, true).contains(expected), "{text}: {}", found(text, true));
+    }
+}
+
+#[test]
+fn pss_key_signs_for_both_sides() {
+    let stores = "keystore.location=@pss.pem truststore.location=@pss.pem client.auth=required";
+    assert!(connect(stores, stores, "localhost").unwrap().peer_certificates().is_some());
 }

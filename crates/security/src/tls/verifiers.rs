@@ -5,25 +5,29 @@ use std::sync::Arc;
 
 use rustls::client::ResolvesClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, ProtocolVersion, SignatureScheme,
+};
 
-use super::der::Element;
-use super::host_name;
-use super::trust::{PROVIDER, Role, TrustStore, is_valid_signature, parse_certificate};
+use super::name::CanonicalName;
+use super::signature::{PublicKey, supported_schemes};
+use super::trust::{Certificate, Role, TrustStore, check_validity, parse_certificate};
+use super::{host_name, server_name};
 
 /// Maximum size in bytes of the issuer names that a server sends. Java rejects messages over 32 KiB.
 const ISSUER_HINTS_SIZE_MAX: usize = 24 << 10;
 
 /// A client's check of the server's certificate.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct ServerVerifier {
     pub trust_store: Arc<TrustStore>,
     pub checks_host_name: bool,
+    /// The server's host name, if rustls cannot represent it.
+    pub host: Option<String>,
 }
 
 /// A client's check that accepts any certificate.
@@ -39,7 +43,29 @@ pub(super) struct ClientVerifier {
 
 /// The choice among the entries of a key store.
 #[derive(Debug)]
-pub(super) struct KeySelector(pub Vec<Arc<CertifiedKey>>);
+pub(super) struct KeySelector {
+    pub keys: Vec<Arc<CertifiedKey>>,
+    /// The name that the client has sent, if rustls cannot represent it.
+    pub server_name: Option<String>,
+}
+
+impl KeySelector {
+    pub fn new(keys: &[Arc<CertifiedKey>]) -> Arc<Self> {
+        Arc::new(Self { keys: keys.to_vec(), server_name: None })
+    }
+}
+
+/// Returns the first of the best `keys`: one for `server_name` before others, and then a valid one before an
+/// expired one. Source: the JDK's `X509KeyManagerImpl`.
+fn best_key(keys: &[&Arc<CertifiedKey>], server_name: Option<&str>) -> Option<Arc<CertifiedKey>> {
+    let defects = |key: &&&Arc<CertifiedKey>| {
+        let leaf = parse_certificate(&key.cert[0]).ok()?;
+        let is_for_other_name = server_name.is_some_and(|name| !host_name::matches(&leaf, name));
+        Some((is_for_other_name, check_validity(&leaf, UnixTime::now()).is_err()))
+    };
+    let best = if keys.len() > 1 { keys.iter().min_by_key(defects) } else { keys.first() };
+    best.map(|key| Arc::clone(key))
+}
 
 /// Defines the methods that both verifier traits have.
 macro_rules! handshake_signature_methods {
@@ -50,7 +76,8 @@ macro_rules! handshake_signature_methods {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            verify_tls12_signature(message, certificate, signature)
+            // A client signs the whole handshake.
+            verify_signature(ProtocolVersion::TLSv1_2, &server_name::restore(message), certificate, signature)
         }
 
         fn verify_tls13_signature(
@@ -59,14 +86,11 @@ macro_rules! handshake_signature_methods {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let certificate = parse_certificate(certificate)?;
-            let key = certificate.public_key().raw.into();
-            let algorithms = &PROVIDER.signature_verification_algorithms;
-            verify_tls13_signature_with_raw_key(message, &key, signature, algorithms)
+            verify_signature(ProtocolVersion::TLSv1_3, message, certificate, signature)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            PROVIDER.signature_verification_algorithms.supported_schemes()
+            supported_schemes()
         }
     };
 }
@@ -81,7 +105,8 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.trust_store.verify(leaf, intermediates, Role::Server, now)?;
-        if self.checks_host_name && !host_name::matches(&parse_certificate(leaf)?, server) {
+        let host = self.host.as_deref().map_or_else(|| server.to_str(), Into::into);
+        if self.checks_host_name && !host_name::matches(&parse_certificate(leaf)?, &host) {
             return Err(CertificateError::NotValidForName.into());
         }
         Ok(ServerCertVerified::assertion())
@@ -132,7 +157,8 @@ impl ClientCertVerifier for ClientVerifier {
 
 impl ResolvesServerCert for KeySelector {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.0.iter().find(|entry| entry.key.choose_scheme(hello.signature_schemes()).is_some()).cloned()
+        let usable = self.keys.iter().filter(|it| it.key.choose_scheme(hello.signature_schemes()).is_some());
+        best_key(&usable.collect::<Vec<_>>(), self.server_name.as_deref().or(hello.server_name()))
     }
 }
 
@@ -140,33 +166,29 @@ impl ResolvesClientCert for KeySelector {
     /// Sends no certificate if the server lists none of its issuers, as Java does. A server that only
     /// requests a certificate then accepts the client as anonymous.
     fn resolve(&self, issuers: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let issuers: Vec<_> = issuers.iter().filter_map(|it| CanonicalName::parse(it)).collect();
         let is_listed = |der: &CertificateDer<'_>| {
-            parse_certificate(der).is_ok_and(|certificate| {
-                issuers.contains(&certificate.issuer().as_raw())
-                    || issuers.contains(&certificate.subject().as_raw())
-            })
+            Certificate::parse(der)
+                .is_ok_and(|it| issuers.contains(&it.issuer) || issuers.contains(&it.subject))
         };
-        let mut usable = self.0.iter().filter(|entry| entry.key.choose_scheme(schemes).is_some());
-        usable.find(|entry| issuers.is_empty() || entry.cert.iter().any(is_listed)).cloned()
+        let usable = self.keys.iter().filter(|entry| entry.key.choose_scheme(schemes).is_some());
+        let listed = usable.filter(|entry| issuers.is_empty() || entry.cert.iter().any(is_listed));
+        best_key(&listed.collect::<Vec<_>>(), None)
     }
 
     fn has_certs(&self) -> bool {
-        !self.0.is_empty()
+        !self.keys.is_empty()
     }
 }
 
-fn verify_tls12_signature(
+fn verify_signature(
+    version: ProtocolVersion,
     message: &[u8],
     certificate: &CertificateDer<'_>,
     signature: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
     let certificate = parse_certificate(certificate)?;
-    let key_info = Element::parse(certificate.public_key().raw).ok_or(CertificateError::BadEncoding)?;
-    let algorithms = PROVIDER.signature_verification_algorithms.mapping.iter();
-    let algorithms = algorithms.filter(|(scheme, _)| *scheme == signature.scheme).flat_map(|(_, all)| *all);
-    if is_valid_signature(algorithms.copied(), key_info.content, message, signature.signature()) {
-        Ok(HandshakeSignatureValid::assertion())
-    } else {
-        Err(CertificateError::BadSignature.into())
-    }
+    let key = PublicKey::parse(certificate.public_key().raw)?;
+    key.verify_handshake(version, signature.scheme, message, signature.signature())?;
+    Ok(HandshakeSignatureValid::assertion())
 }

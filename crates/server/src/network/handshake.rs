@@ -14,15 +14,14 @@ use std::time::Duration;
 use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::security::Principal;
 use ottla_protocol::time::Monotonic;
-use ottla_security::tls::ServerTls;
+use ottla_security::tls::{ServerTls, hide_server_name};
 use rustls::ServerConnection;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_rustls::TlsAcceptor;
 
 use super::acceptor::{ListenerEvent, ShardSender};
 use super::admission::Admitted;
@@ -141,11 +140,10 @@ impl Handshake {
 }
 
 async fn establish(stream: &mut TcpStream, tls: &ServerTls, maps_principal: bool) -> io::Result<Established> {
-    let (reader, writer) = stream.split();
-    let mut limited = tokio::io::join(reader.take(HANDSHAKE_BYTES_MAX), writer);
-    let accepted = TlsAcceptor::from(tls.config()).accept(&mut limited).await;
-    let session = match accepted.map(|stream| stream.into_inner().1) {
-        Err(_) if limited.reader().limit() == 0 => {
+    let (reader, mut writer) = stream.split();
+    let mut limited = reader.take(HANDSHAKE_BYTES_MAX);
+    let session = match accept(&mut limited, &mut writer, tls).await {
+        Err(_) if limited.limit() == 0 => {
             return Err(io::Error::other("the handshake is too large"));
         }
         result => result?,
@@ -155,6 +153,50 @@ async fn establish(stream: &mut TcpStream, tls: &ServerTls, maps_principal: bool
         None => Principal::Anonymous,
     };
     Ok(Established { session: Box::new(session), principal })
+}
+
+/// Runs the handshake record by record, so that each `ClientHello` can be adapted before rustls reads it.
+async fn accept(
+    reader: &mut (impl AsyncRead + Unpin),
+    writer: &mut (impl AsyncWrite + Unpin),
+    tls: &ServerTls,
+) -> io::Result<ServerConnection> {
+    let mut record = read_record(reader).await?;
+    let config = hide_server_name(&mut record).map_or_else(|| tls.config(), |name| tls.config_for(name));
+    let mut session = ServerConnection::new(config).map_err(io::Error::other)?;
+    loop {
+        let (mut unread, mut result) = (&record[..], Ok(()));
+        while result.is_ok() && !unread.is_empty() && session.read_tls(&mut unread)? > 0 {
+            result = session.process_new_packets().map(drop);
+        }
+        // After an error the output is an alert.
+        let mut output = Vec::new();
+        while session.wants_write() {
+            session.write_tls(&mut output)?;
+        }
+        let written = writer.write_all(&output).await;
+        result.map_err(io::Error::other).and(written)?;
+        if !session.is_handshaking() {
+            return Ok(session);
+        }
+        record = read_record(reader).await?;
+        hide_server_name(&mut record);
+    }
+}
+
+/// Reads one TLS record. Of anything else it reads only the header, which rustls rejects.
+async fn read_record(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    let mut header = [0; 5];
+    reader.read_exact(&mut header).await?;
+    let size = match header {
+        [20..=23, 3, _, high, low] => usize::from(u16::from_be_bytes([high, low])),
+        _ => 0,
+    };
+    let mut record = header.to_vec();
+    match reader.take(size as u64).read_to_end(&mut record).await? {
+        read if read == size => Ok(record),
+        _ => Err(io::ErrorKind::UnexpectedEof.into()),
+    }
 }
 
 /// The rate-limited log of failed handshakes.

@@ -2,12 +2,13 @@
 //! ready.
 
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use ottla_metadata::config::{Listener, NetworkConfig};
 use ottla_metadata::image::SecurityProtocol;
+use ottla_security::jvm;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 /// A bound listener. `address` has the actual port, also if the configured port was 0.
@@ -56,8 +57,8 @@ pub(crate) fn is_in_use(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::AddrInUse)
 }
 
-/// Binds a port on all available addresses of `host`, and returns the first address and the sockets. An empty
-/// host means all IPv4 and IPv6 interfaces.
+/// Binds a port on all available addresses of `host`, and returns the first address and the sockets. As in
+/// Java, an empty host and `0.0.0.0` mean all IPv4 and IPv6 interfaces.
 pub(crate) fn bind_host(
     host: &str,
     mut port: u16,
@@ -92,7 +93,10 @@ pub(crate) fn bind_host(
         return Err(failure.map_or_else(|| anyhow!("no address"), anyhow::Error::from));
     };
     let address = first.local_addr()?;
-    if host.is_empty() {
+    let prefers_ipv4 = jvm::of_process().get("java.net.preferIPv4Stack");
+    if address.ip() == Ipv4Addr::UNSPECIFIED
+        && !prefers_ipv4.is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    {
         match bind_ipv6_wildcard(port, backlog) {
             Ok(socket) => sockets.push(socket),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error.into()),
@@ -131,15 +135,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listener_without_host_accepts_ipv4_and_ipv6() {
-        let (name, security_protocol) = ("PLAINTEXT".into(), SecurityProtocol::PLAINTEXT);
-        let bound = bind(&Listener { name, security_protocol, host: "".into(), port: 0 }, 5).unwrap();
-        for host in ["127.0.0.1", "::1"] {
-            let is_reached = std::net::TcpStream::connect((host, bound.address.port())).is_ok();
-            assert_eq!(is_reached, TcpListener::bind((host, 0)).is_ok(), "{host}, if the machine has it");
+    fn wildcard_listener_accepts_ipv4_and_ipv6() {
+        for wildcard in ["", "0.0.0.0"] {
+            let (name, security_protocol) = ("PLAINTEXT".into(), SecurityProtocol::PLAINTEXT);
+            let bound =
+                bind(&Listener { name, security_protocol, host: wildcard.into(), port: 0 }, 5).unwrap();
+            for host in ["127.0.0.1", "::1"] {
+                let is_reached = std::net::TcpStream::connect((host, bound.address.port())).is_ok();
+                assert_eq!(is_reached, TcpListener::bind((host, 0)).is_ok(), "{host}, if the machine has it");
+            }
+            assert!(bound.sockets[0].accept().unwrap().1.is_ipv4());
         }
     }
-
     #[test]
     fn connections_inherit_configured_buffer_sizes() {
         use ottla_metadata::config::{BrokerConfig, ConfigLayers, StaticConfig};

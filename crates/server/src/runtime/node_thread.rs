@@ -205,10 +205,10 @@ impl NodeHost {
                 // The supervisor drops its receiver only when the broker ends.
                 drop(self.to_peers.send(request));
             }
-            NodeEffect::ValidateTls { request, layers } => {
+            NodeEffect::ValidateTls { request, change } => {
                 let to_self = self.to_self.clone();
                 let report = move |result| drop(to_self.send(NodeInput::TlsValidated { request, result }));
-                self.tls_reloader.validate(*layers, report);
+                self.tls_reloader.validate(change.layers, change.keys, report);
             }
             NodeEffect::Publish { image, changes } => {
                 self.images.send_replace(Arc::clone(&image));

@@ -14,10 +14,12 @@ use ottla_broker::log_event::LogEvent;
 use ottla_broker::node::{Node, NodeInput, NodeSetup};
 use ottla_config::{Configuration, Options, TemporaryDirectory};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, check_startup};
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 use tokio::runtime::{EnterGuard, Runtime};
 
+use super::declared_topics;
 use super::descriptors::Descriptors;
 use super::monitor_thread::MonitorThread;
 use super::node_thread::NodeEvent;
@@ -66,6 +68,8 @@ pub(crate) struct Supervisor {
     listeners: Listeners,
     clock: Clock,
     instructions: Option<String>,
+    /// The topics of `KAFKA_CREATE_TOPICS`.
+    topics: Vec<CreatableTopic>,
     http: Option<HttpEndpoint>,
     /// The directory of an ephemeral broker. It is the last field, so that it is removed last.
     _directory: Option<TemporaryDirectory>,
@@ -95,6 +99,9 @@ impl Supervisor {
         }
         let security = NodeSecurity::new(&config, &layers, &configuration.jvm_properties)
             .map_err(|error| configuration.explain_security_error(error))?;
+        for (key, reason) in security.differences() {
+            tracing::warn!(key, reason, "some clients of Kafka may be unable to connect");
+        }
         let listeners = bind_unless_running(&config, &security, &*disk)?;
         listeners.warn_if_exposed(&security.tls);
         let http_listener = match default_http {
@@ -148,6 +155,8 @@ impl Supervisor {
         if options.ephemeral {
             booted.node.set_initial_topics(configuration.topics.clone(), &config);
         }
+        let topics = configuration.declared_topics.clone();
+        booted.node.set_optional_topics(topics.clone());
         log_start(&config, &booted.cluster_id, &listeners, shard_count);
         limits.log();
         if let Some(level) = logging::default_level() {
@@ -167,7 +176,17 @@ impl Supervisor {
             Threads::start(booted, disk, static_config, config, clock, shard_count, resources, security)?;
         http.iter().for_each(HttpEndpoint::warn_if_closed_or_exposed);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Self { runtime, threads, inboxes, listeners, clock, instructions, http, _directory: directory })
+        Ok(Self {
+            runtime,
+            threads,
+            inboxes,
+            listeners,
+            clock,
+            instructions,
+            http,
+            topics,
+            _directory: directory,
+        })
     }
 
     /// Returns the HTTP listener, if there is one.
@@ -194,8 +213,8 @@ impl Supervisor {
         stop_requested: impl AsyncFnMut(),
         on_ready: impl FnMut(Ready) -> std::io::Result<()>,
     ) -> anyhow::Result<()> {
-        let Self { runtime, threads, inboxes, listeners, clock, .. } = self;
-        let supervision = supervise(threads, inboxes, listeners, clock, stop_requested, on_ready);
+        let Self { runtime, threads, inboxes, listeners, clock, topics, .. } = self;
+        let supervision = supervise(threads, inboxes, listeners, clock, topics, stop_requested, on_ready);
         // After a failure the threads are not joined, because they may never exit. The next start recovers
         // the logs.
         let threads = tokio::task::LocalSet::new().block_on(&runtime, supervision)?;
@@ -244,6 +263,7 @@ async fn supervise(
     mut inboxes: Inboxes,
     listeners: Listeners,
     clock: Clock,
+    mut topics: Vec<CreatableTopic>,
     mut stop_requested: impl AsyncFnMut(),
     mut on_ready: impl FnMut(Ready) -> std::io::Result<()>,
 ) -> anyhow::Result<Threads> {
@@ -273,49 +293,52 @@ async fn supervise(
     checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            due_at = checks.tick() => {
-                log_pause(due_at.elapsed());
-                logging::report_losses(std::time::Instant::now());
-                service_manager::report_readiness(&threads.monitor.sources);
-                // The watchdog starts when the broker is ready, because log recovery has no time limit.
-                if clients.is_none() && threads.watchdog.check() && is_stopping {
-                    bail!("disk stalled during shutdown; exiting without closing the logs");
-                }
-            }
-            event = inboxes.events.recv() => match event {
-                Some(NodeEvent::StartShards(start)) => threads.start_shards(*start)?,
-                Some(NodeEvent::Ready) => {
-                    threads.monitor.sources.has_started.store(true, std::sync::atomic::Ordering::Relaxed);
-                    let clients = clients.take().unwrap_or_default();
-                    let bound = if clients.is_empty() { &controllers } else { &clients };
-                    let elapsed = Duration::from_nanos(clock.monotonic().0);
-                    let elapsed_ms = elapsed.as_millis();
-                    tracing::info!(event = LogEvent::NodeStatus.as_field(), elapsed_ms, "node started");
-                    on_ready(Ready {
-                        listeners: bound.iter().map(|it| (Arc::clone(&it.name), it.address)).collect(),
-                        elapsed,
-                    })?;
-                    broker_listeners.start_accepting();
-                    for listener in &mut controllers {
-                        acceptors.open(listener, &threads.controller_shards(), &threads.admission)?;
-                    }
-                    service_manager::report_ready();
-                }
-                Some(NodeEvent::Stopping) => {
-                    is_stopping = true;
-                    threads.remote_calls.cancel();
-                }
-                Some(NodeEvent::Configured(config)) => {
-                    broker_listeners.configure(&config);
-                    threads.pools.configure(&config.remote_storage);
-                }
-                Some(NodeEvent::Stopped) => return Ok(threads),
-                Some(NodeEvent::Failed(reason)) => return Err(anyhow!(reason)),
-                None => bail!("the control plane exited unexpectedly"),
-            },
-            Some(request) = inboxes.to_peers.recv() => peers.send(request).unwrap_or_else(&*on_response),
-            () = stop_requested() => begin_shutdown(&threads, &mut acceptors, &mut broker_listeners),
-        }
+                   due_at = checks.tick() => {
+                       log_pause(due_at.elapsed());
+                       logging::report_losses(std::time::Instant::now());
+                       service_manager::report_readiness(&threads.monitor.sources);
+                       // The watchdog starts when the broker is ready, because log recovery has no time
+                       // limit.
+                       if clients.is_none() && threads.watchdog.check() && is_stopping {
+                           bail!("disk stalled during shutdown; exiting without closing the logs");
+                       }
+                   }
+                   event = inboxes.events.recv() => match event {
+                       Some(NodeEvent::StartShards(start)) => threads.start_shards(*start)?,
+                       Some(NodeEvent::Ready) => {
+                           threads.monitor.sources.has_started.store(true, std::sync::atomic::Ordering::Relaxed);
+                           let clients = clients.take().unwrap_or_default();
+                           let bound = if clients.is_empty() { &controllers } else { &clients };
+                           let elapsed = Duration::from_nanos(clock.monotonic().0);
+                           let elapsed_ms = elapsed.as_millis();
+                           tracing::info!(event = LogEvent::NodeStatus.as_field(), elapsed_ms, "node started");
+                           on_ready(Ready {
+                               listeners: bound.iter().map(|it| (Arc::clone(&it.name), it.address)).collect(),
+                               elapsed,
+                           })?;
+                           broker_listeners.start_accepting();
+                           for listener in &mut controllers {
+                               acceptors.open(listener, &threads.controller_shards(), &threads.admission)?;
+                           }
+                           service_manager::report_ready();
+                           let creation = declared_topics::create(Arc::clone(&threads.monitor), std::mem::take(&mut topics));
+        tokio::task::spawn_local(creation);
+                       }
+                       Some(NodeEvent::Stopping) => {
+                           is_stopping = true;
+                           threads.remote_calls.cancel();
+                       }
+                       Some(NodeEvent::Configured(config)) => {
+                           broker_listeners.configure(&config);
+                           threads.pools.configure(&config.remote_storage);
+                       }
+                       Some(NodeEvent::Stopped) => return Ok(threads),
+                       Some(NodeEvent::Failed(reason)) => return Err(anyhow!(reason)),
+                       None => bail!("the control plane exited unexpectedly"),
+                   },
+                   Some(request) = inboxes.to_peers.recv() => peers.send(request).unwrap_or_else(&*on_response),
+                   () = stop_requested() => begin_shutdown(&threads, &mut acceptors, &mut broker_listeners),
+               }
     }
 }
 

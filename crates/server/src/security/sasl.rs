@@ -36,7 +36,11 @@ const NO_KERBEROS: &str = "this build of Ottla has no Kerberos support. Build it
 
 /// The SASL configs of a node's listeners, by listener name. They never change while the node runs.
 #[derive(Default)]
-pub(crate) struct NodeSasl(BTreeMap<String, Arc<SaslListener>>);
+pub(crate) struct NodeSasl {
+    listeners: BTreeMap<String, Arc<SaslListener>>,
+    /// The key and the description of each part that Kafka supports further than Ottla does.
+    pub(super) differences: Vec<(String, String)>,
+}
 
 impl NodeSasl {
     /// Resolves the mechanisms of every SASL listener, and loads their users and keys. It may block for
@@ -50,15 +54,15 @@ impl NodeSasl {
         jvm: &BTreeMap<String, String>,
         errors: &mut Vec<anyhow::Error>,
     ) -> Self {
-        let mut loaded = BTreeMap::new();
+        let mut loaded = Self::default();
         for listener in config.node.listeners.iter().filter(|listener| uses_sasl(listener.security_protocol))
         {
-            match resolve(static_config, jvm, &listener.name, errors) {
-                Ok(resolved) => drop(loaded.insert(listener.name.clone(), resolved)),
+            match resolve(static_config, jvm, &listener.name, errors, &mut loaded.differences) {
+                Ok(resolved) => drop(loaded.listeners.insert(listener.name.clone(), resolved)),
                 Err(error) => errors.push(error),
             }
         }
-        Self(loaded)
+        loaded
     }
 
     /// Returns the reason for each mechanism of `listener` that this build lacks. No file is read.
@@ -76,13 +80,13 @@ impl NodeSasl {
 
     /// Returns the config of a listener, or `None` if the static configuration does not bind it with SASL.
     pub(crate) fn listener(&self, name: &str) -> Option<&Arc<SaslListener>> {
-        self.0.get(name)
+        self.listeners.get(name)
     }
 }
 
 impl fmt::Debug for NodeSasl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.0.keys()).finish()
+        f.debug_set().entries(self.listeners.keys()).finish()
     }
 }
 
@@ -91,6 +95,7 @@ fn resolve(
     jvm: &BTreeMap<String, String>,
     name: &str,
     errors: &mut Vec<anyhow::Error>,
+    differences: &mut Vec<(String, String)>,
 ) -> anyhow::Result<Arc<SaslListener>> {
     let configs = SaslConfigs { config, jvm, listener: name, mechanism: None };
     let enabled = configs.get_or_default("sasl.enabled.mechanisms");
@@ -98,7 +103,7 @@ fn resolve(
     let mut mechanisms = Vec::new();
     for mechanism in list(&enabled.value) {
         let configs = SaslConfigs { mechanism: Some(mechanism), ..configs };
-        let result = enable(&configs, mechanism).with_context(|| {
+        let result = enable(&configs, mechanism, differences).with_context(|| {
             format!("cannot enable SASL mechanism {mechanism} of {} on listener {name}", enabled.key)
         });
         mechanisms.extend(result.map_err(|error| errors.push(error)));
@@ -110,7 +115,11 @@ fn resolve(
     }))
 }
 
-fn enable(configs: &SaslConfigs<'_>, name: &str) -> anyhow::Result<EnabledMechanism> {
+fn enable(
+    configs: &SaslConfigs<'_>,
+    name: &str,
+    differences: &mut Vec<(String, String)>,
+) -> anyhow::Result<EnabledMechanism> {
     let entry = || jaas::entry(configs, name);
     let mechanism = match (name, ScramMechanism::from_name(name)) {
         ("PLAIN", _) => {
@@ -122,7 +131,7 @@ fn enable(configs: &SaslConfigs<'_>, name: &str) -> anyhow::Result<EnabledMechan
             entry()?;
             Mechanism::Scram(scram)
         }
-        ("OAUTHBEARER", _) => Mechanism::OAuthBearer(jwt::validator(configs, &entry()?)?),
+        ("OAUTHBEARER", _) => Mechanism::OAuthBearer(jwt::validator(configs, &entry()?, differences)?),
         #[cfg(feature = "gssapi")]
         ("GSSAPI", _) => {
             configs.callback_handler(&["authenticator.SaslServerCallbackHandler"])?;

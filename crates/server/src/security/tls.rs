@@ -8,7 +8,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, broker_defs, support};
 use ottla_metadata::image::SecurityProtocol;
 use ottla_security::tls::{
-    ClientAuth, ClientTls, ServerTls, Stores, TlsConfigError, check_handshake, check_replacement, store_files,
+    ClientAuth, ClientTls, ServerTls, Stores, TlsConfigError, check_handshake, check_replacement,
+    differences, store_files,
 };
 use ottla_security::{Config, Configs};
 
@@ -87,6 +88,15 @@ impl NodeTls {
     pub(crate) fn requests_certificates(&self) -> bool {
         let listeners = self.listeners.read().unwrap_or_else(PoisonError::into_inner);
         listeners.values().flat_map(|it| &it.server).any(|server| server.client_auth() != ClientAuth::None)
+    }
+
+    /// Returns the [`differences`] of all listeners.
+    pub(super) fn differences(&self) -> Vec<TlsConfigError> {
+        let of_listener = |it: &Arc<ListenerTls>| {
+            let has_client_auth = it.server.as_ref().is_some_and(|it| it.client_auth() != ClientAuth::None);
+            differences(&it.source.configs, &it.stores, has_client_auth || it.client.is_some())
+        };
+        self.listeners.read().unwrap_or_else(PoisonError::into_inner).values().flat_map(of_listener).collect()
     }
 
     pub(super) fn get(&self, listener: &str) -> Option<Arc<ListenerTls>> {
@@ -170,6 +180,11 @@ impl ListenerConfigs {
             }
         }
         Ok(listeners)
+    }
+
+    /// Returns `true` if one of `keys`, as an operator writes them, applies to this listener.
+    pub fn uses_any(&self, keys: &[String]) -> bool {
+        self.values.values().any(|config| keys.contains(&config.key))
     }
 }
 

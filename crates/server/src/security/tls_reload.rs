@@ -25,7 +25,7 @@ pub(crate) struct TlsReloader {
 
 enum Command {
     Configure(ConfigLayers),
-    Validate(ConfigLayers, Box<dyn FnOnce(Result<(), String>) + Send>),
+    Validate(ConfigLayers, Vec<String>, Box<dyn FnOnce(Result<(), String>) + Send>),
 }
 
 impl TlsReloader {
@@ -47,13 +47,15 @@ impl TlsReloader {
         let _ = self.commands.send(Command::Configure(layers));
     }
 
-    /// Checks that the node could switch to `layers`, and passes the result to `on_result`.
+    /// Checks that the node could switch to `layers`, and passes the result to `on_result`. `keys` are those
+    /// that the request names, whether or not their values change.
     pub(crate) fn validate(
         &self,
         layers: ConfigLayers,
+        keys: Vec<String>,
         on_result: impl FnOnce(Result<(), String>) + Send + 'static,
     ) {
-        let _ = self.commands.send(Command::Validate(layers, Box::new(on_result)));
+        let _ = self.commands.send(Command::Validate(layers, keys, Box::new(on_result)));
     }
 }
 
@@ -78,7 +80,12 @@ impl Reloader {
         loop {
             match inbox.recv_timeout(if self.desired.is_empty() { Duration::MAX } else { POLL_INTERVAL }) {
                 Ok(Command::Configure(layers)) => self.configure(&layers),
-                Ok(Command::Validate(layers, on_result)) => on_result(self.validate(&layers)),
+                Ok(Command::Validate(layers, keys, on_result)) => {
+                    // A renewed file is in use when the request that announces it succeeds.
+                    self.failed.clear();
+                    self.reload(Checks::Replacement);
+                    on_result(self.validate(&layers, &keys));
+                }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
@@ -95,12 +102,12 @@ impl Reloader {
         self.desired = desired;
     }
 
-    /// Loads only the listeners whose configs would change, so that a bad file does not block other changes.
-    fn validate(&self, layers: &ConfigLayers) -> Result<(), String> {
+    /// Loads only the listeners that the request concerns, so that a bad file does not block other changes.
+    fn validate(&self, layers: &ConfigLayers, keys: &[String]) -> Result<(), String> {
         for (name, configs) in ListenerConfigs::of_node(layers).map_err(|error| error.to_string())? {
             let running = self.security.tls.get(&name);
             let is_running = running.as_ref().is_some_and(|running| running.source.configs == configs);
-            if !is_running && self.desired.get(&name) != Some(&configs) {
+            if configs.uses_any(keys) || (!is_running && self.desired.get(&name) != Some(&configs)) {
                 ListenerTls::load(Source::new(configs), running.as_deref())
                     .map_err(|error| format!("Invalid TLS configuration for listener {name}: {error}"))?;
             }

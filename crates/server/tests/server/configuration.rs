@@ -362,7 +362,7 @@ fn controller_listener_is_modeled_on_inter_broker_listener() {
     let listeners = format!(
         "{ZOOKEEPER}
         listeners=CONTROLLER://:10094,INNER://127.0.0.1:9094
-        advertised.listeners=CONTROLLER://a:1,INNER://b:2
+        advertised.listeners=CONTROLLER://a:1,INNER://b:9094
         listener.security.protocol.map=CONTROLLER:PLAINTEXT,INNER:SASL_PLAINTEXT
         inter.broker.listener.name=INNER
         sasl.mechanism.inter.broker.protocol=PLAIN
@@ -372,7 +372,7 @@ fn controller_listener_is_modeled_on_inter_broker_listener() {
     let entry = format!("{plain} required username=a password=b user_a=b;");
     let expected = "
         listeners=CONTROLLER://:10094,INNER://127.0.0.1:9094,OTTLA_CONTROLLER://127.0.0.1:10095
-        advertised.listeners=CONTROLLER://a:1,INNER://b:2,OTTLA_CONTROLLER://b:10095
+        advertised.listeners=CONTROLLER://a:1,INNER://b:9094,OTTLA_CONTROLLER://b:10095
         listener.security.protocol.map=CONTROLLER:PLAINTEXT,INNER:SASL_PLAINTEXT,OTTLA_CONTROLLER:SASL_
         sasl.mechanism.controller.protocol=PLAIN # translated from sasl.mechanism.inter.broker.protocol
         listener.name.ottla_controller.sasl.enabled.mechanisms=PLAIN
@@ -395,7 +395,12 @@ fn controller_listener_of_zookeeper_configuration_can_be_chosen() {
         ("listeners=PLAINTEXT://:65000", "listeners=PLAINTEXT://:65000,CONTROLLER://:64000"),
         ("listeners=PLAINTEXT://:0", "listeners=PLAINTEXT://:0,CONTROLLER://:0"),
         ("--listen 9000", "listeners=PLAINTEXT://:9000,CONTROLLER://:10000"),
-        ("--advertise a:1", "advertised.listeners=PLAINTEXT://a:1,CONTROLLER://a:10092"),
+        (
+            "--advertise a:32001",
+            "listeners=PLAINTEXT://:9092,CONTROLLER://:33001
+             advertised.listeners=PLAINTEXT://a:32001,CONTROLLER://a:33001
+             warning: controller port may be unreachable",
+        ),
         ("--controller-listen 7", "listeners=PLAINTEXT://:9092,CONTROLLER://:7"),
         (
             "advertised.host.name=a\n--controller-listen 127.0.0.1:7",

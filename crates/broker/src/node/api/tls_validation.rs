@@ -16,6 +16,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::IncrementalAlte
 use ottla_protocol::wire::Reader;
 
 use crate::message::NodeRequest;
+use crate::node::messages::TlsChange;
 use crate::node::{Node, NodeEffect, NodeFailure};
 
 /// Maximum number of requests that wait for the host. Each may take it a second.
@@ -30,8 +31,8 @@ pub(in crate::node) struct TlsValidations {
 }
 
 impl Node {
-    /// Returns the layers that the host must validate before `request` is handled, if any.
-    pub(super) fn tls_change(&mut self, request: &NodeRequest, is_from_client: bool) -> Option<ConfigLayers> {
+    /// Returns the change that the host must validate before `request` is handled, if any.
+    pub(super) fn tls_change(&mut self, request: &NodeRequest, is_from_client: bool) -> Option<TlsChange> {
         let api = request.context.api_key;
         if !matches!(api, ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs)
             || self.tls_validations.result.is_some()
@@ -40,22 +41,26 @@ impl Node {
         }
         let local = self.local_configs(request, is_from_client);
         let (mut reader, version) = (Reader::new(&request.body), request.context.api_version);
-        let configs = match api {
-            ApiKey::AlterConfigs => {
-                local.proposed_legacy(&AlterConfigsRequest::decode(&mut reader, version).ok()?)
-            }
-            _ => local.proposed(&IncrementalAlterConfigsRequest::decode(&mut reader, version).ok()?),
-        }?;
-        let proposed = local.layers.with_dynamic(to_map(configs), true);
-        let is_changed = !tls_configs(proposed.broker()).eq(tls_configs(local.layers.broker()));
-        (is_changed && uses_tls(&proposed)).then_some(proposed)
+        let (configs, mut keys): (_, Vec<_>) = if api == ApiKey::AlterConfigs {
+            let request = AlterConfigsRequest::decode(&mut reader, version).ok()?;
+            let named = request.resources.iter().flat_map(|it| &it.configs).map(|it| it.name.clone());
+            (local.proposed_legacy(&request)?, named.collect())
+        } else {
+            let request = IncrementalAlterConfigsRequest::decode(&mut reader, version).ok()?;
+            let named = request.resources.iter().flat_map(|it| &it.configs).map(|it| it.name.clone());
+            (local.proposed(&request)?, named.collect())
+        };
+        keys.retain(|key| key.contains("ssl."));
+        let layers = local.layers.with_dynamic(to_map(configs), true);
+        let is_changed = !tls_configs(layers.broker()).eq(tls_configs(local.layers.broker()));
+        ((is_changed || !keys.is_empty()) && uses_tls(&layers)).then_some(TlsChange { layers, keys })
     }
 
     /// Passes `request` to the host, or rejects its change if too many requests are waiting.
     pub(super) fn validate_tls(
         &mut self,
         request: NodeRequest,
-        layers: ConfigLayers,
+        change: TlsChange,
     ) -> Result<(), NodeFailure> {
         self.tls_validations.pending_count += 1;
         if self.tls_validations.pending_count > PENDING_MAX {
@@ -63,7 +68,7 @@ impl Node {
             return self.on_tls_validated(request, Err(reason.to_owned()));
         }
         self.effects
-            .push_back(NodeEffect::ValidateTls { request: Box::new(request), layers: Box::new(layers) });
+            .push_back(NodeEffect::ValidateTls { request: Box::new(request), change: Box::new(change) });
         Ok(())
     }
 

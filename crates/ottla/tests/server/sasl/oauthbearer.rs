@@ -238,6 +238,63 @@ async fn https_endpoint_needs_trust_and_is_refreshed_periodically() {
 }
 
 #[tokio::test]
+async fn numbers_of_keys_may_be_padded_and_unusable_keys_are_reported() {
+    use base64::engine::general_purpose::STANDARD;
+
+    let (signers, valid) = ([Signer::rsa("rsa"), Signer::ec("ec")], claims(&Value::Null));
+    let mut set: Value = serde_json::from_str(&key_set(&[&signers[0], &signers[1]])).unwrap();
+    for (index, name) in [(0, "n"), (0, "e"), (1, "x")] {
+        let digits = URL_SAFE_NO_PAD.decode(set["keys"][index][name].as_str().unwrap()).unwrap();
+        set["keys"][index][name] = STANDARD.encode([vec![0], digits].concat()).into();
+    }
+    set["keys"].as_array_mut().unwrap().push(json!({"kty": "OKP", "crv": "Ed448", "kid": "odd"}));
+    let provider = Provider::start(set.to_string(), None);
+    let (mut server, port) = with_jwks(&format!("http://127.0.0.1:{}/keys", provider.port));
+    server.start().await;
+    assert!(signers.iter().all(|signer| is_accepted(port, &signer.sign(&valid))));
+    assert!(server.output().contains("tokens of these keys are rejected: odd"));
+}
+
+#[tokio::test]
+async fn trust_store_and_proxies_of_the_jvm_apply_to_the_endpoint() {
+    let certified = rcgen::generate_simple_self_signed(["idp.invalid".to_owned()]).unwrap();
+    let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
+    let tls = ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
+    let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let tls = Arc::new(tls.with_single_cert(vec![certified.cert.der().clone()], key.into()).unwrap());
+    let signer = Signer::ec("key");
+    for (scheme, expected) in
+        [("http", "GET http://idp.invalid/keys "), ("https", "CONNECT idp.invalid:443 ")]
+    {
+        let (proxy, tls) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::clone(&tls));
+        let (mut server, port) = with_jwks(&format!("{scheme}://idp.invalid/keys"));
+        let (trust, proxy_port) = (server.path("trust.pem"), proxy.local_addr().unwrap().port());
+        fs::write(&trust, certified.cert.pem()).unwrap();
+        let options = format!(
+            "-D{scheme}.proxyHost=localhost -D{scheme}.proxyPort={proxy_port} -Djavax.net.ssl.trustStore={}",
+            trust.display()
+        );
+        server.environment.push(("JAVA_TOOL_OPTIONS".into(), options));
+        let provider = Provider { port: 0, keys: key_set(&[&signer]).into(), fetch_count: 0.into() };
+        let serving = std::thread::spawn(move || {
+            let (mut stream, mut start) = (proxy.accept().unwrap().0, vec![0; expected.len()]);
+            stream.read_exact(&mut start).unwrap();
+            if scheme == "http" {
+                provider.respond(stream);
+            } else {
+                BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+                stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").unwrap();
+                provider.respond(StreamOwned::new(ServerConnection::new(tls).unwrap(), stream));
+            }
+            String::from_utf8(start).unwrap()
+        });
+        server.start().await;
+        assert_eq!(serving.join().unwrap(), expected);
+        assert!(is_accepted(port, &signer.sign(&claims(&Value::Null))));
+    }
+}
+
+#[tokio::test]
 async fn unsigned_tokens_need_explicit_handler_and_signed_ones_need_key_set() {
     let entry = format!("{OAUTHBEARER_MODULE} required unsecuredValidatorRequiredScope=kafka;");
     let with_handler = |class: &str| {

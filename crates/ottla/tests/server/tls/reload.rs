@@ -105,6 +105,30 @@ async fn changed_file_is_reloaded_and_bad_file_keeps_old_store() {
 }
 
 #[tokio::test]
+async fn unchanged_location_succeeds_only_if_its_file_is_in_use() {
+    let mut server = tls_server(1);
+    let path = server.path("node.pem").display().to_string();
+    server.start().await;
+    let connection = connect(server.port, None).await.unwrap();
+    for (name, reason) in [
+        ("broker.pem", ""),
+        ("broker-lost-name.pem", "ssl.allow.san.changes"),
+        ("ca.pem", "one private key"),
+        ("v3-expired.pem", "must not replace a valid certificate"),
+        ("broker-renewed.pem", ""),
+    ] {
+        fs::copy(fixture(name), &path).unwrap();
+        let (code, message) = alter(&connection, &[(KEY_STORE, &path)]).await;
+        assert_eq!(
+            (code == ErrorCode::NONE, message.contains(reason)),
+            (reason.is_empty(), true),
+            "{message}"
+        );
+    }
+    assert_eq!(is_renewed(server.port).await, Some(()));
+}
+
+#[tokio::test]
 async fn tls_listener_is_added_with_its_own_stores() {
     let mut server = tls_server(2);
     server.start().await;

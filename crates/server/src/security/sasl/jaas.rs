@@ -6,10 +6,10 @@ use anyhow::{Context, bail};
 use ottla_security::jaas::{
     self, KERBEROS_MODULE, LoginModule, OAUTHBEARER_MODULE, PLAIN_MODULE, SCRAM_MODULE, section_property,
 };
+use ottla_security::jvm::{self, JAAS_FILE};
 
 use super::{SaslConfigs, mechanism_key};
 
-const FILE_PROPERTY: &str = "java.security.auth.login.config";
 const SECTION: &str = "KafkaServer";
 const MODULES: [(&str, &str); 5] = [
     ("PLAIN", PLAIN_MODULE),
@@ -68,13 +68,10 @@ fn file_section(
     listener: &str,
     properties: &BTreeMap<String, String>,
 ) -> anyhow::Result<(String, Vec<LoginModule>)> {
-    let Some(location) = properties.get(FILE_PROPERTY) else {
-        bail!("no JAAS entry: set {inline_key}, or add -D{FILE_PROPERTY}=FILE to KAFKA_OPTS");
+    let Some(path) = jvm::jaas_file(properties) else {
+        bail!("no JAAS entry: set {inline_key}, or add -D{JAAS_FILE}=FILE to KAFKA_OPTS");
     };
-    // Java accepts a URL, and a second `=` that turns off its default files.
-    let path = location.trim_start_matches('=');
-    let path = path.strip_prefix("file:").unwrap_or(path);
-    let file = format!("the JAAS file {path} (-D{FILE_PROPERTY} in KAFKA_OPTS)");
+    let file = format!("the JAAS file {path} (-D{JAAS_FILE} in KAFKA_OPTS)");
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {file}"))?;
     let mut sections = jaas::parse_file(&text, properties).with_context(|| format!("cannot parse {file}"))?;
     let own = format!("{}.{SECTION}", listener.to_lowercase());

@@ -3,6 +3,8 @@
 //! A login never waits for the endpoint: a thread fetches the keys periodically, and after a token with an
 //! unknown key id. Source: RFC 7517; Kafka `RefreshingHttpsJwks`, `JwksFileVerificationKeyResolver`.
 
+mod key;
+
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -10,11 +12,11 @@ use std::time::{Duration, SystemTime};
 use std::{fs, thread};
 
 use anyhow::{Context, bail, ensure};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use ottla_security::http::Endpoint;
 use ottla_security::{Config, Configs};
 use serde_json::Value;
 
+use self::key::PublicKey;
 use super::jaas::JaasEntry;
 use super::{SaslConfigs, list};
 
@@ -45,7 +47,8 @@ struct Key {
     id: Option<String>,
     /// The only algorithm that the key may be used with, if the set names one.
     algorithm: Option<String>,
-    key: DecodingKey,
+    /// `None` if the type of the key is not supported, or its numbers are malformed.
+    key: Option<PublicKey>,
 }
 
 impl Jwks {
@@ -97,7 +100,9 @@ impl Jwks {
         signed: &str,
         signature: &str,
     ) -> Result<(), &'static str> {
-        let algorithm: Algorithm = algorithm_name.parse().map_err(|_| "unsupported signature algorithm")?;
+        if !key::ALGORITHMS.contains(&algorithm_name) {
+            return Err("unsupported signature algorithm");
+        }
         self.maybe_reload_file();
         let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
         let named = keys.iter().filter(|key| key_id.is_none() || key.id.as_deref() == key_id);
@@ -108,13 +113,22 @@ impl Jwks {
             }
             return Err("unknown key id");
         }
-        let mut suitable = named.filter(|Key { key, algorithm: only, .. }| {
-            key.family() == algorithm.family() && only.as_deref().is_none_or(|only| only == algorithm_name)
-        });
-        let is_valid = suitable.any(|Key { key, .. }| {
-            jsonwebtoken::crypto::verify(signature, signed.as_bytes(), key, algorithm).unwrap_or(false)
-        });
+        let suitable = named.filter(|key| key.algorithm.as_deref().is_none_or(|only| only == algorithm_name));
+        let is_valid =
+            suitable.flat_map(|it| &it.key).any(|key| key.verifies(algorithm_name, signed, signature));
         if is_valid { Ok(()) } else { Err("invalid signature") }
+    }
+
+    /// Returns the key of the config and a description, if the set has keys that cannot be used.
+    pub(super) fn skipped_keys(&self) -> Option<(String, String)> {
+        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let skipped = keys.iter().filter(|it| it.key.is_none()).map(|it| it.id.as_deref().unwrap_or("no id"));
+        let ids = skipped.collect::<Vec<_>>().join(", ");
+        let reason = format!(
+            "tokens of these keys are rejected: {ids}. The supported algorithms are {}",
+            key::ALGORITHMS.join(", ")
+        );
+        (!ids.is_empty()).then(|| (URL.to_owned(), reason))
     }
 
     fn maybe_reload_file(&self) {
@@ -185,16 +199,15 @@ fn read(path: &Path) -> anyhow::Result<Vec<Key>> {
     parse(&fs::read(path)?)
 }
 
-/// Parses a key set. Keys of unknown types, symmetric keys and keys for encryption are skipped.
+/// Parses a key set. Keys for encryption are skipped.
 fn parse(json: &[u8]) -> anyhow::Result<Vec<Key>> {
     let set: Value = serde_json::from_slice(json).context("the key set is not JSON")?;
-    let usable = |jwk: &Value| {
-        let key = DecodingKey::from_jwk(&serde_json::from_value(jwk.clone()).ok()?).ok()?;
+    let for_signatures = |jwk: &Value| {
         let text = |name| jwk.get(name).and_then(Value::as_str).map(str::to_owned);
-        let is_usable = key.family() != AlgorithmFamily::Hmac && text("use").is_none_or(|it| it == "sig");
-        is_usable.then(|| Key { id: text("kid"), algorithm: text("alg"), key })
+        let key = Key { id: text("kid"), algorithm: text("alg"), key: PublicKey::parse(jwk) };
+        text("use").is_none_or(|it| it == "sig").then_some(key)
     };
-    let keys: Vec<_> = set["keys"].as_array().into_iter().flatten().filter_map(usable).collect();
-    ensure!(!keys.is_empty(), "the key set has no public key for signatures");
+    let keys: Vec<_> = set["keys"].as_array().into_iter().flatten().filter_map(for_signatures).collect();
+    ensure!(keys.iter().any(|it| it.key.is_some()), "the key set has no public key for signatures");
     Ok(keys)
 }

@@ -29,6 +29,7 @@ const UNSECURED_HANDLER: &str =
 pub(super) fn validator(
     configs: &SaslConfigs<'_>,
     entry: &JaasEntry,
+    differences: &mut Vec<(String, String)>,
 ) -> anyhow::Result<Arc<dyn JwtValidator>> {
     match configs.callback_handler(&[SIGNED_HANDLER, OLD_SIGNED_HANDLER, UNSECURED_HANDLER])? {
         Some(UNSECURED_HANDLER) => {
@@ -38,7 +39,11 @@ pub(super) fn validator(
             );
             Ok(Arc::new(UnsecuredValidator::new(entry)?))
         }
-        Some(_) => Ok(Arc::new(SignedValidator::new(configs, entry)?)),
+        Some(_) => {
+            let validator = SignedValidator::new(configs, entry)?;
+            differences.extend(validator.keys.skipped_keys());
+            Ok(Arc::new(validator))
+        }
         None => bail!(
             "{} is not set, so Apache Kafka would let any client log in as any user. Set it to \
              {KAFKA_PACKAGE}{SIGNED_HANDLER}, or, for development only, to {KAFKA_PACKAGE}{UNSECURED_HANDLER}",

@@ -1,0 +1,81 @@
+//! The JVM properties of a node. Each standard property that would change a broker is honored or reported.
+
+use anyhow::ensure;
+use ottla_security::jvm::{self, JAAS_FILE, Properties, TRUST_STORE};
+
+use super::review::Warning;
+use super::settings::{Settings, Source};
+use super::{Environment, bitnami};
+
+const NO_EFFECT: &str = "JVM property has no effect";
+
+/// The prefixes of the properties that the JDK and Kafka define. Others are the operator's own, for `${name}`
+/// in the JAAS file, or belong to the logging library.
+const STANDARD_PREFIXES: [&str; 10] =
+    ["com.sun.", "http.", "https.", "java.", "javax.", "jdk.", "jsse.", "org.apache.kafka.", "socks", "sun."];
+
+/// The standard properties that Ottla applies, or that change nothing outside the JVM.
+const HONORED: [&str; 16] = [
+    JAAS_FILE,
+    TRUST_STORE,
+    "http.nonProxyHosts",
+    "http.proxyHost",
+    "http.proxyPort",
+    "https.proxyHost",
+    "https.proxyPort",
+    "java.awt.headless",
+    "java.io.tmpdir",
+    "java.net.preferIPv4Stack",
+    "java.security.egd",
+    "java.security.krb5.conf",
+    "javax.net.ssl.trustStorePassword",
+    "javax.net.ssl.trustStoreType",
+    "jdk.tls.rejectClientInitiatedRenegotiation",
+    "org.apache.kafka.sasl.oauthbearer.allowed.urls",
+];
+
+/// Returns the properties of all variables, and warns about those that Ottla does not apply.
+///
+/// Errors: the file of a variable is unreadable, or a property requires revocation checks.
+pub(super) fn properties(
+    environment: &Environment,
+    settings: &Settings,
+    warnings: &mut Vec<Warning>,
+) -> anyhow::Result<Properties> {
+    let is_true = |value: &str| value.eq_ignore_ascii_case("true");
+    let has_store = settings.get("remote.log.storage.system.enable").is_some_and(is_true);
+    let mut all = Properties::new();
+    for variable in jvm::VARIABLES {
+        let properties = jvm::parse(variable, &environment.secret(variable)?.unwrap_or_default());
+        ensure!(
+            !properties.get("com.sun.net.ssl.checkRevocation").is_some_and(|it| is_true(it)),
+            "-Dcom.sun.net.ssl.checkRevocation in {variable} is not supported: Ottla would accept revoked \
+             certificates. Deny their principals with ACLs, and remove the property"
+        );
+        let mut warn = |is_affected: &dyn Fn(&str) -> bool, reason: &str| {
+            let names = properties.keys().filter(|name| is_affected(name)).map(|name| format!("-D{name}"));
+            let names = names.collect::<Vec<_>>().join(", ");
+            if !names.is_empty() {
+                let source = Source::Variable(variable.to_owned());
+                warnings.push(Warning::new(NO_EFFECT, "", &source, format!("{names}: {reason}")));
+            }
+        };
+        let is_jmx = |name: &str| name.starts_with("com.sun.management.") || name.starts_with("java.rmi.");
+        let is_standard = |name: &str| STANDARD_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+        warn(&is_jmx, "Ottla has no JMX, and serves Prometheus metrics itself");
+        warn(&|name| is_standard(name) && !is_jmx(name) && !HONORED.contains(&name), "Ottla is not a JVM");
+        warn(
+            &|name| name == TRUST_STORE && jvm::trust_store(&properties).0.is_none(),
+            "the file cannot be read, so the public CAs of the operating system are trusted",
+        );
+        warn(
+            &|name| has_store && (name == TRUST_STORE || name.ends_with(".proxyHost")),
+            "the object store does not use it; set HTTPS_PROXY, or SSL_CERT_FILE to a PEM file",
+        );
+        all.extend(properties);
+    }
+    if let Some(path) = bitnami::mounted_jaas_file(environment) {
+        all.entry(JAAS_FILE.to_owned()).or_insert(path.display().to_string());
+    }
+    Ok(all)
+}

@@ -1,0 +1,75 @@
+//! The parts of a TLS configuration that work with Kafka, and that Ottla accepts but treats differently
+//! (docs/decisions/0039).
+
+use rustls::pki_types::UnixTime;
+
+use super::signature::{PublicKey, has_supported_signature};
+use super::stores::Stores;
+use super::trust::{Certificate, check_validity};
+use super::{TlsConfigError, name, policy};
+use crate::Configs;
+
+/// Maximum number of certificates that one difference names. A copy of the public roots has many.
+const NAMED_COUNT_MAX: usize = 3;
+
+/// Returns each reason for which a peer that connects to Kafka might not connect to Ottla. `verifies_peers`
+/// is `false` if the trust store is never used.
+#[must_use]
+pub fn differences(configs: &dyn Configs, stores: &Stores, verifies_peers: bool) -> Vec<TlsConfigError> {
+    let mut found = policy::unsupported_entries(configs);
+    let mut report =
+        |key: &str, certificates: &[Certificate<'_>], test: fn(&Certificate<'_>) -> bool, text| {
+            let subjects = certificates.iter().filter(|it| test(it));
+            let mut subjects: Vec<_> =
+                subjects.filter_map(|it| name::rfc2253(it.x509.subject().as_raw())).collect();
+            if subjects.len() > NAMED_COUNT_MAX {
+                let other_count = subjects.split_off(NAMED_COUNT_MAX).len();
+                subjects.push(format!("{other_count} more"));
+            }
+            if !subjects.is_empty() {
+                found.push(TlsConfigError::new(key, format!("{text} ({})", subjects.join("; "))));
+            }
+        };
+    let own: Vec<_> =
+        stores.keys.iter().flat_map(|it| &it.cert).flat_map(|it| Certificate::parse(it)).collect();
+    let leaves: Vec<_> = stores.keys.iter().flat_map(|it| Certificate::parse(&it.cert[0])).collect();
+    let (own_key, trusted_key) = (&stores.key_store_key, &stores.trust_store_key);
+    report(
+        own_key,
+        &leaves,
+        |it| PublicKey::parse(it.x509.public_key().raw).is_ok_and(|key| key.is_pss()),
+        "an RSASSA-PSS key works only with peers that use TLS 1.3",
+    );
+    let Some(trust_store) = stores.trust_store.as_ref().filter(|_| verifies_peers) else { return found };
+    let trusted: Vec<_> = trust_store.certificates().collect();
+    for (key, certificates) in [(own_key, &own), (trusted_key, &trusted)] {
+        report(
+            key,
+            certificates,
+            |it| !it.is_self_issued() && !has_supported_signature(&it.x509),
+            "a certificate is signed with an obsolete algorithm, such as SHA-1. Peers whose certificates \
+             were signed likewise are rejected; reissue those with SHA-256",
+        );
+    }
+    report(
+        trusted_key,
+        &trusted,
+        |it| !PublicKey::parse(it.x509.public_key().raw).is_ok_and(|key| key.is_supported()),
+        "a trusted key is not supported, so peers that rely on it are rejected; use RSA with at least 2048 \
+         bits, ECDSA on P-256, P-384 or P-521, or Ed25519",
+    );
+    report(
+        trusted_key,
+        &trusted,
+        |it| check_validity(&it.x509, UnixTime::now()).is_err(),
+        "a trusted certificate has expired or is not valid yet. Java accepts a peer that presents this very \
+         certificate, and Ottla does not; renew it",
+    );
+    report(
+        trusted_key,
+        &trusted,
+        |it| !matches!(it.x509.name_constraints(), Ok(None)),
+        "a trusted CA has name constraints. Java ignores them, and Ottla rejects peers outside them",
+    );
+    found
+}

@@ -1,0 +1,58 @@
+//! The creation of the topics of `KAFKA_CREATE_TOPICS`. A node in single-node mode has created them before it
+//! is ready. In a cluster they need the controller, and often brokers that start later.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_client::NewTopic;
+use ottla_monitor::{Monitor, Sources};
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
+use tokio::time::{Instant, sleep};
+
+/// Time after which a missing topic is given up.
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// Time for which a failure is expected, because the other nodes are starting.
+const QUIET_PERIOD: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Creates the `topics` that do not exist, with this node's credentials for other brokers.
+pub(super) async fn create(monitor: Arc<Monitor>, mut topics: Vec<CreatableTopic>) {
+    let (start, mut reported) = (Instant::now(), BTreeSet::new());
+    loop {
+        let image = monitor.sources.image();
+        topics.retain(|topic| image.topics.by_name(&topic.name).is_none());
+        drop(image);
+        if topics.is_empty() {
+            return;
+        }
+        if start.elapsed() > TIMEOUT {
+            let topics = topics.iter().map(|topic| &*topic.name).collect::<Vec<_>>().join(", ");
+            return tracing::error!(topics, "gave up creating topics of KAFKA_CREATE_TOPICS");
+        }
+        if let Err(error) = attempt(&monitor.sources, &mut topics).await.map_err(|error| format!("{error:#}"))
+            && start.elapsed() > QUIET_PERIOD
+            && reported.insert(error.clone())
+        {
+            tracing::warn!(error, "cannot create topics of KAFKA_CREATE_TOPICS yet; retrying");
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Removes the created topics from `topics`. Errors: the last failure.
+async fn attempt(sources: &Sources, topics: &mut Vec<CreatableTopic>) -> anyhow::Result<()> {
+    let (admin, mut result) = (sources.connect(|_| {}).await?.admin(), Ok(()));
+    for topic in std::mem::take(topics) {
+        let new = NewTopic::new(&topic.name).partitions(topic.num_partitions);
+        let configs = topic.configs.iter().filter_map(|it| Some((&it.name, it.value.as_ref()?)));
+        let new = configs.fold(new.replication_factor(topic.replication_factor), |it, (name, value)| {
+            it.config(name, value)
+        });
+        if let Err(error) = admin.create_topic(&new).await {
+            result = Err(error.into());
+            topics.push(topic);
+        }
+    }
+    result
+}
