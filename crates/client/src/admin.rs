@@ -26,7 +26,7 @@ use ottla_protocol::messages::Request;
 
 pub use self::acls::{Acl, AclFilter, AclOperation, AclPermission, PatternType, ResourceType};
 pub use self::cluster::{BrokerDescription, ClusterDescription, LogDir, LogDirReplica};
-pub use self::configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource};
+pub use self::configs::{ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym};
 pub use self::features::{FeatureDescription, UpgradeType};
 pub(crate) use self::groups::decode_assignment;
 pub use self::groups::{CommittedOffset, GroupDescription, GroupListing, GroupMember};

@@ -67,12 +67,12 @@ mod versions;
 pub use address::{Address, ParseAddressError};
 pub use admin::{
     Acl, AclFilter, AclOperation, AclPermission, Admin, BrokerDescription, ClusterDescription,
-    CommittedOffset, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, CreatedTopic, DelegationToken,
-    EachResult, ElectionType, FeatureDescription, GroupDescription, GroupListing, GroupMember, GroupReset,
-    HangingTransaction, IsolationLevel, ListedOffset, LogDir, LogDirReplica, NewDelegationToken, NewTopic,
-    OffsetSpec, PatternType, PlannedOffset, ProducerState, QuorumDescription, QuorumReplica, QuotaEntity,
-    Reassignment, ResetError, ResetTo, ResourceType, ScramCredential, ShareGroupOffset,
-    TransactionDescription, TransactionFilter, TransactionListing, UpgradeType,
+    CommittedOffset, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, CreatedTopic,
+    DelegationToken, EachResult, ElectionType, FeatureDescription, GroupDescription, GroupListing,
+    GroupMember, GroupReset, HangingTransaction, IsolationLevel, ListedOffset, LogDir, LogDirReplica,
+    NewDelegationToken, NewTopic, OffsetSpec, PatternType, PlannedOffset, ProducerState, QuorumDescription,
+    QuorumReplica, QuotaEntity, Reassignment, ResetError, ResetTo, ResourceType, ScramCredential,
+    ShareGroupOffset, TransactionDescription, TransactionFilter, TransactionListing, UpgradeType,
 };
 pub use bootstrap::BootstrapList;
 pub use client::{AutoCreate, Client, ClientBuilder, ClientOptions};

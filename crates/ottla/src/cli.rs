@@ -44,7 +44,7 @@ pub use self::connection::{ClusterOptions, ConnectionSettings};
 pub use self::consume::{ConsumeOptions, Field};
 pub use self::diagnose::DiagnoseOptions;
 pub use self::doctor::DoctorOptions;
-pub use self::group::{GroupArgs, GroupCommand, ResetOptions, ResetTarget, TopicPartitions};
+pub use self::group::{GroupArgs, GroupCommand, Instant, ResetOptions, ResetTarget, Span, TopicPartitions};
 pub use self::health::HealthOptions;
 pub use self::log::{DumpOptions, LogArgs, LogCommand};
 pub use self::manual::{CompletionOptions, ManOptions};

@@ -11,6 +11,7 @@ macro_rules! eprintln {
 
 mod cli;
 mod commands;
+mod tools;
 
 use std::process::ExitCode;
 
@@ -23,10 +24,13 @@ use cli::{Cli, Command, ServeOptions};
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    let result = match Cli::parse_from(cli::standard_form(std::env::args_os())).into_command() {
-        Command::Serve(options) => serve(options),
-        command => commands::run(command),
-    };
+    let arguments: Vec<_> = std::env::args_os().collect();
+    let result = tools::run(&arguments).unwrap_or_else(|| {
+        match Cli::parse_from(cli::standard_form(arguments)).into_command() {
+            Command::Serve(options) => serve(options),
+            command => commands::run(command),
+        }
+    });
     result.unwrap_or_else(|error| {
         eprintln!("error: {}", ottla_protocol::passwords::hide_passwords(&logging::error_message(&error)));
         ExitCode::FAILURE

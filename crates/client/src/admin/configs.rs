@@ -147,6 +147,19 @@ pub struct ConfigEntry {
     pub is_sensitive: bool,
     /// The config's documentation, if the broker returned it.
     pub documentation: Option<String>,
+    /// The values that apply in turn if the ones before them are deleted, starting with the current one.
+    pub synonyms: Vec<ConfigSynonym>,
+}
+
+/// The value of a config at one level. Source: KIP-226.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigSynonym {
+    /// The key at that level, such as `log.retention.ms`.
+    pub name: String,
+    /// `None` if the value is null or sensitive.
+    pub value: Option<String>,
+    /// The level.
+    pub source: ConfigSource,
 }
 
 impl ConfigEntry {
@@ -235,7 +248,7 @@ impl Admin {
                     configuration_keys: None,
                 }],
                 include_documentation: true,
-                ..Default::default()
+                include_synonyms: true,
             };
             let what = || format!("describe the configs of {resource}");
             self.client
@@ -358,5 +371,8 @@ fn entry(config: DescribeConfigsResourceResult) -> ConfigEntry {
         is_read_only: config.read_only,
         is_sensitive: config.is_sensitive,
         documentation: config.documentation,
+        synonyms: (config.synonyms.into_iter())
+            .map(|it| ConfigSynonym { name: it.name, value: it.value, source: it.source.into() })
+            .collect(),
     }
 }

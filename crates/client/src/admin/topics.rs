@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
+use ottla_protocol::messages::create_partitions_request::{
+    CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
+};
 use ottla_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
@@ -162,17 +164,35 @@ impl Admin {
 
     /// Increases the partition count of `topic` to `total`. Keys may map to different partitions afterwards.
     pub async fn create_partitions(&self, topic: &str, total: i32) -> Result<(), Error> {
-        self.grow(topic, total, false).await
+        self.grow(topic, total, None, false).await
+    }
+
+    /// Like [`Admin::create_partitions`], optionally with the ids of the brokers of each new partition.
+    pub async fn create_assigned_partitions(
+        &self,
+        topic: &str,
+        total: i32,
+        replicas: Option<Vec<Vec<i32>>>,
+    ) -> Result<(), Error> {
+        self.grow(topic, total, replicas, false).await
     }
 
     /// Returns the result that [`Admin::create_partitions`] would return, without creating anything.
     pub async fn validate_partitions(&self, topic: &str, total: i32) -> Result<(), Error> {
-        self.grow(topic, total, true).await
+        self.grow(topic, total, None, true).await
     }
 
-    async fn grow(&self, topic: &str, total: i32, validate_only: bool) -> Result<(), Error> {
+    async fn grow(
+        &self,
+        topic: &str,
+        total: i32,
+        replicas: Option<Vec<Vec<i32>>>,
+        validate_only: bool,
+    ) -> Result<(), Error> {
+        let assignments = replicas
+            .map(|all| all.into_iter().map(|broker_ids| CreatePartitionsAssignment { broker_ids }).collect());
         let request = CreatePartitionsRequest {
-            topics: vec![CreatePartitionsTopic { name: topic.to_owned(), count: total, assignments: None }],
+            topics: vec![CreatePartitionsTopic { name: topic.to_owned(), count: total, assignments }],
             timeout_ms: self.timeout_ms(),
             validate_only,
         };

@@ -1,6 +1,6 @@
 //! The connection of the client commands, from their options, a profile and a `client.properties` file.
 
-mod properties;
+pub mod properties;
 mod settings;
 
 use std::pin::pin;
@@ -114,7 +114,7 @@ async fn connect_with(
 }
 
 /// Returns the failure at the last bootstrap address.
-fn last_cause(error: &Error) -> &Error {
+pub fn last_cause(error: &Error) -> &Error {
     match error {
         Error::NoBroker { last, .. } => last,
         error => error,
@@ -154,7 +154,7 @@ fn configure(
 }
 
 /// Adds the likely cause to the failure of the first connection.
-fn explain_failure(error: &Error, no_broker_hint: &str) -> anyhow::Error {
+pub fn explain_failure(error: &Error, no_broker_hint: &str) -> anyhow::Error {
     const TLS_MISSING: &str = "The node may still be starting. If the port requires TLS, use --tls-ca, or \
          --command-config client.properties.";
     let hint = match last_cause(error) {

@@ -2,7 +2,7 @@
 
 mod describe;
 mod lag;
-mod reset;
+pub mod reset;
 
 use std::io::Write;
 use std::process::ExitCode;

@@ -3,12 +3,14 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::str::FromStr;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use ottla_protocol::properties::{parse_properties, properties_text};
 use ottla_security::{Config, Configs};
 
-use crate::cli::ConnectionSettings;
+use crate::cli::{ConnectionSettings, KeyValue};
 
 const PROTOCOL: &str = "security.protocol";
 
@@ -29,9 +31,13 @@ impl Configs for Properties {
 impl Properties {
     /// Returns the configs of `--command-config`, overridden by those of `-X`.
     pub fn of(settings: &ConnectionSettings) -> anyhow::Result<Self> {
-        let mut properties =
-            settings.command_config.as_deref().map(Self::read).transpose()?.unwrap_or_default();
-        properties.values.extend(settings.properties.iter().map(|it| (it.key.clone(), it.value.clone())));
+        Self::new(settings.command_config.as_deref(), &settings.properties)
+    }
+
+    /// Returns the configs of `file`, overridden by `overrides`.
+    pub fn new(file: Option<&Path>, overrides: &[KeyValue]) -> anyhow::Result<Self> {
+        let mut properties = file.map(Self::read).transpose()?.unwrap_or_default();
+        properties.values.extend(overrides.iter().map(|it| (it.key.clone(), it.value.clone())));
         Ok(properties)
     }
 
@@ -52,6 +58,28 @@ impl Properties {
     pub fn choose(&self, flag: Option<&str>, key: &str) -> Option<String> {
         let config = self.get(key);
         flag.or(config.as_ref().map(|config| config.value.trim())).map(str::to_owned)
+    }
+
+    /// Returns the value of `key` with its white space.
+    pub fn raw(&self, key: &str) -> Option<String> {
+        self.get(key).map(|config| config.value)
+    }
+
+    /// Returns a Boolean. As in Java, every other text than `true` is false.
+    pub fn flag(&self, key: &str, default: bool) -> bool {
+        self.choose(None, key).map_or(default, |value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Returns a number. Errors: the value is not a `T`.
+    pub fn parse<T: FromStr>(&self, key: &str) -> anyhow::Result<Option<T>> {
+        let parse =
+            |value: String| value.parse().ok().with_context(|| format!("{key} must not be `{value}`"));
+        self.choose(None, key).map(parse).transpose()
+    }
+
+    /// Returns a duration in milliseconds. Errors: the value is not a number.
+    pub fn millis(&self, key: &str) -> anyhow::Result<Option<Duration>> {
+        Ok(self.parse::<u32>(key)?.map(|ms| Duration::from_millis(ms.into())))
     }
 
     /// Returns `true` if a key starts with `prefix`.
@@ -95,7 +123,8 @@ impl Properties {
         Ok(())
     }
 
-    fn set(&mut self, key: &str, value: &str) {
+    /// Sets a config, which then counts as used.
+    pub fn set(&mut self, key: &str, value: &str) {
         self.used.get_mut().insert(key.to_owned());
         self.values.insert(key.to_owned(), value.to_owned());
     }

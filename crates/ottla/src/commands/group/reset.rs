@@ -132,7 +132,8 @@ async fn targets(
     Ok(partitions.into_iter().map(|partition| (partition, to)).collect())
 }
 
-fn position(target: &ResetTarget) -> anyhow::Result<ResetTo> {
+/// Returns the position that the options select. Errors: they select none.
+pub fn position(target: &ResetTarget) -> anyhow::Result<ResetTo> {
     Ok(match target {
         ResetTarget { to_earliest: true, .. } => ResetTo::Earliest,
         ResetTarget { to_latest: true, .. } => ResetTo::Latest,
@@ -152,7 +153,7 @@ fn position(target: &ResetTarget) -> anyhow::Result<ResetTo> {
 }
 
 /// Reads lines of `topic,partition,offset`, as written by `--export` and by `kafka-consumer-groups.sh`.
-fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
+pub fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
     let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     let text = String::from_utf8_lossy(&bytes);
     let mut offsets = BTreeMap::new();

@@ -1,0 +1,99 @@
+//! The connection of a tool. Ottla's profiles and variables do not apply, as they would not in Kafka.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::Args;
+use ottla_client::{Client, ClientOptions, Sasl};
+use ottla_security::kerberos::EnvironmentError;
+use ottla_security::{jaas, jvm};
+use tokio::time::{Instant, sleep};
+
+use crate::cli::KeyValue;
+use crate::commands::connection::properties::Properties;
+use crate::commands::connection::{explain_failure, last_cause};
+
+/// The default of `default.api.timeout.ms`.
+const API_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The options that every tool has.
+#[derive(Args)]
+pub struct Brokers {
+    /// Comma-separated list of brokers
+    #[arg(long, short = 'b', global = true, value_name = "HOST:PORT", aliases = ["broker-list", "bootstrap_broker_list"])]
+    bootstrap_server: Option<String>,
+    /// A file with the configs of the client
+    #[arg(long, short = 'c', global = true, value_name = "FILE", aliases = ["producer.config", "consumer.config"])]
+    pub command_config: Option<PathBuf>,
+    /// A config of the client, which overrides the file; repeatable
+    #[arg(long, global = true, value_name = "KEY=VALUE", aliases = ["producer-property", "consumer-property"])]
+    command_property: Vec<KeyValue>,
+}
+
+impl Brokers {
+    /// Returns the configs of the client. Errors: a file is unreadable.
+    pub fn properties(&self) -> anyhow::Result<Properties> {
+        let mut properties = Properties::new(self.command_config.as_deref(), &self.command_property)?;
+        self.bootstrap_server.iter().for_each(|list| properties.set("bootstrap.servers", list));
+        let protocol = properties.choose(None, "security.protocol").unwrap_or_default();
+        if protocol.to_uppercase().starts_with("SASL_")
+            && !properties.has("sasl.jaas.config")
+            && let Some(path) = jvm::jaas_file(jvm::of_process())
+        {
+            let entry = client_entry(&path).with_context(|| format!("cannot use the JAAS file {path}"))?;
+            properties.set("sasl.jaas.config", &entry);
+        }
+        Ok(properties)
+    }
+
+    /// Connects, and waits for a broker as long as Kafka's admin client does.
+    pub async fn connect(&self) -> anyhow::Result<Client> {
+        connect(&self.properties()?, None).await
+    }
+}
+
+/// Returns the section `KafkaClient` of a JAAS file as a value of `sasl.jaas.config`.
+fn client_entry(path: &str) -> anyhow::Result<String> {
+    let sections = jaas::parse_file(&std::fs::read_to_string(path)?, jvm::of_process())?;
+    let module =
+        sections.get("KafkaClient").and_then(|it| it.first()).context("it has no section KafkaClient")?;
+    let quoted =
+        |text: &str| format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"));
+    let options = module.options.iter().map(|(key, value)| format!("{}={}", quoted(key), quoted(value)));
+    Ok(format!("{} required {};", module.class, super::join(options, " ")))
+}
+
+/// Connects with `properties`, and warns about those that have not been looked up. It retries for `patience`,
+/// by default `default.api.timeout.ms`: setup containers rely on the tools to wait for a starting broker.
+pub async fn connect(properties: &Properties, patience: Option<Duration>) -> anyhow::Result<Client> {
+    let list =
+        properties.choose(None, "bootstrap.servers").context("--bootstrap-server must be specified")?;
+    let api_timeout = properties.millis("default.api.timeout.ms")?.unwrap_or(API_TIMEOUT);
+    let mut options = ClientOptions { api_timeout, ..ClientOptions::default() };
+    let connection = &mut options.connection;
+    connection.client_id = properties.choose(None, "client.id").unwrap_or_else(|| "ottla-cli".to_owned());
+    connection.request_timeout =
+        properties.millis("request.timeout.ms")?.unwrap_or(connection.request_timeout);
+    connection.configure_security(properties)?;
+    match connection.sasl.as_ref().map_or(Ok(()), Sasl::check_environment) {
+        Err(EnvironmentError::Missing(missing)) => return Err(missing.restart_process().into()),
+        checked => checked?,
+    }
+    properties.unused_keys().into_iter().for_each(|key| eprintln!("warning: {key} has no effect"));
+    let (start, mut is_first) = (Instant::now(), true);
+    loop {
+        let error = match Client::builder(&list).options(options.clone()).connect().await {
+            Ok(client) => return Ok(client),
+            Err(error) => error,
+        };
+        if !last_cause(&error).is_retriable() || start.elapsed() >= patience.unwrap_or(api_timeout) {
+            return Err(explain_failure(&error, "Is a broker running there?"));
+        }
+        if std::mem::take(&mut is_first) {
+            eprintln!("warning: {error}; retrying");
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}

@@ -1,0 +1,141 @@
+//! `kafka-consumer-groups --reset-offsets`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use clap::{ArgGroup, Args};
+use ottla_client::{Admin, Offset, PlannedOffset, ResetError, ResetTo, TopicPartition};
+
+use super::{Failure, print_table};
+use crate::cli::{Instant, ResetTarget, Span, TopicPartitions};
+use crate::commands::group::reset::{position, read_file};
+use crate::tools::all_succeeded;
+
+#[derive(Args)]
+#[group(skip)]
+#[command(group = ArgGroup::new("target").requires("reset_offsets"), next_help_heading = "Reset")]
+pub struct Options {
+    /// All topics for which the group has offsets
+    #[arg(long, conflicts_with = "topic")]
+    all_topics: bool,
+    /// To the first offset
+    #[arg(long, group = "target")]
+    to_earliest: bool,
+    /// To the end
+    #[arg(long, group = "target")]
+    to_latest: bool,
+    /// To the committed offset
+    #[arg(long, group = "target")]
+    to_current: bool,
+    /// To this offset
+    #[arg(long, group = "target", value_name = "OFFSET")]
+    to_offset: Option<i64>,
+    /// By this number of offsets, which may be negative
+    #[arg(long, group = "target", value_name = "N")]
+    shift_by: Option<i64>,
+    /// To a time, such as 2030-01-01T00:00:00.000, by default in UTC
+    #[arg(long, group = "target", value_name = "TIME", value_parser = parse_time)]
+    to_datetime: Option<Instant>,
+    /// To the time this long ago, such as PT1H30M
+    #[arg(long, group = "target", value_name = "DURATION")]
+    by_duration: Option<Span>,
+    /// To the offsets in a file with lines of topic,partition,offset
+    #[arg(long, group = "target", value_name = "FILE")]
+    from_file: Option<PathBuf>,
+    /// Change the offsets
+    #[arg(long)]
+    execute: bool,
+    /// Only print them, which is the default
+    #[arg(long, conflicts_with = "execute")]
+    dry_run: bool,
+    /// Print them in the format of --from-file
+    #[arg(long)]
+    export: bool,
+}
+
+fn parse_time(text: &str) -> Result<Instant, String> {
+    text.parse().or_else(|_| format!("{text}Z").parse())
+}
+
+pub async fn run(
+    admin: &Admin,
+    groups: &[&str],
+    topics: &[TopicPartitions],
+    options: &Options,
+) -> anyhow::Result<()> {
+    let has_scope = options.all_topics || !topics.is_empty() || options.from_file.is_some();
+    ensure!(has_scope, "--reset-offsets needs --topic or --all-topics");
+    if !options.execute && !options.dry_run {
+        eprintln!("warning: nothing is changed, because --execute is missing");
+    }
+    let mut rows = Vec::new();
+    for group in groups {
+        let plan = match reset(admin, group, topics, options).await.map_err(anyhow::Error::downcast) {
+            Ok(plan) => plan,
+            Err(Ok(ResetError::HasMembers { state, .. })) => {
+                outln!(
+                    "\nError: Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+                );
+                continue;
+            }
+            Err(Ok(ResetError::UnknownPartition { partition, .. })) => {
+                return Err(Failure(format!("The partitions \"{partition}\" do not exist")).into());
+            }
+            Err(Ok(ResetError::Client(error))) => return Err(error.into()),
+            Err(Ok(error)) => return Err(error.into()),
+            Err(Err(error)) => return Err(error),
+        };
+        let row = |(it, offset): (TopicPartition, Offset)| {
+            [(*group).to_owned(), it.topic.to_string(), it.partition.to_string(), offset.to_string()]
+        };
+        rows.extend(plan.into_iter().map(row));
+    }
+    if options.export {
+        let lines = rows.iter().map(|row| row[usize::from(groups.len() == 1)..].join(",") + "\n");
+        outln!("{}", lines.collect::<String>());
+        return Ok(());
+    }
+    outln!("");
+    print_table([("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("NEW-OFFSET", 0)], &rows)
+}
+
+async fn reset(
+    admin: &Admin,
+    group: &str,
+    topics: &[TopicPartitions],
+    options: &Options,
+) -> anyhow::Result<Vec<(TopicPartition, Offset)>> {
+    let reset = admin.begin_reset(group).await?;
+    let mut partitions = if options.all_topics { reset.committed_partitions() } else { Vec::new() };
+    for TopicPartitions { topic, partitions: indexes } in topics {
+        partitions.extend(reset.partitions_of(topic, indexes).await?);
+    }
+    let &Options {
+        to_earliest, to_latest, to_current, to_offset, shift_by, to_datetime, by_duration, ..
+    } = options;
+    let targets: BTreeMap<_, _> = match &options.from_file {
+        Some(path) => {
+            read_file(path)?.into_iter().map(|(it, offset)| (it, ResetTo::Offset(offset))).collect()
+        }
+        None => {
+            let target = ResetTarget {
+                to_earliest,
+                to_latest,
+                to_current,
+                to_offset,
+                shift_by,
+                to_datetime,
+                by_duration,
+            };
+            let to = position(&target)?;
+            partitions.into_iter().map(|partition| (partition, to)).collect()
+        }
+    };
+    let plan = reset.plan(&targets).await?.into_iter();
+    let offsets: Vec<_> = plan.map(|PlannedOffset { partition, new, .. }| (partition, new)).collect();
+    if options.execute {
+        all_succeeded(reset.commit(&offsets).await?)?;
+    }
+    Ok(offsets)
+}

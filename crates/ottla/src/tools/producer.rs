@@ -1,0 +1,206 @@
+//! `kafka-console-producer`. Source: Kafka `ConsoleProducer` and `LineMessageReader`.
+
+use std::io::{self, BufRead, IsTerminal, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use ottla_client::{Acks, Compression, Header, ProduceError, Producer, ProducerOptions, Record};
+use tokio::sync::mpsc;
+
+use super::connection::{Brokers, connect};
+use crate::cli::KeyValue;
+use crate::commands::connection::properties::Properties;
+
+#[derive(Args)]
+pub struct Options {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// The topic to write to
+    #[arg(long)]
+    topic: String,
+    /// parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, headers.key.separator,
+    /// null.marker or ignore.error; repeatable
+    #[arg(long, alias = "property", value_name = "KEY=VALUE")]
+    reader_property: Vec<KeyValue>,
+    /// A file with such properties
+    #[arg(long, value_name = "FILE")]
+    reader_config: Option<PathBuf>,
+    /// Wait for each record, and fail if one is rejected
+    #[arg(long)]
+    sync: bool,
+    /// none, gzip, snappy, lz4 or zstd
+    #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "gzip")]
+    compression_codec: Option<String>,
+    /// The config acks
+    #[arg(long, value_name = "ACKS")]
+    request_required_acks: Option<String>,
+    /// The config batch.size
+    #[arg(long, alias = "max-partition-memory-bytes", value_name = "BYTES")]
+    batch_size: Option<String>,
+    /// The config linger.ms
+    #[arg(long, value_name = "MS")]
+    timeout: Option<String>,
+    /// The config max.block.ms
+    #[arg(long, value_name = "MS")]
+    max_block_ms: Option<String>,
+    /// The config request.timeout.ms
+    #[arg(long, value_name = "MS")]
+    request_timeout_ms: Option<String>,
+}
+
+pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    let reader =
+        LineReader::new(&Properties::new(options.reader_config.as_deref(), &options.reader_property)?)?;
+    let mut properties = options.brokers.properties()?;
+    let settings = producer_options(&options, &mut properties)?;
+    let client = connect(&properties, Some(settings.max_block)).await?;
+    let producer = Producer::builder(&client).options(settings).start();
+    let report =
+        |error: ProduceError| eprintln!("error: cannot send a record to topic {}: {error}", options.topic);
+    let (mut lines, mut deliveries, mut number) = (read_lines(), FuturesUnordered::new(), 0);
+    let result = loop {
+        let line = tokio::select! {
+            biased;
+            Some(result) = deliveries.next() => {
+                Result::err(result).into_iter().for_each(report);
+                continue;
+            }
+            _ = tokio::signal::ctrl_c() => break Ok(ExitCode::from(130)),
+            line = lines.recv() => line,
+        };
+        number += 1;
+        let record = match line.map(|line| reader.parse(&options.topic, &line?, number)) {
+            Some(Ok(record)) => record,
+            Some(Err(error)) => break Err(error),
+            None => break Ok(ExitCode::SUCCESS),
+        };
+        match producer.send(record).await {
+            delivery if options.sync => drop(delivery?.await?),
+            Ok(delivery) => deliveries.push(delivery),
+            Err(error) => report(error),
+        }
+    };
+    producer.flush().await;
+    deliveries.collect::<Vec<_>>().await.into_iter().filter_map(Result::err).for_each(report);
+    result
+}
+
+fn producer_options(options: &Options, properties: &mut Properties) -> anyhow::Result<ProducerOptions> {
+    for (key, value) in [
+        ("compression.type", &options.compression_codec),
+        ("acks", &options.request_required_acks),
+        ("batch.size", &options.batch_size),
+        ("linger.ms", &options.timeout),
+        ("max.block.ms", &options.max_block_ms),
+        ("request.timeout.ms", &options.request_timeout_ms),
+    ] {
+        value.iter().for_each(|value| properties.set(key, value));
+    }
+    properties.set("client.id", &properties.choose(None, "client.id").unwrap_or("console-producer".into()));
+    let acks = match properties.choose(None, "acks").as_deref() {
+        None | Some("all" | "-1") => Acks::All,
+        Some("1") => Acks::Leader,
+        Some("0") => Acks::None,
+        Some(other) => bail!("acks must be all, -1, 1 or 0, and not {other}"),
+    };
+    let (codec, default) = (properties.choose(None, "compression.type"), ProducerOptions::default());
+    Ok(ProducerOptions {
+        acks,
+        is_idempotent: properties.flag("enable.idempotence", true) && acks == Acks::All,
+        compression: Compression::from_name(codec.as_deref().unwrap_or("none"))
+            .context("the compression must be none, gzip, snappy, lz4 or zstd")?,
+        batch_size: properties.parse("batch.size")?.unwrap_or(default.batch_size),
+        linger: properties.millis("linger.ms")?.unwrap_or(default.linger),
+        buffer_memory: properties.parse("buffer.memory")?.unwrap_or(default.buffer_memory),
+        max_block: properties.millis("max.block.ms")?.unwrap_or(default.max_block),
+        request_size_max: properties.parse("max.request.size")?.unwrap_or(default.request_size_max),
+        request_timeout: properties.millis("request.timeout.ms")?.unwrap_or(default.request_timeout),
+        delivery_timeout: properties.millis("delivery.timeout.ms")?.unwrap_or(default.delivery_timeout),
+        ..default
+    })
+}
+
+/// Reads standard input on a thread of its own, with a prompt on a terminal. Invalid UTF-8 is replaced.
+fn read_lines() -> mpsc::Receiver<io::Result<String>> {
+    let (sender, lines) = mpsc::channel(1024);
+    std::thread::spawn(move || {
+        let has_prompt = io::stdin().is_terminal() && io::stdout().is_terminal();
+        let mut input = io::stdin().lock().split(b'\n');
+        loop {
+            if has_prompt {
+                let _ = io::stdout().write_all(b">").and_then(|()| io::stdout().flush());
+            }
+            let text =
+                |line: Vec<u8>| String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(&line)).into();
+            if input.next().is_none_or(|line| sender.blocking_send(line.map(text)).is_err()) {
+                return;
+            }
+        }
+    });
+    lines
+}
+
+/// The syntax of a line: `[HEADERS DELIMITER][KEY SEPARATOR]VALUE`.
+struct LineReader {
+    headers_delimiter: Option<String>,
+    key_separator: Option<String>,
+    headers_separator: String,
+    header_key_separator: String,
+    null_marker: Option<String>,
+    /// `true` if a missing separator means that the field is missing.
+    ignores_errors: bool,
+}
+
+impl LineReader {
+    fn new(properties: &Properties) -> anyhow::Result<Self> {
+        let text = |key, default: &str| properties.raw(key).unwrap_or_else(|| default.to_owned());
+        let reader = Self {
+            headers_delimiter: properties
+                .flag("parse.headers", false)
+                .then_some(text("headers.delimiter", "\t")),
+            key_separator: properties.flag("parse.key", false).then_some(text("key.separator", "\t")),
+            headers_separator: text("headers.separator", ","),
+            header_key_separator: text("headers.key.separator", ":"),
+            null_marker: properties.raw("null.marker"),
+            ignores_errors: properties.flag("ignore.error", false),
+        };
+        ensure!(!reader.headers_separator.is_empty(), "headers.separator must not be empty");
+        properties.unused_keys().into_iter().for_each(|key| eprintln!("warning: {key} has no effect"));
+        Ok(reader)
+    }
+
+    fn parse(&self, topic: &str, line: &str, number: u64) -> anyhow::Result<Record> {
+        let mut rest = line;
+        let mut field = |separator: &Option<String>, name| match separator
+            .as_ref()
+            .map(|it| rest.split_once(it))
+        {
+            Some(Some((field, after))) => {
+                rest = after;
+                Ok(Some(field))
+            }
+            Some(None) if !self.ignores_errors => bail!("No {name} found on line number {number}: '{line}'"),
+            _ => Ok(None),
+        };
+        let (headers, key) = (
+            field(&self.headers_delimiter, "headers delimiter")?,
+            field(&self.key_separator, "key separator")?,
+        );
+        let is_present = |text: &&str| Some(*text) != self.null_marker.as_deref();
+        let bytes = |text: Option<&str>| text.filter(is_present).map(|text| text.to_owned().into());
+        let mut record = Record { key: bytes(key), value: bytes(Some(rest)), ..Record::new(topic) };
+        for pair in headers.filter(is_present).iter().flat_map(|all| all.split(&self.headers_separator)) {
+            let (name, value) = match pair.split_once(&self.header_key_separator) {
+                Some((name, value)) => (name, Some(value)),
+                None if self.ignores_errors => (pair, None),
+                None => bail!("No header key separator found in pair '{pair}' on line number {number}"),
+            };
+            record.headers.push(Header { name: name.into(), value: bytes(value) });
+        }
+        Ok(record)
+    }
+}
