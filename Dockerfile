@@ -1,7 +1,7 @@
 # Ottla's container image (docs/guide/containers.md).
 #
 #   docker build -t ottla .                                 compiles the source
-#   docker build -t ottla --build-context binary=DIR .      uses the executable DIR/ottla instead
+#   docker build -t ottla --build-context binary=DIR .      uses DIR/ottla and DIR/THIRD-PARTY-LICENSES instead
 
 ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
 ARG BASE_IMAGE=docker.io/library/debian:bookworm-slim
@@ -9,15 +9,16 @@ ARG BASE_IMAGE=docker.io/library/debian:bookworm-slim
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --locked --profile dist --package ottla
+RUN cargo build --locked --profile dist --package ottla && cargo xtask licenses > THIRD-PARTY-LICENSES
 
 FROM scratch AS binary
-COPY --from=build /source/target/dist/ottla /ottla
+COPY --from=build /source/target/dist/ottla /source/THIRD-PARTY-LICENSES /
 
 FROM ${BASE_IMAGE}
 COPY deploy/docker /usr/local/lib/ottla
 RUN /usr/local/lib/ottla/install
 COPY --from=binary /ottla /usr/local/bin/ottla
+COPY --from=binary /THIRD-PARTY-LICENSES /usr/local/share/doc/ottla/
 COPY LICENSE /usr/local/share/doc/ottla/
 
 LABEL org.opencontainers.image.title="Ottla" org.opencontainers.image.licenses="Apache-2.0"

@@ -2,7 +2,7 @@
 //!
 //! The archive has the layout of an installation prefix, so unpacking it into `/usr/local` installs it.
 
-mod licenses;
+pub mod licenses;
 
 use std::env;
 use std::fs;

@@ -60,6 +60,8 @@ enum Task {
     Full(full::Options),
     /// Run the fuzz targets.
     Fuzz(fuzz::Options),
+    /// Print the licenses of the third-party code in the binary.
+    Licenses,
     /// Count the hand-written Rust lines of each crate, without comments, blank lines and tests.
     Lines(lines::Options),
     /// Compare Ottla's codec with Kafka's own classes, byte for byte.
@@ -94,6 +96,7 @@ fn run(task: &Task) -> anyhow::Result<()> {
         Task::Example(options) => example::run(options),
         Task::Full(options) => full::run(options),
         Task::Fuzz(options) => fuzz::run(options),
+        Task::Licenses => dist::licenses::collect().map(|text| print!("{text}")),
         Task::Lines(options) => lines::run(options),
         Task::Oracle(options) => oracle::run(options),
         Task::Sim(options) => sim::run(options),

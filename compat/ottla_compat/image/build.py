@@ -48,6 +48,10 @@ class Buildah:
         context = os.path.join(self.directory, "binary")
         os.mkdir(context)
         subprocess.run([paths.need("strip"), "-o", os.path.join(context, "ottla"), binary], check=True)
+        with open(os.path.join(context, "THIRD-PARTY-LICENSES"), "w") as file:
+            subprocess.run(
+                [paths.need("cargo"), "xtask", "licenses"], stdout=file, check=True, cwd=paths.ROOT
+            )
         return self._build(f"--build-context=binary={context}")
 
     def from_source(self):

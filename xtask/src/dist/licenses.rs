@@ -24,7 +24,7 @@ const FILE_PREFIXES: &[&str] = &["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "
 /// Returns the list of the binary's dependencies, followed by each distinct license file in them.
 ///
 /// Errors: Cargo failed, or a crate declares no license.
-pub(super) fn collect() -> anyhow::Result<String> {
+pub fn collect() -> anyhow::Result<String> {
     // `cargo metadata` unifies the features of the whole workspace, so it would list too many crates.
     let tree = cargo("tree --locked --package ottla --edges normal,no-proc-macro --prefix none")?;
     let linked: BTreeSet<_> = tree.lines().map(|line| line.trim_end_matches(" (*)")).collect();
