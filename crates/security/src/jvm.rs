@@ -142,7 +142,12 @@ fn built_in(name: &str) -> Option<String> {
         ("path.separator", _) => ":",
         ("line.separator", _) => "\n",
         ("java.io.tmpdir", _) => "/tmp",
-        ("file.encoding", _) => "UTF-8",
+        ("file.encoding" | "native.encoding", _) => "UTF-8",
+        ("user.language", _) => "en",
+        // Ottla follows the behavior of this release.
+        ("java.version" | "java.specification.version" | "java.vm.specification.version", _) => "17",
+        ("java.vendor" | "java.vm.vendor" | "java.vm.name", _) => "Ottla",
+        ("java.class.path" | "java.library.path", _) => "",
         ("os.name", _) if cfg!(target_os = "macos") => "Mac OS X",
         ("os.name", _) => "Linux",
         ("os.arch", "x86_64") => "amd64",
@@ -151,11 +156,18 @@ fn built_in(name: &str) -> Option<String> {
         ("user.dir", _) => return Some(env::current_dir().ok()?.display().to_string()),
         ("user.name", _) => return account_field(0).or_else(|| env::var("USER").ok()),
         ("user.home", _) => return account_field(5).or_else(|| env::var("HOME").ok()),
-        ("java.home", _) => return env::var("JAVA_HOME").ok(),
+        ("java.home", _) => return env::var("JAVA_HOME").ok().or_else(java_home),
         ("kafka.logs.dir", _) => return env::var("LOG_DIR").ok(),
         _ => return None,
     };
     Some(constant.to_owned())
+}
+
+/// Returns the installation of the `java` on the path, which Kafka's scripts start without `JAVA_HOME`.
+fn java_home() -> Option<String> {
+    let java =
+        env::split_paths(&env::var_os("PATH")?).find_map(|dir| fs::canonicalize(dir.join("java")).ok())?;
+    Some(java.parent()?.parent()?.display().to_string())
 }
 
 /// Returns a field of this user's line in `/etc/passwd`, which Java prefers to the variables.

@@ -2,6 +2,7 @@
 //! (docs/decisions/0039).
 
 use rustls::pki_types::UnixTime;
+use x509_parser::prelude::X509Version;
 
 use super::signature::{PublicKey, has_supported_signature};
 use super::stores::Stores;
@@ -47,7 +48,7 @@ pub fn differences(configs: &dyn Configs, stores: &Stores, verifies_peers: bool)
             key,
             certificates,
             |it| !it.is_self_issued() && !has_supported_signature(&it.x509),
-            "a certificate is signed with an obsolete algorithm, such as SHA-1. Peers whose certificates \
+            "a certificate is signed with an unsupported algorithm, such as SHA-1. Peers whose certificates \
              were signed likewise are rejected; reissue those with SHA-256",
         );
     }
@@ -64,6 +65,13 @@ pub fn differences(configs: &dyn Configs, stores: &Stores, verifies_peers: bool)
         |it| check_validity(&it.x509, UnixTime::now()).is_err(),
         "a trusted certificate has expired or is not valid yet. Java accepts a peer that presents this very \
          certificate, and Ottla does not; renew it",
+    );
+    report(
+        trusted_key,
+        &trusted,
+        |it| it.x509.version() == X509Version::V1 && !it.is_trust_anchor(),
+        "a trusted certificate has X.509 version 1 and is no root. Java lets it issue others, and Ottla trusts \
+         only the certificate itself; if it is a CA, reissue it with basicConstraints=CA:TRUE",
     );
     report(
         trusted_key,

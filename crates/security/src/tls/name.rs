@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use unicode_normalization::UnicodeNormalization;
+
 use super::der::Element;
 
 /// The attribute types that Java writes as keywords. Other types are written as OIDs.
@@ -19,8 +21,8 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
-/// A distinguished name in the form in which names are compared: without regard to case, repeated blanks and
-/// string types. Source: RFC 5280 section 7.1.
+/// A distinguished name in the form in which names are compared: without regard to case, white space, Unicode
+/// forms and string types. Source: RFC 5280 section 7.1.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CanonicalName(Vec<BTreeSet<(Vec<u8>, Value)>>);
 
@@ -35,9 +37,11 @@ impl CanonicalName {
     pub fn parse(name: &[u8]) -> Option<Self> {
         let attribute = |attribute: &Element<'_>| {
             let (oid, value) = (attribute.child(0)?, attribute.child(1)?);
-            let words =
-                |text: String| text.split(' ').filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" ");
-            let text = decode_string(&value).map(|text| Value::Text(words(text).to_lowercase()));
+            let text = decode_string(&value).map(|text| {
+                let text = text.nfkd().collect::<String>().to_uppercase().to_lowercase();
+                let words = text.split(|it| it <= ' ').filter(|word| !word.is_empty());
+                Value::Text(words.collect::<Vec<_>>().join(" "))
+            });
             Some((oid.content.to_vec(), text.unwrap_or_else(|| Value::Encoded(value.encoded.to_vec()))))
         };
         let rdns = Element::parse(name)?.children()?;

@@ -36,7 +36,8 @@ pub fn check_replacement(configs: &dyn Configs, old: &Stores, new: &Stores) -> R
     let allows =
         |key| non_blank(configs, key).is_some_and(|config| config.value.eq_ignore_ascii_case("true"));
     for (old, new) in identities(&old.keys).into_iter().zip(identities(&new.keys)) {
-        if let (None, Some(invalidity)) = (&old.invalidity, &new.invalidity) {
+        let mut changes = old.invalidities.iter().zip(&new.invalidities);
+        if let Some(invalidity) = changes.find_map(|(old, new)| new.as_ref().filter(|_| old.is_none())) {
             return fail(format!("{invalidity}, and must not replace a valid certificate"));
         }
         if old.subject != new.subject && !allows("ssl.allow.dn.changes") {
@@ -114,8 +115,8 @@ fn transfer(sender: &mut Connection, receiver: &mut Connection) -> io::Result<()
 struct Identity {
     subject: String,
     alternative_names: Vec<String>,
-    /// The reason that the chain is not valid now.
-    invalidity: Option<String>,
+    /// The reasons that the leaf and its issuer are not valid now.
+    invalidities: [Option<String>; 2],
 }
 
 /// Returns the identities of a key store's entries, sorted, because a store has no order.
@@ -127,7 +128,7 @@ fn identities(keys: &[Arc<CertifiedKey>]) -> Vec<Identity> {
         Identity {
             subject: name::rfc2253(leaf.subject().as_raw()).unwrap_or_default(),
             alternative_names: names.map(ToString::to_string).collect(),
-            invalidity: invalidity(key),
+            invalidities: invalidities(key),
         }
     };
     let mut identities: Vec<_> = keys.iter().map(identity).collect();
@@ -135,14 +136,19 @@ fn identities(keys: &[Arc<CertifiedKey>]) -> Vec<Identity> {
     identities
 }
 
-/// Describes the first certificate that is not valid now. Peers ignore the dates of a root.
-fn invalidity(key: &CertifiedKey) -> Option<String> {
-    let chain = key.cert.iter().filter_map(|der| parse_certificate(der).ok()).enumerate();
-    let mut checked = chain.filter(|(index, it)| *index == 0 || it.subject() != it.issuer());
-    let (_, invalid) = checked.find(|(_, it)| check_validity(it, UnixTime::now()).is_err())?;
-    let (subject, validity) = (name::rfc2253(invalid.subject().as_raw())?, invalid.validity());
-    Some(format!(
-        "the certificate {subject} is valid only from {} to {}",
-        validity.not_before, validity.not_after
-    ))
+/// Describes the leaf, and its issuer, if they are not valid now. The rest of a chain often has an expired
+/// cross-certificate that peers skip, and they ignore the dates of a root.
+fn invalidities(key: &CertifiedKey) -> [Option<String>; 2] {
+    let chain: Vec<_> = key.cert.iter().filter_map(|der| parse_certificate(der).ok()).collect();
+    let issuers =
+        chain[1..].iter().filter(|it| it.subject() == chain[0].issuer() && it.subject() != it.issuer());
+    [vec![&chain[0]], issuers.collect()].map(|versions| {
+        let has_valid = versions.iter().any(|it| check_validity(it, UnixTime::now()).is_ok());
+        let invalid = versions.first().filter(|_| !has_valid)?;
+        let (subject, validity) = (name::rfc2253(invalid.subject().as_raw())?, invalid.validity());
+        Some(format!(
+            "the certificate {subject} is valid only from {} to {}",
+            validity.not_before, validity.not_after
+        ))
+    })
 }

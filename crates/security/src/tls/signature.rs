@@ -6,7 +6,7 @@
 use std::sync::{Arc, LazyLock};
 
 use aws_lc_rs::digest::{self, SHA3_256, SHA3_384, SHA3_512, SHA224, SHA256, SHA384, SHA512, SHA512_256};
-use aws_lc_rs::rsa::{self, KeySize};
+use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{RsaParameters, RsaPssSaltLength, RsaSignaturePadding, VerificationAlgorithm};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -25,7 +25,7 @@ pub(super) static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc
 const RSA: &str = "1.2.840.113549.1.1.1";
 const MGF1: &str = "1.2.840.113549.1.1.8";
 const RSASSA_PSS: &str = "1.2.840.113549.1.1.10";
-const RSA_KEY_SIZE_MIN: usize = 2048 / 8;
+const RSA_KEY_BITS_MIN: u32 = 2048;
 
 /// The digests for RSA: the OID of each, and the OID of its signature with PKCS#1 padding.
 static DIGESTS: [(&digest::Algorithm, &str, &str); 8] = [
@@ -74,7 +74,7 @@ impl<'a> PublicKey<'a> {
     /// Returns `true` if signatures of this key can be verified.
     pub fn is_supported(&self) -> bool {
         if self.is_rsa() {
-            return rsa::PublicKey::from_der(self.bytes).is_ok_and(|it| it.modulus_len() >= RSA_KEY_SIZE_MIN);
+            return RsaParameters::public_modulus_len(self.bytes).is_ok_and(|bits| bits >= RSA_KEY_BITS_MIN);
         }
         all_algorithms().any(|it| it.public_key_alg_id().as_ref() == self.algorithm.content)
     }
@@ -97,7 +97,7 @@ impl<'a> PublicKey<'a> {
         let is_valid = match rsa_parameters(&algorithm) {
             Some(parameters) => self.is_rsa() && self.verifies_rsa(&parameters, signed, signature),
             None => {
-                let named = all_algorithms().filter(|it| it.signature_alg_id().as_ref() == algorithm.content);
+                let named = all_algorithms().filter(|it| is_same(&it.signature_alg_id(), algorithm.content));
                 self.verifies(named, signed, signature)
             }
         };
@@ -141,7 +141,7 @@ impl<'a> PublicKey<'a> {
         signature: &[u8],
     ) -> bool {
         algorithms.any(|algorithm| {
-            algorithm.public_key_alg_id().as_ref() == self.algorithm.content
+            is_same(&algorithm.public_key_alg_id(), self.algorithm.content)
                 && algorithm.verify_signature(self.bytes, message, signature).is_ok()
         })
     }
@@ -162,7 +162,7 @@ pub(super) fn supported_schemes() -> Vec<SignatureScheme> {
 pub(super) fn has_supported_signature(certificate: &X509Certificate<'_>) -> bool {
     signature_algorithm(certificate).is_some_and(|algorithm| {
         rsa_parameters(&algorithm).is_some()
-            || all_algorithms().any(|it| it.signature_alg_id().as_ref() == algorithm.content)
+            || all_algorithms().any(|it| is_same(&it.signature_alg_id(), algorithm.content))
     })
 }
 
@@ -220,6 +220,12 @@ impl Signer for PssSigner {
 
 fn all_algorithms() -> impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm> {
     PROVIDER.signature_verification_algorithms.all.iter().copied()
+}
+
+/// Compares the contents of two `AlgorithmIdentifier`s. Issuers differ in whether they write NULL parameters.
+fn is_same(left: &[u8], right: &[u8]) -> bool {
+    let [left, right] = [left, right].map(|it| it.strip_suffix(&[5, 0]).unwrap_or(it));
+    left == right
 }
 
 /// Returns the OID of an `AlgorithmIdentifier`, or an empty string if it is malformed.

@@ -135,8 +135,9 @@ fn load_key_store(configs: &dyn Configs) -> Result<(String, Vec<Arc<CertifiedKey
 
 fn load_trust_store(configs: &dyn Configs) -> Result<(String, Option<TrustStore>), TlsConfigError> {
     check_type(configs, "ssl.truststore.type")?;
-    let [location, inline, password] = ["location", "certificates", "password"]
-        .map(|name| non_blank(configs, &format!("ssl.truststore.{name}")));
+    let [location, inline, password] =
+        ["ssl.truststore.location", "ssl.truststore.certificates", "ssl.truststore.password"]
+            .map(|key| non_blank(configs, key));
     let (location, password) = match (location, &inline, password) {
         (None, None, None) => jvm::trust_store(jvm::of_process()),
         (location, _, password) => (location, password),

@@ -392,6 +392,7 @@ fn differences_name_what_only_kafka_would_accept() {
         ("truststore.location=@v1-by-constrained.pem", "outside them (CN=constrained)"),
         ("truststore.location=@weak.pem", "or Ed25519 (CN=weak)"),
         ("truststore.location=@weak.pem", "with SHA-256 (CN=weak)"),
+        ("truststore.location=@v1.pem", "CA:TRUE (CN=v1)"),
         ("keystore.location=@pss.pem", "TLS 1.3 (CN=localhost)"),
         ("enabled.protocols=TLSv1.1,TLSv1.2", "ssl.enabled.protocols: TLSv1.1: not supported"),
         (
@@ -407,4 +408,17 @@ fn differences_name_what_only_kafka_would_accept() {
 fn pss_key_signs_for_both_sides() {
     let stores = "keystore.location=@pss.pem truststore.location=@pss.pem client.auth=required";
     assert!(connect(stores, stores, "localhost").unwrap().peer_certificates().is_some());
+}
+
+#[test]
+fn owner_of_trusted_leaf_cannot_change_its_contents() {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let [trusted, forged] = ["alice.example", "broker.example"].map(|name| {
+        rcgen::CertificateParams::new([name.to_owned()]).unwrap().self_signed(&key).unwrap().der().clone()
+    });
+    let (store, now) = (TrustStore::new(vec![trusted.clone()]).unwrap(), rustls::pki_types::UnixTime::now());
+    assert_eq!(
+        [trusted, forged].map(|it| store.verify(&it, &[], trust::Role::Server, now).is_ok()),
+        [true, false]
+    );
 }

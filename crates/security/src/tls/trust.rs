@@ -64,12 +64,9 @@ impl TrustStore {
         role: Role,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        let leaf = Certificate::parse(leaf)?;
+        let (der, leaf) = (leaf, Certificate::parse(leaf)?);
         check_validity(&leaf.x509, now)?;
-        if self
-            .named(&leaf.subject)
-            .any(|trusted| trusted.x509.public_key().raw == leaf.x509.public_key().raw)
-        {
+        if self.by_subject.get(&leaf.subject).is_some_and(|trusted| trusted.contains(der)) {
             return Ok(());
         }
         check_usage(&leaf.x509, role)?;
@@ -254,6 +251,8 @@ fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), Certificate
     ];
     for extension in certificate.extensions_map().map_err(|_| CertificateError::BadEncoding)?.values() {
         match (evaluated.contains(&extension.oid), extension.parsed_extension()) {
+            // Without policies a path is never more valid.
+            (true, _) if extension.oid == oids::OID_X509_EXT_CERTIFICATE_POLICIES && !extension.critical => {}
             (true, ParsedExtension::ParseError { .. } | ParsedExtension::UnsupportedExtension { .. }) => {
                 return Err(CertificateError::BadEncoding);
             }

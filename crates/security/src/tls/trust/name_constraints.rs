@@ -98,8 +98,11 @@ fn names(certificate: &Certificate<'_>, role: Option<Role>) -> Result<Vec<Name>,
         Ok(IpAddr::V4(address)) => Some(Name::Ip(address.octets().into())),
         Ok(IpAddr::V6(address)) => Some(Name::Ip(address.octets().into())),
         Err(_) => {
-            let symbols = if role == Role::Server { ".-_*" } else { ".-" };
-            let is_host = name.chars().all(|it| it.is_ascii_alphanumeric() || symbols.contains(it));
+            // A server's name is compared with hosts, whatever it looks like.
+            let is_server = role == Role::Server;
+            let symbols = if is_server { ".-_*" } else { ".-" };
+            let is_host = name.chars().all(|it| it.is_ascii_alphanumeric() || symbols.contains(it))
+                && (is_server || (name.contains(char::is_alphabetic) && !name.split('.').any(str::is_empty)));
             is_host.then(|| Name::Dns(name.to_lowercase()))
         }
     });
@@ -147,6 +150,8 @@ impl Name {
                 let (network, mask) = base.split_at(name.len());
                 network.iter().zip(mask).zip(name).all(|((network, mask), name)| (network ^ name) & mask == 0)
             }
+            // Active Directory writes an empty address for "any".
+            (Self::Ip(base), Self::Ip(_)) if base.is_empty() => true,
             (Self::Ip(base), Self::Ip(_)) if [8, 32].contains(&base.len()) => false,
             _ => return None,
         })
