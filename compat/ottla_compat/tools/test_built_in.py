@@ -54,6 +54,9 @@ consume --topic a-rather-long-topic-name --partition 0 --offset 0 --max-messages
 consume --topic a-rather-long-topic-name --partition 0 --offset 0 --max-messages 2 --value-deserializer {SERIALIZATION}.LongDeserializer --skip-message-on-error
 consume --topic a-rather-long-topic-name --from-beginning --max-messages 2 --consumer-property group.id=idle-group-with-a-long-name
 offsets --topic t --partitions 0,2
+topics -create -topic spread -partitions 2 stray
+produce --topic spread --producer-property partitioner.class=org.apache.kafka.clients.producer.RoundRobinPartitioner < 1\n2
+offsets --topic spread
 live
 groups --list
 groups --list --state --type
@@ -78,6 +81,9 @@ groups --reset-offsets --group numbers --all-topics --to-datetime 2020-01-01T00:
 groups --reset-offsets --group numbers --all-topics --by-duration PT1H
 groups --reset-offsets --group idle-group-with-a-long-name --all-topics --shift-by -1 --execute
 groups --describe --group idle-group-with-a-long-name
+groups --reset-offsets --group numbers --all-topics --to-datetime 2020-01-01T00:00:00.000+0100
+groups --delete --all-groups --state Stable
+groups --delete-offsets --all-groups --topic t
 groups --delete-offsets --group live --topic t:0
 groups --delete-offsets --group absent --topic t:0
 groups --delete-offsets --group numbers --topic t --topic a-rather-long-topic-name
@@ -91,6 +97,7 @@ acls --list
 acls --list --principal User:a
 acls --list --topic prices --resource-pattern-type match
 acls --list --topic none
+acls --list --topic t --topic none --list
 acls --remove --topic t --allow-principal User:a --operation Read --force
 acls --list --topic t
 acls --remove --topic t --force
@@ -109,6 +116,7 @@ configs --describe --group absent
 configs --describe --entity-type groups
 configs --describe --entity-type client-metrics --entity-name x
 configs --describe --broker 7
+configs --alter --entity-type topics --entity-name t --entity-name spread --add-config retention.ms=1
 configs --describe --topic nowhere --all
 configs --describe --topic t --all
 configs --alter --broker-logger 1 --add-config root=INFO
@@ -181,7 +189,7 @@ def exact_output(runner, address, line):
     command, _, stdin = line.partition(" < ")
     tool, *arguments = shlex.split(command)
     position = int(tool == "cluster")
-    arguments[position:position] = ["--bootstrap-server", address]
+    arguments[position:position] = ["--bootstrap-server", f"PLAINTEXT://{address}"]
     stdin = stdin.encode().decode("unicode_escape")
     done = runner.run({"main": cases.TOOLS[tool], "args": arguments, "stdin": stdin, "timeout_ms": 60_000})
     output = re.sub(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "<member>", done["stdout"])
@@ -225,6 +233,23 @@ def test_name_of_the_program_selects_the_tool_and_errors_name_the_equivalent(tmp
         os.symlink(paths.ottla_binary(), tmp_path / name)
         done = run(tmp_path / name, option, "x")
         assert (done.returncode, option in done.stderr, hint in done.stderr) == (1, True, True), done.stderr
+
+
+def test_exported_offsets_are_restored_only_to_their_groups(options, tmp_path):
+    with broker.Session(options, "plans") as session:
+
+        def groups(line):
+            return exact_output(BuiltIn(), session.address, f"groups --reset-offsets {line}")
+
+        exact_output(BuiltIn(), session.address, r"produce --topic t < 1\n2\n3")
+        for group, offset in (("a", 1), ("b", 2)):
+            groups(f"--group {group} --topic t --to-offset {offset} --execute")
+        export = "--all-groups --all-topics --to-current --export"
+        assert groups(export).split() == ["exit", "0", "a,t,0,1", "b,t,0,2"]
+        for content, expected in (("t,0,3", ["a,t,0,1", "b,t,0,2"]), ("b,t,0,0", ["a,t,0,1", "b,t,0,0"])):
+            (tmp_path / "plan").write_text(content)
+            groups(f"--all-groups --from-file {tmp_path}/plan --execute")
+            assert groups(export).split()[2:] == expected
 
 
 def test_tools_wait_for_a_broker_that_is_starting(options):

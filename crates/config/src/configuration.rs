@@ -151,6 +151,7 @@ impl Configuration {
         let zookeeper = has_zookeeper.then(|| zookeeper::ensemble(environment, &settings, &jvm_properties));
         review::review(&mut settings, has_zookeeper, &mut warnings, rejected);
 
+        let declared_topics = declared_topics::parse(environment, &mut warnings);
         let default_cluster_id = flags::variable(environment, "OTTLA_DEFAULT_CLUSTER_ID");
         default_cluster_id.iter().try_for_each(flags::check_cluster_id)?;
         let mut configuration = Self {
@@ -169,7 +170,7 @@ impl Configuration {
             secure_mode,
             release_version: flags.release_version,
             topics,
-            declared_topics: declared_topics::parse(environment)?,
+            declared_topics,
             jvm_properties,
             environment: environment.clone(),
         };

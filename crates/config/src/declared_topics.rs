@@ -6,31 +6,42 @@ use ottla_metadata::topic_name;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use super::Environment;
+use super::review::Warning;
+use super::settings::Source;
+
+const POLICIES: [&str; 2] = ["compact", "delete"];
 
 /// The variable with the topics, and the one with the characters between them.
 pub(super) const VARIABLES: [&str; 2] = ["KAFKA_CREATE_TOPICS", "KAFKA_CREATE_TOPICS_SEPARATOR"];
 
-/// Returns the declared topics. An omitted number is -1, which selects the broker's default.
-///
-/// Errors: an entry is malformed.
-pub(super) fn parse(environment: &Environment) -> anyhow::Result<Vec<CreatableTopic>> {
+/// Returns the declared topics. An omitted number is -1, which selects the broker's default. A malformed
+/// entry gets a warning, because the broker of that image starts with it too.
+pub(super) fn parse(environment: &Environment, warnings: &mut Vec<Warning>) -> Vec<CreatableTopic> {
     let [topics, separators] = VARIABLES.map(|name| environment.raw(name).filter(|it| !it.is_empty()));
     // The image's documentation writes a line break in the notation of the shell.
     let separators = separators.unwrap_or(",").replace(r"$'\n'", "");
-    let entries = topics
-        .unwrap_or_default()
-        .trim_matches(['"', '\''])
-        .split(|it| it == '\n' || separators.contains(it));
-    let parse = |entry| {
-        parse_entry(entry).with_context(|| {
-            format!(
-                "invalid entry `{entry}` in {}; write NAME:PARTITIONS:REPLICAS[:POLICY], such as \
-                 orders:3:1,prices:1:1:compact",
-                VARIABLES[0]
-            )
-        })
+    let text = topics.unwrap_or_default().trim_matches(['"', '\'']);
+    let mut entries = Vec::<String>::new();
+    for entry in text.split(|it| it == '\n' || separators.contains(it)).map(str::trim) {
+        match entries.last_mut() {
+            Some(last) if POLICIES.contains(&entry) && last.matches(':').count() == 3 => {
+                *last += &format!(",{entry}")
+            }
+            _ => entries.extend((!entry.is_empty()).then(|| entry.to_owned())),
+        }
+    }
+    let mut warn = |entry: &str, error| {
+        let reason = format!(
+            "`{entry}`: {error}; write NAME:PARTITIONS:REPLICAS[:POLICY], such as orders:3:1,prices:1:1:compact"
+        );
+        warnings.push(Warning::new(
+            "topic is not created",
+            "",
+            &Source::Variable(VARIABLES[0].into()),
+            reason,
+        ));
     };
-    entries.map(str::trim).filter(|entry| !entry.is_empty()).map(parse).collect()
+    entries.iter().filter_map(|entry| parse_entry(entry).map_err(|error| warn(entry, error)).ok()).collect()
 }
 
 fn parse_entry(entry: &str) -> anyhow::Result<CreatableTopic> {
@@ -42,13 +53,20 @@ fn parse_entry(entry: &str) -> anyhow::Result<CreatableTopic> {
         text => text.parse::<i16>().ok().filter(|it| *it > 0).context("a count must be a positive number"),
     };
     let (num_partitions, replication_factor) = (count()?.into(), count()?);
-    let policy = fields.next().filter(|policy| !policy.is_empty());
+    // The image's script passes the policy to kafka-topics unquoted, so people append options to it.
+    let mut options =
+        fields.next().unwrap_or_default().split("--config").map(|it| it.trim_matches([' ', '=']));
+    let policy = options.next().filter(|policy| !policy.is_empty());
     ensure!(
-        policy.is_none_or(|policy| policy.split(',').all(|it| ["compact", "delete"].contains(&it.trim()))),
+        policy.is_none_or(|policy| policy.split(',').all(|it| POLICIES.contains(&it.trim()))),
         "the cleanup policy must be compact or delete"
     );
-    let config = |it: &str| CreatableTopicConfig { name: "cleanup.policy".into(), value: Some(it.into()) };
-    let configs = policy.map(config).into_iter().collect();
+    let pairs =
+        policy.map(|it| Some(("cleanup.policy", it))).into_iter().chain(options.map(|it| it.split_once('=')));
+    let config =
+        |(name, value): (&str, &str)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) };
+    let configs =
+        pairs.map(|it| it.map(config)).collect::<Option<_>>().context("--config needs KEY=VALUE")?;
     Ok(CreatableTopic {
         name: name.to_owned(),
         num_partitions,
@@ -63,12 +81,13 @@ mod tests {
     use super::*;
 
     fn parsed(topics: &str, separator: &str) -> Result<String, String> {
-        let topics = parse(&VARIABLES.into_iter().zip([topics, separator]).collect());
+        let mut warnings = Vec::new();
+        let topics = parse(&VARIABLES.into_iter().zip([topics, separator]).collect(), &mut warnings);
         let text = |it: CreatableTopic| {
-            let policy = it.configs.first().and_then(|it| it.value.clone()).unwrap_or_default();
-            format!("{}/{}/{}/{policy} ", it.name, it.num_partitions, it.replication_factor)
+            let values: Vec<_> = it.configs.into_iter().filter_map(|it| it.value).collect();
+            format!("{}/{}/{}/{} ", it.name, it.num_partitions, it.replication_factor, values.join("+"))
         };
-        Ok(topics.map_err(|error| format!("{error:#}"))?.into_iter().map(text).collect())
+        warnings.pop().map_or(Ok(topics.into_iter().map(text).collect()), |it| Err(it.reason))
     }
 
     #[test]
@@ -76,8 +95,10 @@ mod tests {
         assert_eq!(parsed("a:5:3, b:1:1:compact,\nc", "").unwrap(), "a/5/3/ b/1/1/compact c/-1/-1/ ");
         assert_eq!(parsed("a:1:1:compact,delete;b:2", ";").unwrap(), "a/1/1/compact,delete b/2/-1/ ");
         assert_eq!(parsed("one:1:1\ntwo:1:1\n", r"$'\n'").unwrap(), "one/1/1/ two/1/1/ ");
+        assert_eq!(parsed("a:1:1:compact,delete", "").unwrap(), "a/1/1/compact,delete ");
+        assert_eq!(parsed("a:1:1:delete --config=retention.ms=7", "").unwrap(), "a/1/1/delete+7 ");
         for entry in ["a/b:1:1", "a:0:1", "a:1:x", "a:1:1:forever", ":1:1"] {
-            assert!(parsed(entry, "").unwrap_err().contains(&format!("`{entry}` in KAFKA_CREATE_TOPICS")));
+            assert!(parsed(entry, "").unwrap_err().contains(&format!("`{entry}`: ")));
         }
     }
 }

@@ -11,8 +11,19 @@ const NO_EFFECT: &str = "JVM property has no effect";
 
 /// The prefixes of the properties that the JDK and Kafka define. Others are the operator's own, for `${name}`
 /// in the JAAS file, or belong to the logging library.
-const STANDARD_PREFIXES: [&str; 10] =
-    ["com.sun.", "http.", "https.", "java.", "javax.", "jdk.", "jsse.", "org.apache.kafka.", "socks", "sun."];
+const STANDARD_PREFIXES: [&str; 11] = [
+    "com.sun.",
+    "http.",
+    "https.",
+    "java.",
+    "javax.",
+    "jdk.",
+    "jsse.",
+    "org.apache.kafka.",
+    "socks",
+    "sun.",
+    "user.timezone",
+];
 
 /// The standard properties that Ottla applies, or that change nothing outside the JVM.
 const HONORED: [&str; 16] = [
@@ -46,7 +57,16 @@ pub(super) fn properties(
     let has_store = settings.get("remote.log.storage.system.enable").is_some_and(is_true);
     let mut all = Properties::new();
     for variable in jvm::VARIABLES {
-        let properties = jvm::parse(variable, &environment.secret(variable)?.unwrap_or_default());
+        let text = environment.secret(variable)?.unwrap_or_default();
+        let (properties, source) = (jvm::parse(variable, &text), Source::Variable(variable.to_owned()));
+        for option in jvm::options(variable, &text) {
+            // The arguments of an agent may be secrets.
+            let agent = option.trim_matches(['"', '\'']).split('=').next().unwrap_or_default();
+            if ["-javaagent:", "-agentlib:", "-agentpath:"].iter().any(|it| agent.starts_with(it)) {
+                let reason = "Ottla serves Prometheus metrics itself, and has no JMX";
+                warnings.push(Warning::new("Java agent is not loaded", agent, &source, reason));
+            }
+        }
         ensure!(
             !properties.get("com.sun.net.ssl.checkRevocation").is_some_and(|it| is_true(it)),
             "-Dcom.sun.net.ssl.checkRevocation in {variable} is not supported: Ottla would accept revoked \
@@ -56,7 +76,6 @@ pub(super) fn properties(
             let names = properties.keys().filter(|name| is_affected(name)).map(|name| format!("-D{name}"));
             let names = names.collect::<Vec<_>>().join(", ");
             if !names.is_empty() {
-                let source = Source::Variable(variable.to_owned());
                 warnings.push(Warning::new(NO_EFFECT, "", &source, format!("{names}: {reason}")));
             }
         };

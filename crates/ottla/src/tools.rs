@@ -29,7 +29,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
 use clap::error::{ContextKind, ErrorKind};
-use clap::{CommandFactory, FromArgMatches, Parser};
+use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser};
 use ottla_client::EachResult;
 use regex::Regex;
 
@@ -37,6 +37,8 @@ use crate::commands::{block_on, output};
 
 /// The release of Kafka whose tools are imitated.
 const KAFKA_VERSION: &str = "4.3.1";
+/// The id of the words that belong to no option.
+const STRAY: &str = "stray";
 
 #[derive(Parser)]
 #[command(multicall = true, disable_help_subcommand = true)]
@@ -103,21 +105,41 @@ fn parse(name: &str, equivalent: &str, arguments: &[OsString]) -> anyhow::Result
     let remedy =
         format!("This is Ottla's version of {name}, with its common options. See also {equivalent}.");
     let command = Tool::command().mut_subcommand(name, |tool| {
-        // Kafka's parser accepts every unambiguous prefix of an option.
+        // Kafka's parser accepts repeated flags, stray words, and every unambiguous prefix of an option.
+        let stray = Arg::new(STRAY).num_args(1..).action(ArgAction::Append).hide(true);
+        let tool = if tool.get_positionals().next().is_none() { tool.arg(stray) } else { tool };
+        let tool = tool.mut_args(|arg| match (arg.get_action(), arg.get_id().clone()) {
+            (ArgAction::SetTrue, id) => arg.overrides_with(id),
+            _ => arg,
+        });
         tool.after_help(&remedy)
             .infer_long_args(true)
             .allow_negative_numbers(true)
             .arg_required_else_help(true)
     });
-    let error = match command.try_get_matches_from([OsString::from(name)].iter().chain(arguments)) {
-        Ok(matches) => return Ok(Some(Tool::from_arg_matches(&matches)?)),
+    // It also accepts a long option with one dash.
+    let with_dashes = |word: &OsString| match word.as_encoded_bytes() {
+        [b'-', b'a'..=b'z', b'a'..=b'z', b'a'..=b'z', ..] => format!("-{}", word.display()).into(),
+        _ => word.clone(),
+    };
+    let error = match command
+        .try_get_matches_from([name.into()].into_iter().chain(arguments.iter().map(with_dashes)))
+    {
+        Ok(matches) => {
+            let stray = matches.subcommand().and_then(|(_, own)| own.try_get_many::<String>(STRAY).ok()?);
+            stray
+                .into_iter()
+                .flatten()
+                .for_each(|word| eprintln!("warning: `{word}` is not the value of an option"));
+            return Ok(Some(Tool::from_arg_matches(&matches)?));
+        }
         Err(error) => error,
     };
     let unknown = error.get(ContextKind::InvalidArg).or(error.get(ContextKind::InvalidSubcommand));
     Err(match (error.kind(), unknown.map(ToString::to_string).as_deref()) {
         (ErrorKind::DisplayHelp, _) => return Ok(error.print().map(|()| None)?),
         (ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, _) => anyhow!("options are missing\n\n{error}"),
-        (_, Some("--zookeeper")) => anyhow!(
+        (_, Some("--zookeeper" | "-z")) => anyhow!(
             "--zookeeper is not supported, as in Kafka 3.0 and later: use --bootstrap-server with the address \
              of a broker\n  {remedy}"
         ),

@@ -16,7 +16,6 @@ use ottla_client::{Address, ConnectionOptions};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, validate};
 use ottla_migration::problem::Problem;
 use ottla_protocol::types::BrokerId;
-use ottla_security::jvm;
 use ottla_security::kerberos::EnvironmentError;
 use ottla_storage::io::posix::PosixDisk;
 
@@ -26,7 +25,7 @@ pub use self::reported::{ReportedValues, missing_at_start, review_dynamic, revie
 pub use self::takeover::{Progress, ZooKeeperState};
 use ottla_config::hosts::advertised_host;
 use ottla_config::review::Rejected;
-use ottla_config::{Configuration, Environment, Options, Warning, check_addresses, directories, is_writable};
+use ottla_config::{Configuration, Options, Warning, check_addresses, directories, is_writable};
 
 use crate::doctor::permissions;
 use crate::security::{NodeSecurity, uses_sasl, uses_tls};
@@ -71,7 +70,6 @@ pub fn inspect(options: &Options) -> Option<Inspection> {
     }
     let as_problem = |Rejected { key, error }| Problem::blocker(key, format!("{error:#}"));
     let mut problems: Vec<_> = rejected.into_iter().map(as_problem).collect();
-    problems.extend(java_agents(&options.environment));
     let node = loaded.and_then(|configuration| inspect_node(configuration, &mut problems));
     let node = node.map_err(|error| problems.push(blocker("configuration", &error))).ok();
     Some(Inspection { problems, node })
@@ -177,25 +175,6 @@ fn connection(security: &NodeSecurity, listener: &str) -> Option<ConnectionOptio
     let (protocol, options) = (security.protocol(listener)?, security.connection_options(listener));
     (uses_tls(protocol) == options.tls.is_some() && uses_sasl(protocol) == options.sasl.is_some())
         .then_some(options)
-}
-
-/// Returns a warning for each agent of the JVM. Its arguments are omitted, because they may be secrets.
-fn java_agents(environment: &Environment) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    for name in jvm::VARIABLES {
-        let options = environment.secret(name).ok().flatten().unwrap_or_default();
-        let words = options.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
-        for word in words
-            .filter(|word| ["-javaagent:", "-agentlib:", "-agentpath:"].iter().any(|it| word.starts_with(it)))
-        {
-            let reason = "Java agents are not loaded. Ottla serves Prometheus metrics itself, and has no JMX";
-            problems.push(Problem::warning(
-                format!("{} ({name})", word.split('=').next().unwrap_or(word)),
-                reason,
-            ));
-        }
-    }
-    problems
 }
 
 fn warning(Warning { event, key, source, reason }: &Warning) -> Problem {

@@ -43,6 +43,13 @@ impl NodeSecurity {
         errors.into_iter().next().map_or_else(|| Ok(Arc::new(security)), Err)
     }
 
+    /// Logs the [differences](Self::differences).
+    pub(crate) fn warn_about_differences(&self) {
+        for (key, reason) in self.differences() {
+            tracing::warn!(key, reason, "some clients of Kafka may be unable to connect");
+        }
+    }
+
     /// Returns the key and the description of each part that Kafka supports further than Ottla does.
     pub(crate) fn differences(&self) -> BTreeSet<(String, String)> {
         let tls = self.tls.differences().into_iter().map(|difference| (difference.key, difference.reason));

@@ -26,8 +26,8 @@ impl Node {
     }
 
     /// Like [`Self::set_initial_topics`], but only for `topics`, and a rejected or existing one is skipped.
-    pub fn set_optional_topics(&mut self, topics: Vec<CreatableTopic>) {
-        self.optional_topics = topics;
+    pub fn set_optional_topics(&mut self, topics: &[CreatableTopic]) {
+        self.optional_topics = topics.to_vec();
     }
 
     /// Appends the records of the initial topics. The local broker must be unfenced.

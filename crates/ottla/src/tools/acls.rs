@@ -85,10 +85,48 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         !options.add || options.allow_principal.len() + options.deny_principal.len() > 0,
         "--add needs --allow-principal or --deny-principal"
     );
+    for resource_type in resources.iter().filter_map(|it| it.resource_type).filter(|_| !options.list) {
+        let valid = valid_operations(resource_type);
+        ensure!(
+            options.operations(resource_type).iter().all(|it| *it == AclOperation::ALL || valid.contains(it)),
+            "the resource type {resource_type} supports only the operations {} and ALL",
+            join(valid, ", ")
+        );
+    }
     let Err(error) = execute(&options, resources).await else { return Ok(ExitCode::SUCCESS) };
     let message = error.downcast().map_or_else(|error| format!("{error:#}"), java::exception);
     outln!("Error while executing ACL command: {message}");
     Ok(ExitCode::FAILURE)
+}
+
+/// Source: Kafka `AclEntry.supportedOperations`.
+fn valid_operations(resource_type: ResourceType) -> &'static [AclOperation] {
+    use AclOperation as Op;
+    match resource_type {
+        ResourceType::TOPIC => &[
+            Op::READ,
+            Op::WRITE,
+            Op::CREATE,
+            Op::DESCRIBE,
+            Op::DELETE,
+            Op::ALTER,
+            Op::DESCRIBE_CONFIGS,
+            Op::ALTER_CONFIGS,
+        ],
+        ResourceType::GROUP => &[Op::READ, Op::DESCRIBE, Op::DELETE, Op::DESCRIBE_CONFIGS, Op::ALTER_CONFIGS],
+        ResourceType::CLUSTER => &[
+            Op::CREATE,
+            Op::CLUSTER_ACTION,
+            Op::DESCRIBE_CONFIGS,
+            Op::ALTER_CONFIGS,
+            Op::IDEMPOTENT_WRITE,
+            Op::ALTER,
+            Op::DESCRIBE,
+        ],
+        ResourceType::TRANSACTIONAL_ID => &[Op::DESCRIBE, Op::WRITE, Op::TWO_PHASE_COMMIT],
+        ResourceType::USER => &[Op::CREATE_TOKENS, Op::DESCRIBE_TOKENS],
+        _ => &[Op::DESCRIBE],
+    }
 }
 
 async fn execute(options: &Options, resources: Vec<AclFilter>) -> anyhow::Result<()> {

@@ -104,6 +104,8 @@ type Entity<'a> = (&'a str, Option<&'a str>);
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let entities = options.entities();
+    let name_count = options.entity_name.len() + options.entity_default.len();
+    ensure!(name_count <= options.entity_type.len(), "each --entity-name needs its own --entity-type");
     let is_quota = entities.iter().all(|(kind, _)| QUOTA_TYPES.iter().any(|(known, ..)| known == kind));
     let &(kind, name) = entities.first().context("--entity-type is missing")?;
     ensure!(is_quota || entities.len() == 1, "only the entity types users and clients can be combined");

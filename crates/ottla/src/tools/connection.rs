@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use ottla_client::{Client, ClientOptions, Sasl};
+use ottla_client::{BootstrapList, Client, ClientOptions, Sasl};
 use ottla_security::kerberos::EnvironmentError;
 use ottla_security::{jaas, jvm};
 use tokio::time::{Instant, sleep};
@@ -22,13 +22,20 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Args)]
 pub struct Brokers {
     /// Comma-separated list of brokers
-    #[arg(long, short = 'b', global = true, value_name = "HOST:PORT", aliases = ["broker-list", "bootstrap_broker_list"])]
+    #[arg(
+        long,
+        short = 'b',
+        global = true,
+        value_name = "HOST:PORT",
+        visible_alias = "broker-list",
+        alias = "bootstrap_broker_list"
+    )]
     bootstrap_server: Option<String>,
     /// A file with the configs of the client
-    #[arg(long, short = 'c', global = true, value_name = "FILE", aliases = ["producer.config", "consumer.config"])]
+    #[arg(long, short = 'c', global = true, value_name = "FILE", visible_aliases = ["producer.config", "consumer.config"])]
     pub command_config: Option<PathBuf>,
     /// A config of the client, which overrides the file; repeatable
-    #[arg(long, global = true, value_name = "KEY=VALUE", aliases = ["producer-property", "consumer-property"])]
+    #[arg(long, global = true, value_name = "KEY=VALUE", visible_aliases = ["producer-property", "consumer-property"])]
     command_property: Vec<KeyValue>,
 }
 
@@ -36,7 +43,14 @@ impl Brokers {
     /// Returns the configs of the client. Errors: a file is unreadable.
     pub fn properties(&self) -> anyhow::Result<Properties> {
         let mut properties = Properties::new(self.command_config.as_deref(), &self.command_property)?;
-        self.bootstrap_server.iter().for_each(|list| properties.set("bootstrap.servers", list));
+        let list = properties.choose(self.bootstrap_server.as_deref(), "bootstrap.servers");
+        let list = list.context("--bootstrap-server must be specified")?;
+        // In Java an empty host is the loopback address.
+        let list = list.split(',').map(|it| it.trim().replace("//:", "//localhost:"));
+        let list =
+            super::join(list.map(|it| if it.starts_with(':') { format!("localhost{it}") } else { it }), ",");
+        let list = BootstrapList::parse(&list, BootstrapList::DEFAULT_PORT)?;
+        properties.set("bootstrap.servers", &list.to_string());
         let protocol = properties.choose(None, "security.protocol").unwrap_or_default();
         if protocol.to_uppercase().starts_with("SASL_")
             && !properties.has("sasl.jaas.config")
@@ -65,11 +79,10 @@ fn client_entry(path: &str) -> anyhow::Result<String> {
     Ok(format!("{} required {};", module.class, super::join(options, " ")))
 }
 
-/// Connects with `properties`, and warns about those that have not been looked up. It retries for `patience`,
+/// Connects with `properties`, and warns about those that have not been looked up. It retries for `wait_max`,
 /// by default `default.api.timeout.ms`: setup containers rely on the tools to wait for a starting broker.
-pub async fn connect(properties: &Properties, patience: Option<Duration>) -> anyhow::Result<Client> {
-    let list =
-        properties.choose(None, "bootstrap.servers").context("--bootstrap-server must be specified")?;
+pub async fn connect(properties: &Properties, wait_max: Option<Duration>) -> anyhow::Result<Client> {
+    let list = properties.choose(None, "bootstrap.servers").unwrap_or_default();
     let api_timeout = properties.millis("default.api.timeout.ms")?.unwrap_or(API_TIMEOUT);
     let mut options = ClientOptions { api_timeout, ..ClientOptions::default() };
     let connection = &mut options.connection;
@@ -88,8 +101,14 @@ pub async fn connect(properties: &Properties, patience: Option<Duration>) -> any
             Ok(client) => return Ok(client),
             Err(error) => error,
         };
-        if !last_cause(&error).is_retriable() || start.elapsed() >= patience.unwrap_or(api_timeout) {
-            return Err(explain_failure(&error, "Is a broker running there?"));
+        if !last_cause(&error).is_retriable() || start.elapsed() >= wait_max.unwrap_or(api_timeout) {
+            let error = explain_failure(&error, "Is a broker running there?");
+            let names_options = ["--sasl", "--tls"].iter().any(|it| error.to_string().contains(it));
+            anyhow::ensure!(
+                !names_options,
+                "{error}\n  Kafka's tools take these settings only from --command-config."
+            );
+            return Err(error);
         }
         if std::mem::take(&mut is_first) {
             eprintln!("warning: {error}; retrying");

@@ -38,7 +38,7 @@ pub struct Options {
     #[arg(long, group = "topics")]
     topic: Option<String>,
     /// A regular expression for the topics to read
-    #[arg(long, alias = "whitelist", value_name = "REGEX", group = "topics")]
+    #[arg(long, visible_alias = "whitelist", value_name = "REGEX", group = "topics")]
     include: Option<String>,
     /// Start at the earliest record, unless the group has an offset
     #[arg(long)]
@@ -63,7 +63,7 @@ pub struct Options {
     isolation_level: Option<String>,
     /// print.key, print.value, print.headers, print.offset, print.partition, print.timestamp, key.separator,
     /// line.separator, headers.separator, null.literal, key.deserializer or value.deserializer; repeatable
-    #[arg(long, alias = "property", value_name = "KEY=VALUE")]
+    #[arg(long, visible_alias = "property", value_name = "KEY=VALUE")]
     formatter_property: Vec<KeyValue>,
     /// A file with such properties
     #[arg(long, value_name = "FILE")]
@@ -217,7 +217,7 @@ impl<'a> Session<'a> {
             active_at = if records.is_empty() { active_at } else { Instant::now() };
             ensure!(
                 !records.is_empty() || active_at.elapsed() < idle_max,
-                "no record has arrived within --timeout-ms"
+                "no record has arrived within --timeout-ms (TimeoutException)"
             );
         }
         Ok(())
@@ -237,12 +237,11 @@ async fn topics(client: &Client, options: &Options) -> anyhow::Result<Option<BTr
 /// Converts a key, a value or the value of a header to text. Returns `None` if it has the wrong size.
 type Deserializer = fn(&[u8]) -> Option<Cow<'_, [u8]>>;
 
-fn deserializer(class: Option<String>) -> anyhow::Result<Deserializer> {
+fn deserializer(class: Option<&str>) -> anyhow::Result<Deserializer> {
     fn text<const N: usize>(bytes: &[u8], format: fn([u8; N]) -> String) -> Option<Cow<'_, [u8]>> {
         Some(format(bytes.try_into().ok()?).into_bytes().into())
     }
-    let name =
-        class.as_deref().map(|class| class.trim_start_matches("org.apache.kafka.common.serialization."));
+    let name = class.map(|class| class.trim_start_matches("org.apache.kafka.common.serialization."));
     Ok(match name {
         None | Some("StringDeserializer" | "UUIDDeserializer") => |bytes| Some(bytes.into()),
         Some("ShortDeserializer") => |bytes| text(bytes, |it| i16::from_be_bytes(it).to_string()),
@@ -288,7 +287,7 @@ impl Formatter {
         let properties = Properties::new(options.formatter_config.as_deref(), &options.formatter_property)?;
         let text = |key, default: &str| properties.raw(key).unwrap_or_else(|| default.to_owned());
         let named = |key, option: &Option<String>| {
-            deserializer(properties.choose(None, key).or(option.clone()))
+            deserializer(properties.choose(None, key).as_deref().or(option.as_deref()))
                 .with_context(|| format!("invalid {key}"))
         };
         let fields = ["timestamp", "partition", "offset", "epoch", "headers", "key", "value"].into_iter();

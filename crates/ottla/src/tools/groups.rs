@@ -35,7 +35,7 @@ pub struct Options {
     #[arg(long, group = "action", requires = "target")]
     reset_offsets: bool,
     /// Delete the offsets of a group for topics
-    #[arg(long, group = "action", requires_all = ["group", "topic"])]
+    #[arg(long, group = "action", requires_all = ["group", "topic"], conflicts_with = "all_groups")]
     delete_offsets: bool,
     /// A group; repeatable
     #[arg(long, required_unless_present_any = ["list", "all_groups"])]
@@ -54,9 +54,11 @@ pub struct Options {
     members: bool,
     /// Print the state; with --list, optionally only for these states
     #[arg(long, num_args = 0..=1, default_missing_value = "", value_name = "LIST")]
+    #[arg(conflicts_with_all = ["delete", "reset_offsets", "delete_offsets"])]
     state: Option<String>,
     /// With --list, print the type, optionally only for these types
     #[arg(long = "type", num_args = 0..=1, default_missing_value = "", value_name = "LIST")]
+    #[arg(conflicts_with_all = ["describe", "delete", "reset_offsets", "delete_offsets"])]
     kind: Option<String>,
     /// Also print leader epochs or assignments
     #[arg(long)]
@@ -69,6 +71,7 @@ pub struct Options {
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
+    ensure!(!options.delete_offsets || options.group.len() == 1, "--delete-offsets needs one --group");
     let states = selection(options.state.as_deref(), &STATES)?;
     let kinds = selection(options.kind.as_deref(), &["Classic", "Consumer"])?;
     let mut properties = options.brokers.properties()?;
@@ -88,7 +91,7 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             Options { describe: true, .. } => describe::run(&admin, &groups, &options).await,
             Options { delete: true, .. } => delete(&admin, &groups).await,
             Options { delete_offsets: true, .. } => delete_offsets(&admin, groups[0], &options.topic).await,
-            _ => reset::run(&admin, &groups, &options.topic, &options.reset).await,
+            _ => reset::run(&admin, &groups, &options).await,
         }
     };
     match executing.await {
@@ -137,7 +140,10 @@ fn list<'a>(groups: impl Iterator<Item = &'a GroupListing>, options: &Options) -
     let mut rows: Vec<_> = groups.map(|it| [it.id.clone(), kind(it), it.state.clone()]).collect();
     rows.sort();
     if options.state.is_none() && options.kind.is_none() {
-        return rows.iter().try_for_each(|[id, ..]| Ok(outln!("{id}")));
+        for [id, ..] in rows {
+            outln!("{id}");
+        }
+        return Ok(());
     }
     let width = rows.iter().map(|[id, ..]| id.len()).fold(15, usize::max) + 10;
     let [kind, state] =
@@ -219,7 +225,11 @@ fn print_table<const N: usize>(columns: [(&str, usize); N], rows: &[[String; N]]
     });
     let widths: Vec<_> = widths.collect();
     for row in [columns.map(|(title, _)| title.to_owned())].iter().chain(rows) {
-        outln!("{}", join(widths.iter().map(|(index, width)| format!("{:width$}", row[*index])), " "));
+        // A width in a format string must not exceed 65,535.
+        let padded = |&(index, width): &(usize, usize)| {
+            row[index].clone() + &" ".repeat(width.saturating_sub(row[index].chars().count()))
+        };
+        outln!("{}", join(widths.iter().map(padded), " "));
     }
     Ok(())
 }

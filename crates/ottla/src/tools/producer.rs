@@ -8,7 +8,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ottla_client::{Acks, Compression, Header, ProduceError, Producer, ProducerOptions, Record};
+use ottla_client::{Acks, AutoCreate, Compression, Header, ProduceError, Producer, ProducerOptions, Record};
 use tokio::sync::mpsc;
 
 use super::connection::{Brokers, connect};
@@ -24,7 +24,7 @@ pub struct Options {
     topic: String,
     /// parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, headers.key.separator,
     /// null.marker or ignore.error; repeatable
-    #[arg(long, alias = "property", value_name = "KEY=VALUE")]
+    #[arg(long, visible_alias = "property", value_name = "KEY=VALUE")]
     reader_property: Vec<KeyValue>,
     /// A file with such properties
     #[arg(long, value_name = "FILE")]
@@ -39,7 +39,7 @@ pub struct Options {
     #[arg(long, value_name = "ACKS")]
     request_required_acks: Option<String>,
     /// The config batch.size
-    #[arg(long, alias = "max-partition-memory-bytes", value_name = "BYTES")]
+    #[arg(long, visible_alias = "max-partition-memory-bytes", value_name = "BYTES")]
     batch_size: Option<String>,
     /// The config linger.ms
     #[arg(long, value_name = "MS")]
@@ -50,6 +50,15 @@ pub struct Options {
     /// The config request.timeout.ms
     #[arg(long, value_name = "MS")]
     request_timeout_ms: Option<String>,
+    /// The config metadata.max.age.ms
+    #[arg(long, value_name = "MS")]
+    metadata_expiry_ms: Option<String>,
+    /// The config buffer.memory
+    #[arg(long, value_name = "BYTES")]
+    max_memory_bytes: Option<String>,
+    /// No effect: records are retried until delivery.timeout.ms
+    #[arg(long, visible_alias = "retry-backoff-ms", value_name = "N")]
+    message_send_max_retries: Vec<u32>,
 }
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
@@ -57,11 +66,20 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         LineReader::new(&Properties::new(options.reader_config.as_deref(), &options.reader_property)?)?;
     let mut properties = options.brokers.properties()?;
     let settings = producer_options(&options, &mut properties)?;
+    let is_round_robin = match properties.choose(None, "partitioner.class") {
+        Some(class) if !class.ends_with(".RoundRobinPartitioner") => {
+            bail!("only Kafka's RoundRobinPartitioner is supported, not {class}")
+        }
+        class => class.is_some(),
+    };
+    if !options.message_send_max_retries.is_empty() {
+        eprintln!("warning: the options for retries have no effect; delivery.timeout.ms limits them");
+    }
     let client = connect(&properties, Some(settings.max_block)).await?;
     let producer = Producer::builder(&client).options(settings).start();
     let report =
         |error: ProduceError| eprintln!("error: cannot send a record to topic {}: {error}", options.topic);
-    let (mut lines, mut deliveries, mut number) = (read_lines(), FuturesUnordered::new(), 0);
+    let (mut lines, mut deliveries, mut number) = (read_lines(), FuturesUnordered::new(), 0_u64);
     let result = loop {
         let line = tokio::select! {
             biased;
@@ -73,13 +91,16 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
             line = lines.recv() => line,
         };
         number += 1;
-        let record = match line.map(|line| reader.parse(&options.topic, &line?, number)) {
+        let mut record = match line.map(|line| reader.parse(&options.topic, &line?, number)) {
             Some(Ok(record)) => record,
             Some(Err(error)) => break Err(error),
             None => break Ok(ExitCode::SUCCESS),
         };
+        if is_round_robin && let Ok(topic) = client.find_topic(&options.topic, AutoCreate::Allowed).await {
+            record.partition = number.checked_rem(topic.partitions.len() as u64).map(|index| index as i32);
+        }
         match producer.send(record).await {
-            delivery if options.sync => drop(delivery?.await?),
+            delivery if options.sync => _ = delivery?.await?,
             Ok(delivery) => deliveries.push(delivery),
             Err(error) => report(error),
         }
@@ -95,6 +116,8 @@ fn producer_options(options: &Options, properties: &mut Properties) -> anyhow::R
         ("acks", &options.request_required_acks),
         ("batch.size", &options.batch_size),
         ("linger.ms", &options.timeout),
+        ("metadata.max.age.ms", &options.metadata_expiry_ms),
+        ("buffer.memory", &options.max_memory_bytes),
         ("max.block.ms", &options.max_block_ms),
         ("request.timeout.ms", &options.request_timeout_ms),
     ] {
@@ -120,6 +143,7 @@ fn producer_options(options: &Options, properties: &mut Properties) -> anyhow::R
         request_size_max: properties.parse("max.request.size")?.unwrap_or(default.request_size_max),
         request_timeout: properties.millis("request.timeout.ms")?.unwrap_or(default.request_timeout),
         delivery_timeout: properties.millis("delivery.timeout.ms")?.unwrap_or(default.delivery_timeout),
+        metadata_age_max: properties.millis("metadata.max.age.ms")?.unwrap_or(default.metadata_age_max),
         ..default
     })
 }

@@ -77,12 +77,7 @@ fn every_setting_that_prevents_a_start_is_reported_at_once() {
         for text in settings.iter().map(|(_, text)| *text).chain([failure, "cannot be checked"]) {
             assert!(has(&report, "blockers", text), "{text}: {report:#}");
         }
-        for text in [
-            "metric.reporters",
-            "only Confluent Server",
-            "-javaagent:/agent.jar (KAFKA_OPTS)",
-            "-Djdk.tls.a: ",
-        ] {
+        for text in ["metric.reporters", "only Confluent Server", "-javaagent:/agent.jar", "-Djdk.tls.a: "] {
             assert!(has(&report, "warnings", text), "{text}: {report:#}");
         }
         let text = shell.run(&format!("migrate check {arguments}"), "").unwrap_err();

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// Time for which a failure is expected, because the other nodes are starting.
 const QUIET_PERIOD: Duration = Duration::from_secs(5);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(500);
 
 /// Creates the `topics` that do not exist, with this node's credentials for other brokers.
 pub(super) async fn create(monitor: Arc<Monitor>, mut topics: Vec<CreatableTopic>) {
@@ -36,7 +36,8 @@ pub(super) async fn create(monitor: Arc<Monitor>, mut topics: Vec<CreatableTopic
         {
             tracing::warn!(error, "cannot create topics of KAFKA_CREATE_TOPICS yet; retrying");
         }
-        sleep(RETRY_INTERVAL).await;
+        // Each rejection is logged, so the attempts become rare.
+        sleep(RETRY_INTERVAL_MIN.max(start.elapsed() / 4)).await;
     }
 }
 

@@ -94,14 +94,10 @@ impl Supervisor {
         // A first start has added the listeners' configs from ZooKeeper.
         let (mut static_config, layers) = (configuration.static_config(), configuration.layers());
         let mut config = configuration.resolve()?;
-        if let Some(mode) = &configuration.secure_mode {
-            mode.prepare_files(&config)?;
-        }
+        configuration.secure_mode.iter().try_for_each(|mode| mode.prepare_files(&config))?;
         let security = NodeSecurity::new(&config, &layers, &configuration.jvm_properties)
             .map_err(|error| configuration.explain_security_error(error))?;
-        for (key, reason) in security.differences() {
-            tracing::warn!(key, reason, "some clients of Kafka may be unable to connect");
-        }
+        security.warn_about_differences();
         let listeners = bind_unless_running(&config, &security, &*disk)?;
         listeners.warn_if_exposed(&security.tls);
         let http_listener = match default_http {
@@ -132,8 +128,7 @@ impl Supervisor {
         wait_reason.send_replace(None);
         config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
         let Configuration { secure_mode, release_version, .. } = &configuration;
-        let static_config = Arc::new(static_config);
-        let limits = ProcessLimits::read();
+        let (static_config, limits) = (Arc::new(static_config), ProcessLimits::read());
         let shard_count = if config.node.roles.broker { threads::shard_count(&config, limits) } else { 0 };
         let descriptors = Descriptors::of_process(&config, shard_count)?;
         disk.files().set_limit(descriptors.log_files);
@@ -156,12 +151,10 @@ impl Supervisor {
             booted.node.set_initial_topics(configuration.topics.clone(), &config);
         }
         let topics = configuration.declared_topics.clone();
-        booted.node.set_optional_topics(topics.clone());
+        booted.node.set_optional_topics(&topics);
         log_start(&config, &booted.cluster_id, &listeners, shard_count);
         limits.log();
-        if let Some(level) = logging::default_level() {
-            booted.log_levels.start_with(&level);
-        }
+        logging::default_level().iter().for_each(|level| booted.log_levels.start_with(level));
         let inter_broker = listeners.clients.iter().find(|it| *it.name == config.node.inter_broker_listener);
         let remote_calls = Cancellation::default();
         let resources = Resources {

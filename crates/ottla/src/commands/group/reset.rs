@@ -153,7 +153,7 @@ pub fn position(target: &ResetTarget) -> anyhow::Result<ResetTo> {
 }
 
 /// Reads lines of `topic,partition,offset`, as written by `--export` and by `kafka-consumer-groups.sh`.
-pub fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
+fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
     let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     let text = String::from_utf8_lossy(&bytes);
     let mut offsets = BTreeMap::new();
@@ -168,7 +168,8 @@ pub fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, Offset>
     Ok(offsets)
 }
 
-fn parse_line(line: &str) -> Option<(TopicPartition, Offset)> {
+/// Parses `topic,partition,offset`.
+pub fn parse_line(line: &str) -> Option<(TopicPartition, Offset)> {
     let mut parts = line.split(',').map(|part| part.trim().trim_matches('"'));
     let (topic, partition, offset) =
         (parts.next()?, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);

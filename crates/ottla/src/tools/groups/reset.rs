@@ -1,15 +1,15 @@
 //! `kafka-consumer-groups --reset-offsets`.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
 use ottla_client::{Admin, Offset, PlannedOffset, ResetError, ResetTo, TopicPartition};
 
 use super::{Failure, print_table};
 use crate::cli::{Instant, ResetTarget, Span, TopicPartitions};
-use crate::commands::group::reset::{position, read_file};
+use crate::commands::group::reset::{parse_line, position};
 use crate::tools::all_succeeded;
 
 #[derive(Args)]
@@ -40,7 +40,7 @@ pub struct Options {
     /// To the time this long ago, such as PT1H30M
     #[arg(long, group = "target", value_name = "DURATION")]
     by_duration: Option<Span>,
-    /// To the offsets in a file with lines of topic,partition,offset
+    /// To the offsets in a file with lines of [group,]topic,partition,offset
     #[arg(long, group = "target", value_name = "FILE")]
     from_file: Option<PathBuf>,
     /// Change the offsets
@@ -54,16 +54,41 @@ pub struct Options {
     export: bool,
 }
 
+/// Java also writes the offset from UTC as `+01` or `+0100`.
 fn parse_time(text: &str) -> Result<Instant, String> {
-    text.parse().or_else(|_| format!("{text}Z").parse())
+    let offset =
+        text.rfind(['+', '-']).filter(|index| text[..*index].contains('T')).map(|index| text.len() - index);
+    match offset.filter(|_| text.is_ascii()) {
+        Some(3) => format!("{text}:00").parse(),
+        Some(5) => format!("{}:{}", &text[..text.len() - 2], &text[text.len() - 2..]).parse(),
+        _ => text.parse(),
+    }
 }
 
-pub async fn run(
-    admin: &Admin,
-    groups: &[&str],
-    topics: &[TopicPartitions],
-    options: &Options,
-) -> anyhow::Result<()> {
+/// Returns the offsets of `group` in a file. Lines without a group apply only if it is the only one.
+fn read_file(
+    path: &Path,
+    group: &str,
+    is_only_group: bool,
+) -> anyhow::Result<BTreeMap<TopicPartition, ResetTo>> {
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let mut offsets = BTreeMap::new();
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        let (owner, rest) = match line.rmatch_indices(',').nth(2) {
+            Some((index, _)) => (Some(line[..index].trim_matches('"')), &line[index + 1..]),
+            None => (None, line),
+        };
+        let parsed =
+            parse_line(rest).with_context(|| format!("`{line}` is not [group,]topic,partition,offset"))?;
+        if owner.map_or(is_only_group, |owner| owner == group) {
+            offsets.insert(parsed.0, ResetTo::Offset(parsed.1));
+        }
+    }
+    Ok(offsets)
+}
+
+pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow::Result<()> {
+    let (topics, options, is_all_groups) = (&all.topic, &all.reset, all.all_groups);
     let has_scope = options.all_topics || !topics.is_empty() || options.from_file.is_some();
     ensure!(has_scope, "--reset-offsets needs --topic or --all-topics");
     if !options.execute && !options.dry_run {
@@ -71,7 +96,14 @@ pub async fn run(
     }
     let mut rows = Vec::new();
     for group in groups {
-        let plan = match reset(admin, group, topics, options).await.map_err(anyhow::Error::downcast) {
+        let is_only_group = groups.len() == 1 && !is_all_groups;
+        let listed =
+            options.from_file.as_ref().map(|path| read_file(path, group, is_only_group)).transpose()?;
+        if listed.as_ref().is_some_and(BTreeMap::is_empty) {
+            outln!("\nError: No reset plan for group {group} found");
+            continue;
+        }
+        let plan = match reset(admin, group, topics, listed, options).await.map_err(anyhow::Error::downcast) {
             Ok(plan) => plan,
             Err(Ok(ResetError::HasMembers { state, .. })) => {
                 outln!(
@@ -92,7 +124,7 @@ pub async fn run(
         rows.extend(plan.into_iter().map(row));
     }
     if options.export {
-        let lines = rows.iter().map(|row| row[usize::from(groups.len() == 1)..].join(",") + "\n");
+        let lines = rows.iter().map(|row| row[usize::from(all.group.len() == 1)..].join(",") + "\n");
         outln!("{}", lines.collect::<String>());
         return Ok(());
     }
@@ -104,6 +136,7 @@ async fn reset(
     admin: &Admin,
     group: &str,
     topics: &[TopicPartitions],
+    listed: Option<BTreeMap<TopicPartition, ResetTo>>,
     options: &Options,
 ) -> anyhow::Result<Vec<(TopicPartition, Offset)>> {
     let reset = admin.begin_reset(group).await?;
@@ -114,10 +147,8 @@ async fn reset(
     let &Options {
         to_earliest, to_latest, to_current, to_offset, shift_by, to_datetime, by_duration, ..
     } = options;
-    let targets: BTreeMap<_, _> = match &options.from_file {
-        Some(path) => {
-            read_file(path)?.into_iter().map(|(it, offset)| (it, ResetTo::Offset(offset))).collect()
-        }
+    let targets: BTreeMap<_, _> = match listed {
+        Some(listed) => listed,
         None => {
             let target = ResetTarget {
                 to_earliest,
