@@ -23,6 +23,8 @@ const READERS: &[&str] = &[
     "crates/metadata/src/controller",
     "crates/metadata/src/controller.rs",
     "crates/metadata/src/image.rs",
+    "crates/metadata/src/image/configs.rs",
+    "crates/balancer/src",
     "crates/coordinator/src",
     "crates/broker/src",
     "crates/security/src",

@@ -32,14 +32,13 @@ TIMEOUT_S, OVERTIME_S = 2, 1.5
 class Node(broker.Broker):
     """A node without a config file. `seed` is the address of the node through which it joins."""
 
-    def __init__(self, directory, port, seed=None):
+    def __init__(self, directory, port, seed, settings):
         super().__init__("ottla", directory, port)
-        self.seed = seed
+        self.seed, self.settings = seed, {**broker.MANY_SHARDS, **settings}
 
     def _ottla_command(self):
         command = [paths.ottla_binary(), "serve", "--data-dir", self.data, "--listen", self.address]
-        command += ["--set", f"leader.imbalance.check.interval.seconds={BALANCE_S}"]
-        command += [word for item in broker.MANY_SHARDS.items() for word in ("--set", "=".join(item))]
+        command += [word for name, value in self.settings.items() for word in ("--set", f"{name}={value}")]
         return command + (["--join", self.seed] if self.seed else []), dict(os.environ)
 
     @property
@@ -49,8 +48,8 @@ class Node(broker.Broker):
 
 
 class Run:
-    def __init__(self, directory, checks):
-        self.directory, self.members, self.check = directory, [], checks.expect
+    def __init__(self, directory, checks, settings):
+        self.directory, self.members, self.check, self.settings = directory, [], checks.expect, settings
 
     @property
     def seed(self):
@@ -64,7 +63,10 @@ class Run:
     def add(self, *names):
         """Starts nodes concurrently, and waits until each one serves requests."""
         seed = self.members[0].address if self.members else None
-        new = [Node(os.path.join(self.directory, name), broker.free_port(), seed) for name in names]
+        new = [
+            Node(os.path.join(self.directory, name), broker.free_port(), seed, self.settings)
+            for name in names
+        ]
         for node in new:
             node.launch()
         for node in new:
@@ -111,6 +113,21 @@ class Run:
     def spread(self):
         """Returns the number of replicas of the topic on each broker."""
         return dict(collections.Counter(r for _, replicas, _ in self.partitions().values() for r in replicas))
+
+    def check_records(self, producer):
+        """Ends the producer, and checks that all its records are there."""
+        problem = producer.end()
+        self.check(
+            "no send has failed",
+            not problem and not producer.lost(),
+            (problem, [a.error for a in producer.lost()[:3]]),
+        )
+        total, problems = history.check(self.nodes, TOPIC, PARTITIONS, [producer])
+        self.check(
+            f"{total} acknowledged records are present once and in order",
+            not problems,
+            "; ".join(problems[:5]),
+        )
 
     def close(self):
         for member in self.members:
@@ -351,7 +368,8 @@ def lose_quorum(run):
 
 @pytest.mark.parametrize("quick", [compat_tier(True, id="quick"), full_tier(False, id="full")])
 def test_cluster_changes_under_load_lose_no_record(quick, checks, work_dir):
-    run = Run(work_dir, checks)
+    settings = {"leader.imbalance.check.interval.seconds": BALANCE_S, "ottla.balancer.enable": "false"}
+    run = Run(work_dir, checks, settings)
     producer = None
     try:
         three_nodes(run)
@@ -365,18 +383,7 @@ def test_cluster_changes_under_load_lose_no_record(quick, checks, work_dir):
             shrink(run)
         restart_all(run, producer)
         replace_voter(run)
-        problem = producer.end()
-        run.check(
-            "no send has failed",
-            not problem and not producer.lost(),
-            (problem, [a.error for a in producer.lost()[:3]]),
-        )
-        total, problems = history.check(run.nodes, TOPIC, PARTITIONS, [producer])
-        run.check(
-            f"{total} acknowledged records are present once and in order",
-            not problems,
-            "; ".join(problems[:5]),
-        )
+        run.check_records(producer)
         lose_quorum(run)
     finally:
         if producer and producer.process.poll() is None:

@@ -96,6 +96,16 @@ class Broker:
     def _log(self, name):
         return os.path.join(self.directory, f"{name}.log")
 
+    def _read_log(self, name):
+        if not os.path.exists(self._log(name)):
+            return ""
+        with open(self._log(name), errors="replace") as file:
+            return file.read()
+
+    def output(self):
+        """Returns the standard output and standard error of all runs so far: Ottla's log."""
+        return self._read_log("stdout") + self._read_log("stderr")
+
     def _ottla_command(self):
         command = [paths.ottla_binary(), "serve", "--data-dir", self.data, "--listen", self.address]
         command += ["--controller-listen", f"127.0.0.1:{self.port + 1}"]

@@ -58,7 +58,7 @@ class JavaProducer:
         self.name, self.partitions, self.path = name, partitions, os.path.join(directory, f"results-{name}")
         open(self.path, "w").close()
         line = [
-            *java("SteadyProducer"),
+            *self._program(),
             addresses,
             topic,
             str(partitions),
@@ -68,7 +68,12 @@ class JavaProducer:
             *configs,
         ]
         self.errors = open(os.path.join(directory, f"{name}.log"), "ab")
-        self.process = subprocess.Popen(line, stdin=subprocess.PIPE, stderr=self.errors)
+        self.process = subprocess.Popen(
+            line, stdin=subprocess.PIPE, stderr=self.errors, env=clients.python_environment()
+        )
+
+    def _program(self):
+        return java("SteadyProducer")
 
     def results(self):
         with open(self.path, "rb") as file:
@@ -105,6 +110,13 @@ class JavaProducer:
     def lost(self):
         """Returns the results of the failed sends."""
         return [result for result in self.results() if result.offset < 0]
+
+
+class SteadyLibrdkafkaProducer(JavaProducer):
+    """Like `JavaProducer`, with librdkafka and its default config."""
+
+    def _program(self):
+        return [clients.python(), os.path.join(clients.SOURCES, "python", "steady_confluent.py")]
 
 
 class LibrdkafkaProducer:

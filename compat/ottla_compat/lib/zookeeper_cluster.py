@@ -127,19 +127,9 @@ class Node(broker.Broker):
             os.killpg(self.pid, with_signal)
         return super()._end(with_signal, timeout)
 
-    def output(self):
-        """Returns the standard output and standard error of all runs so far: Ottla's log."""
-        return self._read_log("stdout") + self._read_log("stderr")
-
     def kafka_log(self):
         """Returns Kafka's log of all runs so far."""
         return self._read_log("server")
-
-    def _read_log(self, name):
-        if not os.path.exists(self._log(name)):
-            return ""
-        with open(self._log(name), errors="replace") as file:
-            return file.read()
 
     def ottla(self, *arguments, timeout=180):
         """Runs a command of `ottla` in this node's environment. Returns the `CompletedProcess`."""

@@ -109,7 +109,7 @@ class Scenario:
 
         is_shown = cluster.wait(lambda: shown() == expected, 60)
         self.check(f"status shows Ottla on {list(ottla)}, and {list(down)} down", is_shown, status)
-        way_back = {"is_possible": True, "oldest_release": self.release, "warnings": []}
+        way_back = {"is_possible": True, "oldest_release": self.release, "warnings": [], "corrupt_ranges": []}
         self.check(f"it shows the way back to {self.release}", status["back_to_kraft"] == way_back, status)
         return status
 

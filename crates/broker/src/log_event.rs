@@ -12,9 +12,12 @@ use ottla_protocol::types::{BrokerId, Offset};
 /// recover.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogEvent {
-    /// A read has found corrupt records in a local log.
+    /// A read of a local log has met corruption that is not a corrupt range of a segment.
     #[error("corrupt log")]
     CorruptLog(FailedRead),
+    /// A corrupt range of a local log is replaced with the batches of another replica.
+    #[error("repaired log")]
+    RepairedLog(FailedRead),
     /// Records in remote storage are missing or corrupt.
     #[error("corrupt remote log")]
     CorruptRemoteLog(FailedRead),

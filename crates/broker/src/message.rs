@@ -5,12 +5,33 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{DirectoryId, Offset, PartitionId, ProducerId};
 use ottla_storage::journal::Journal;
 use ottla_storage::layout::TopicPartition;
 
 use crate::request::route::{Quota, route};
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
+
+/// A broker's session with the controller, unless it is renewed (docs/decisions/0058).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Session {
+    /// The time at which the session expires, and another process may take the broker's id.
+    pub expires_at: Monotonic,
+    /// The time until which no controller fences the broker, or moves its leaderships without its knowledge.
+    pub lease_expires_at: Monotonic,
+}
+
+impl Session {
+    /// The session of a broker that is the only node of its cluster, or has never been unfenced.
+    pub const ENDLESS: Self = Self::until(Monotonic::NEVER);
+
+    /// Creates a session whose lease lasts as long as it does.
+    #[must_use]
+    pub const fn until(time: Monotonic) -> Self {
+        Self { expires_at: time, lease_expires_at: time }
+    }
+}
 
 /// A request for the control plane: it changes the cluster's metadata, or reads state that the image lacks.
 #[derive(Clone, Debug)]

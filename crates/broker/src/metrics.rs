@@ -28,6 +28,8 @@ pub struct ShardMetrics {
     pub replication: ReplicationCounters,
     /// Produced batches with a wrong checksum.
     pub invalid_crc_batches: u64,
+    /// Corrupt ranges that were replaced with the batches of another replica.
+    pub repaired_ranges: u64,
     /// ISR changes that the controller has rejected, or that have timed out.
     pub failed_isr_updates: u64,
     /// The time from the start of a flush job to its result.
@@ -97,6 +99,7 @@ impl ShardMetrics {
         self.replication.reassignment_bytes_in += other.replication.reassignment_bytes_in;
         self.replication.reassignment_bytes_out += other.replication.reassignment_bytes_out;
         self.invalid_crc_batches += other.invalid_crc_batches;
+        self.repaired_ranges += other.repaired_ranges;
         self.failed_isr_updates += other.failed_isr_updates;
         self.flush_time.add(&other.flush_time);
         self.shard_messages += other.shard_messages;

@@ -15,7 +15,7 @@
 //!
 //! * `api`: request handlers.
 //! * `boot`: startup, from the log directories to a running node.
-//! * `controller`: the controller and the committed state, the failure detector, and the snapshot schedule.
+//! * `controller`: the controller and the committed state, the failure detectors, and the snapshot schedule.
 //! * `event_log`: the log lines for changes of the cluster.
 //! * [`lifecycle`]: the broker's registration, heartbeats, directory reports and shutdown.
 //! * `metadata_log`: the Raft log with its snapshots.
@@ -36,6 +36,7 @@ use boot::{
 use checkpoints::CheckpointWriter;
 use controller::duplicate_nodes::DuplicateNodes;
 use controller::failure_detector::{FailureDetector, ReachableBrokers};
+use controller::silence_detector::SilenceDetector;
 use controller::size_limit::MetadataSizeLimit;
 use controller::snapshot_schedule::SnapshotSchedule;
 use controller::{Committed, QuorumController, with_context};
@@ -181,6 +182,7 @@ pub struct Node {
     time_account: Option<QuotaAccount>,
     mutation_quotas: MutationQuotas,
     failure_detector: FailureDetector,
+    silence_detector: SilenceDetector,
     duplicate_nodes: DuplicateNodes,
     rejection_log: crate::log_throttle::LogThrottle,
     event_log: EventLog,
@@ -221,6 +223,7 @@ impl Node {
         let phase = if controller_channel.is_some() { Phase::Joining } else { Phase::Starting };
         Self {
             checkpoints: CheckpointWriter::new(Vec::new(), &config.log_manager, 0, now.mono),
+            silence_detector: SilenceDetector::new(identity.node_id, boot::lifecycle_config(&config)),
             identity,
             broker_epoch: -1,
             shard_count: usize::from(shard_count),
@@ -647,6 +650,8 @@ impl Node {
             }
         }
         self.enter_cluster_mode();
+        // The lease must be shortened before this node sends anything as a leader.
+        self.track_active_controller();
         let control = self.control();
         // Events that are still queued may have changed the role again.
         let quorum = control.metadata_log.quorum();
@@ -704,6 +709,7 @@ impl Node {
         let image = Arc::new(committed.image);
         if !committed.changes.is_empty() {
             self.count_isr_changes(&image, &committed.changes);
+            self.track_fences(&image, &committed.changes);
             warnings::warn_of_ignored(&self.published, &image, &committed.changes, self.identity.node_id);
             warnings::warn_of_ignored_acls(&self.authorizer, &image, &committed.changes);
             self.log_changes(&image, &committed.changes);
@@ -806,6 +812,7 @@ impl Node {
             cordoned_log_dirs: self.cordoned_log_dirs(),
             want_fence: desired == DesiredBrokerState::Fenced,
             want_shut_down: desired == DesiredBrokerState::ShutDown,
+            ..Default::default()
         };
         let (now, seed) = (self.now, self.random.next_u64());
         let controller = &mut self.control().controller;

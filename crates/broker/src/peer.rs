@@ -49,8 +49,8 @@ pub enum PeerChannel {
     /// The broker's own requests to the active controller, such as AlterPartition, which must not queue
     /// behind those of clients.
     Controller,
-    /// Verification of transactional writes with their coordinators, and the offset queries of tiered
-    /// storage.
+    /// Verification of transactional writes with their coordinators, the offset queries of tiered
+    /// storage, and the fetches of repairs.
     Coordination,
     /// Requests to share coordinators, and for the end offsets of share partitions.
     ShareState,

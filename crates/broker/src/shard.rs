@@ -51,7 +51,7 @@ use share::{ShareEvent, SharePartitionManager};
 
 use crate::budget::BrokerBudgets;
 use crate::config::source::ConfigResolver;
-use crate::message::{NodeMessage, NodeResponse, ProducerIdBlock};
+use crate::message::{NodeMessage, NodeResponse, ProducerIdBlock, Session};
 use crate::metrics::{ShardMetrics, TopicCounters};
 use crate::peer::{PeerResponse, PeerResponseBody};
 use crate::request::connection::ConnectionState;
@@ -114,8 +114,8 @@ pub enum ShardInput {
         /// `false` if the directory has recovered.
         is_stalled: bool,
     },
-    /// The time at which the broker's session with the controller expires, unless it is renewed.
-    SessionExpiresAt(Monotonic),
+    /// The broker's session with the controller was renewed or shortened.
+    Session(Session),
     /// A message from another shard of this broker.
     FromShard(InterShardEnvelope),
     /// A client has shut down its sending side. It may be gone, or still wait for its responses. The host
@@ -202,7 +202,7 @@ impl Shard {
             random: Random::new(setup.seed),
             secrets: SecretRandom::new(setup.secret_seed),
             is_stopping: false,
-            session_expires_at: Monotonic::NEVER,
+            session: Session::ENDLESS,
             pause_check_at: Some(Monotonic::NEVER),
         };
         let mut shard = Self {
@@ -310,7 +310,7 @@ impl Shard {
                     replicas.set_stalled(cx, dir_index, is_stalled, now);
                 }
             }
-            ShardInput::SessionExpiresAt(time) => cx.renew_session(time, now),
+            ShardInput::Session(session) => cx.set_session(session, now),
             ShardInput::FromShard(envelope) => cx.rpc.receive(envelope),
             ShardInput::ConnectionHalfClosed(connection) => {
                 api::on_half_closed(&mut self.apis(), connection, now)
@@ -407,6 +407,13 @@ impl Shard {
     #[must_use]
     pub fn readable_range(&self, id: PartitionId, offset: Option<Offset>, now: Now) -> Option<ReadableRange> {
         self.replicas.readable_range(id, offset).filter(|_| !self.cx.is_session_expired(now))
+    }
+
+    /// Returns the shard's metadata image while the broker's lease guarantees that no other broker has taken
+    /// over a partition that it leads there.
+    #[must_use]
+    pub fn leased_image(&self, now: Now) -> Option<&Arc<MetadataImage>> {
+        Some(&self.cx.image).filter(|_| self.cx.has_lease(now) && self.cx.session != Session::ENDLESS)
     }
 
     /// Returns a copy of the shard's metrics.
@@ -609,6 +616,7 @@ impl Shard {
                 replicas.on_fetch_response(cx, leader, number, response, now)
             }
             OutboundRequestKind::Interrupt => {}
+            OutboundRequestKind::Repair(id) => replicas.on_repair_response(cx, id, response, now),
             OutboundRequestKind::Remote(request) => {
                 self.remote.on_response(cx, replicas, request, response, now)
             }
@@ -720,6 +728,7 @@ impl Shard {
         if changes.caught_up || self.cx.authorizer.is_loaded() {
             self.cx.authorizer.update(&image);
         }
+        self.api.refresh_hints.on_metadata(&self.cx, &image, changes, now.mono);
         self.cx.image = image;
         changes.deleted_topics.keys().for_each(|id| self.cx.topic_metrics.remove(*id));
         self.api.on_metadata(&self.cx, changes);

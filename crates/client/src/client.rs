@@ -386,9 +386,10 @@ impl Client {
 
 #[cfg(test)]
 mod tests {
+    use ottla_protocol::types::TopicPartition;
+
     use super::*;
     use crate::admin::{IsolationLevel, NewTopic};
-    use crate::partition::TopicPartition;
 
     /// A transport on which connections to the host `dead` never open.
     #[derive(Debug)]

@@ -306,6 +306,12 @@ impl Connection {
         let _ = tokio::time::timeout(self.options.request_timeout, self.task.join()).await;
     }
 
+    /// Closes the socket at once, which fails all outstanding requests.
+    pub(crate) fn abort(&self) -> RequestError {
+        self.shared.fail(CloseReason::Fenced);
+        self.shared.closed_error()
+    }
+
     fn next_correlation_id(&self) -> i32 {
         self.shared.next_correlation_id.fetch_add(1, Ordering::Relaxed) & i32::MAX
     }

@@ -27,13 +27,14 @@ pub use self::chunk::BatchFault;
 use self::fetch::{Event, Fetcher};
 pub use self::membership::GroupOptions;
 pub use self::options::{ConsumerBuilder, ConsumerOptions, OffsetReset};
+use ottla_protocol::types::TopicPartition;
+
 use self::state::{PartitionState, Position};
 use self::subscription::{Subscription, next_event};
 use crate::admin::{Admin, OffsetSpec};
 use crate::backoff::Backoff;
 use crate::client::{AutoCreate, Client};
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 use crate::record::ConsumerRecord;
 
 /// The position at which to start reading a partition.

@@ -117,6 +117,9 @@ pub enum CloseReason {
     /// The client closed the connection.
     #[error("closed by the client")]
     Local,
+    /// The broker stopped responding, and the cluster has fenced it.
+    #[error("the cluster has fenced the broker")]
+    Fenced,
     /// A request timed out. Responses arrive in order, so later requests would be delayed as well.
     #[error("{api} request timed out after {after:?}")]
     RequestTimedOut {

@@ -50,7 +50,6 @@ mod connection;
 mod consumer;
 mod dial;
 mod error;
-mod partition;
 mod partitioner;
 mod producer;
 mod random;
@@ -92,8 +91,8 @@ pub use ottla_protocol::record::{Compression, TimestampType};
 pub use ottla_protocol::scram::ScramMechanism;
 pub use ottla_protocol::time::Timestamp;
 pub use ottla_protocol::types::Offset;
+pub use ottla_protocol::types::TopicPartition;
 pub use ottla_security::tls::{ClientTls, TlsConfigError};
-pub use partition::TopicPartition;
 pub use partitioner::{murmur2, partition_for_key};
 pub use producer::{
     Acks, Delivery, GroupMetadata, ProduceError, Producer, ProducerBuilder, ProducerOptions, RecordMetadata,

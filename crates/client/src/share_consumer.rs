@@ -31,11 +31,12 @@ use self::acknowledgements::{Acknowledgements, Origin};
 use self::fetcher::{Command, Event, Fetcher};
 use self::membership::{Member, Membership};
 pub use self::options::{ShareConsumerBuilder, ShareConsumerOptions};
+use ottla_protocol::types::TopicPartition;
+
 use self::session::SessionId;
 use crate::client::Client;
 use crate::consumer::ConsumeError;
 use crate::error::Error;
-use crate::partition::TopicPartition;
 use crate::record::ConsumerRecord;
 use crate::task::Task;
 

@@ -14,6 +14,7 @@ pub mod describe;
 mod layers;
 mod listeners;
 pub mod markdown;
+mod number_set;
 mod placeholder;
 mod section;
 mod static_config;
@@ -25,15 +26,16 @@ pub mod validate;
 mod value;
 
 pub use broker::{
-    AuthorizerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelegationTokenConfig,
-    GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy,
-    MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig,
-    QuotaWindows, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig,
-    ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
+    AuthorizerConfig, BalancerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig,
+    DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig,
+    MigrationPolicy, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter,
+    QuotaConfig, QuotaWindows, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig,
+    ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};
 pub use listeners::{Listener, parse_listeners};
+pub use number_set::NumberSet;
 pub use ottla_protocol::properties::{PropertiesError, parse_properties, properties_text};
 pub use placeholder::{Placeholder, placeholders};
 pub use static_config::{StaticConfig, StaticConfigError};

@@ -10,6 +10,7 @@ mod access;
 mod acls;
 mod alter_partition;
 mod assignment;
+mod balancing;
 mod brokers;
 mod configs;
 mod delegation_tokens;
@@ -32,6 +33,9 @@ mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use crate::config::NumberSet;
+use crate::image::MAINTENANCE_BROKERS;
 
 pub use access::{AllowAll, MutationQuota, QuotaExceeded, TopicAccess, Unlimited};
 pub use acls::{describe_acls, reject_create_acls, reject_delete_acls};
@@ -139,9 +143,11 @@ pub struct Controller {
     /// Topic names that contain `.` or `_`, keyed by [`topic_name::unify_collision_chars`].
     colliding_names: BTreeMap<String, BTreeSet<Arc<str>>>,
     heartbeats: Heartbeats,
-    /// Offset of each broker's `RegisterBrokerRecord`. Brokers loaded from a snapshot are absent; their
-    /// broker epoch is used instead.
-    register_offsets: BTreeMap<BrokerId, Offset>,
+    /// The offset that each fenced broker must have replayed before it is unfenced: that of its registration,
+    /// or of its last fencing.
+    catch_up_offsets: BTreeMap<BrokerId, Offset>,
+    /// The brokers that lead only if no other replica can.
+    maintenance: NumberSet,
     tasks: PeriodicTasks,
     tokens: DelegationTokens,
 }
@@ -159,7 +165,14 @@ impl Controller {
             before_transaction: None,
             colliding_names: BTreeMap::new(),
             heartbeats: Heartbeats::default(),
-            register_offsets: BTreeMap::new(),
+            catch_up_offsets: image
+                .cluster
+                .brokers
+                .values()
+                .filter(|broker| broker.fenced && broker.is_ottla())
+                .map(|broker| (broker.id, image.provenance.last_contained_offset))
+                .collect(),
+            maintenance: NumberSet::default(),
             tasks: PeriodicTasks::NONE,
             tokens: DelegationTokens::new(tokens, &image.delegation_tokens, now.mono),
         };
@@ -252,7 +265,14 @@ impl Controller {
     fn update_indexes(&mut self, offset: Offset, record: &MetadataRecord, changes: &MetadataChanges) {
         self.tokens.replay(record);
         if let MetadataRecord::RegisterBroker(broker) = record {
-            self.register_offsets.insert(BrokerId(broker.broker_id), offset);
+            self.catch_up_offsets.insert(BrokerId(broker.broker_id), offset);
+        }
+        // Unfencing renews the broker's lease, so the broker must first have seen its leaderships move.
+        if let MetadataRecord::BrokerRegistrationChange(change) = record
+            && change.fenced == 1
+            && self.latest.cluster.broker(BrokerId(change.broker_id)).is_some_and(|broker| broker.is_ottla())
+        {
+            self.catch_up_offsets.insert(BrokerId(change.broker_id), offset);
         }
         if let MetadataRecord::Topic(topic) = record
             && topic_name::has_collision_chars(&topic.name)
@@ -290,9 +310,12 @@ impl Controller {
         {
             self.tasks.expedite_unclean_election();
         }
+        if matches!(record, MetadataRecord::Config(config) if config.name == MAINTENANCE_BROKERS) {
+            self.update_maintenance();
+        }
         if let MetadataRecord::UnregisterBroker(broker) = record {
             self.heartbeats.remove(BrokerId(broker.broker_id));
-            self.register_offsets.remove(&BrokerId(broker.broker_id));
+            self.catch_up_offsets.remove(&BrokerId(broker.broker_id));
         }
     }
 

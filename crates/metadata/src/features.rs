@@ -376,6 +376,13 @@ pub fn feature_by_name(name: &str) -> Option<&'static Feature> {
     FEATURES.iter().find(|feature| feature.name == name)
 }
 
+/// The feature with which Ottla's nodes register. It is never finalized, and Kafka's controllers only store
+/// it.
+pub const OTTLA_VERSION: &str = "ottla.version";
+/// The feature whose maximum level is a broker's `ottla.failure.detection.ms`. A broker without it is fenced
+/// only when its session expires.
+pub const FAILURE_DETECTION: &str = "ottla.failure.detection.ms";
+
 /// The inclusive range of levels that a node supports for a feature.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VersionRange {

@@ -14,7 +14,9 @@ mod topics;
 pub use cluster::{
     BrokerEpoch, BrokerRegistration, ClusterImage, ControllerRegistration, Endpoint, SecurityProtocol,
 };
-pub use configs::{ConfigMap, ConfigResource, ConfigResourceType, ConfigsImage};
+pub use configs::{
+    ConfigMap, ConfigResource, ConfigResourceType, ConfigsImage, MAINTENANCE_BROKERS, PINNED_PARTITIONS,
+};
 pub use features::FeaturesImage;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};

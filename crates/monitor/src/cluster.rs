@@ -11,7 +11,7 @@ use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
-use crate::report::{AnyQuery, InternalTopics, InternalTopicsQuery, Query};
+use crate::report::{AnyQuery, BalancerQuery, BalancerReport, InternalTopics, InternalTopicsQuery, Query};
 
 /// Maximum time to wait for one node, so that a frozen node delays a page only briefly.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -184,6 +184,12 @@ impl Cluster {
             }
         }
         is_missing
+    }
+
+    /// Returns the state of the balancer, or `None` if it runs on no broker's node or the user may not see
+    /// it.
+    pub async fn balancer(&self) -> Option<BalancerReport> {
+        self.query_all(&BalancerQuery {}).await.ok()?.results.into_iter().find_map(|(_, report)| report)
     }
 
     /// Returns the ids of the unfenced brokers.

@@ -10,6 +10,7 @@
 //! A [`Monitor`] runs on each node, and reaches the node's threads only through a [`Host`]. A [`Cluster`] is
 //! the other end: a client that queries the monitors of all nodes.
 
+mod balancer;
 mod budgets;
 mod clients;
 mod cluster;
@@ -17,6 +18,7 @@ pub mod control_plane;
 mod counters;
 pub mod diagnosis;
 mod events;
+mod fences;
 pub mod format;
 mod groups;
 pub mod health;

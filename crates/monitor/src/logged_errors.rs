@@ -30,6 +30,7 @@ pub(crate) fn findings(node: BrokerId, viewer: &Viewer<'_>) -> Vec<Finding> {
     let lines = recent_lines::lines();
     let rules = [
         corrupt_log,
+        repaired_log,
         corrupt_remote_log,
         unreadable_record,
         lost_records,
@@ -58,6 +59,25 @@ fn corrupt_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opti
             "Stop the broker, and run `ottla doctor` on its data directory. If other replicas are in sync, \
                  replacing its disk loses nothing."
                 .to_owned(),
+    })
+}
+
+fn repaired_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
+    let partitions = failed_reads(viewer, lines, |event| match event {
+        LogEvent::RepairedLog(read) => Some(read),
+        _ => None,
+    });
+    (!partitions.is_empty()).then(|| Finding {
+        kind: "repaired_log".to_owned(),
+        severity: Severity::Notice,
+        subject: Subject::Broker(node.0),
+        summary: format!(
+            "Broker {node} has repaired corrupt records in {} from other replicas.",
+            plural(partitions.len(), "partition")
+        ),
+        evidence: partitions.into_values().take(EVIDENCE_MAX).collect(),
+        remedy: "No record is lost. Check the broker's disk and memory, because the fault may return."
+            .to_owned(),
     })
 }
 

@@ -3,7 +3,7 @@
 //!
 //! It runs on its own thread, with the HTTP listener. A query therefore costs a shard only its framing.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ottla_broker::config::CONSUMER_OFFSETS;
@@ -15,12 +15,13 @@ use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
 use crate::metrics::{self, Writer};
 use crate::queue::QueryReceiver;
 use crate::report::{
-    AnyQuery, ClientsQuery, EventsQuery, FILTER_SIZE_MAX, GroupsQuery, InternalTopics, Query, TopicsQuery,
+    AnyQuery, BalancerReport, ClientsQuery, EventsQuery, FILTER_SIZE_MAX, GroupsQuery, InternalTopics, Query,
+    TopicsQuery,
 };
 use crate::result_size::{RESULT_SIZE_MAX, to_json};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
-use crate::{budgets, clients, events, groups, logged_errors, partitions, probes, traffic};
+use crate::{balancer, budgets, clients, events, fences, groups, logged_errors, partitions, probes, traffic};
 
 /// The samples of a node. Each part replaces its own state when it has taken a sample.
 pub struct Monitor {
@@ -30,6 +31,7 @@ pub struct Monitor {
     pub(crate) partitions: partitions::Partitions,
     pub(crate) groups: groups::Groups,
     pub(crate) clients: clients::Clients,
+    pub(crate) balancer: Mutex<Option<BalancerReport>>,
 }
 
 impl Monitor {
@@ -41,6 +43,7 @@ impl Monitor {
             partitions: Default::default(),
             groups: Default::default(),
             clients: Default::default(),
+            balancer: Mutex::default(),
         })
     }
 
@@ -111,6 +114,7 @@ impl Monitor {
             AnyQuery::Events(query) => json(query, &events::recent(viewer, query)?),
 
             AnyQuery::Cluster(query) => json(query, &partitions.cluster(self, viewer)?),
+            AnyQuery::Balancer(query) => json(query, &balancer::report(self, viewer)?),
             AnyQuery::Disks(query) => json(query, &partitions.disks(self, viewer)?),
             AnyQuery::Topics(query) => json(query, &partitions.topics(self, viewer, query)?),
             AnyQuery::TopicUsage(query) => json(query, &partitions.usage(self, viewer, query)?),
@@ -124,6 +128,7 @@ impl Monitor {
             AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),
             AnyQuery::SafeToStop(query) => json(query, &probes::query_safe_to_stop(self, viewer, query)?),
             AnyQuery::Replicas(query) => json(query, &partitions.replicas(self, viewer, query)?),
+            AnyQuery::CorruptRanges(query) => json(query, &partitions.corrupt_ranges(viewer)),
 
             AnyQuery::Groups(query) => json(query, &groups.list(viewer, query)),
             AnyQuery::Group(query) => json(query, &groups.describe(viewer, query)),
@@ -138,6 +143,8 @@ impl Monitor {
                     groups.findings(self, viewer),
                     clients.findings(self, viewer),
                     budgets::findings(&self.sources, viewer),
+                    balancer::findings(self, viewer),
+                    fences::findings(&self.sources, viewer),
                     logged_errors::findings(self.sources.config.node.id, viewer),
                 ];
                 json(query, &findings.concat())

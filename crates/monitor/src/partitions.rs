@@ -3,6 +3,7 @@
 //! Offsets and sizes come from the latest sample. Leaders and ISRs come from the current metadata image,
 //! which is scanned only when a query or a scrape needs it.
 
+mod corruption;
 mod disks;
 mod findings;
 mod forecast;

@@ -4,6 +4,7 @@
 //! times in milliseconds, sizes are in bytes, and rates are per second. Nodes of different versions exchange
 //! these types, so a new field needs `#[serde(default)]`.
 
+mod balancer;
 mod clients;
 mod events;
 mod findings;
@@ -16,6 +17,7 @@ mod topics;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use balancer::*;
 pub use clients::*;
 pub use events::*;
 pub use findings::*;
@@ -63,6 +65,7 @@ queries! {
     Metrics(MetricsQuery) -> std::collections::BTreeMap<String, String>;
     Events(EventsQuery) -> Vec<Event>;
     Cluster(ClusterQuery) -> ClusterReport;
+    Balancer(BalancerQuery) -> Option<BalancerReport>;
     Disks(DisksQuery) -> Vec<DiskReport>;
     Topics(TopicsQuery) -> Listing<TopicSummary>;
     TopicUsage(TopicUsageQuery) -> Vec<TopicUsage>;
@@ -71,6 +74,7 @@ queries! {
     TopicLoad(TopicLoadQuery) -> Vec<TopicLoad>;
     SafeToStop(SafeToStopQuery) -> Health;
     Replicas(ReplicasQuery) -> Vec<ReplicaReport>;
+    CorruptRanges(CorruptRangesQuery) -> Vec<CorruptRangeReport>;
     Groups(GroupsQuery) -> Listing<GroupSummary>;
     Group(GroupQuery) -> Option<GroupReport>;
     LogRanges(LogRangesQuery) -> Vec<Option<LogRange>>;

@@ -4,7 +4,6 @@
 //! services can share it. A long operation reports to a trait of its module.
 
 pub mod migrate;
-pub mod planner;
 pub mod remote;
 pub mod restore;
 

@@ -36,8 +36,8 @@ pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOpti
 pub use self::broker::{BrokerAlterOptions, BrokerArgs, BrokerCommand, BrokerDescribeOptions};
 pub use self::change::{Confirmation, Mode};
 pub use self::cluster::{
-    ClusterArgs, ClusterCommand, ElectionOptions, FeatureOptions, MoveOptions, NodeOptions, QuorumCommand,
-    ReassignmentsCommand,
+    ClusterArgs, ClusterCommand, ElectionOptions, FeatureOptions, MoveOptions, MoveTarget, NodeOptions,
+    QuorumCommand, ReassignmentsCommand,
 };
 pub use self::config::{ConfigArgs, ConfigCommand};
 pub use self::connection::{ClusterOptions, ConnectionSettings};

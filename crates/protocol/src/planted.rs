@@ -58,6 +58,8 @@ pub enum Bug {
     TrustMissingLog,
     /// Disabling eligible leader replicas also stops updates to the existing ELR sets.
     AbandonElr,
+    /// A broker relies on its whole session, although the controller has granted a shorter lease.
+    KeepLongLease,
     /// A local segment may be deleted as soon as its copy to remote storage has started.
     DeleteBeforeCopied,
     /// A remote read reports only the aborted transactions whose markers are in the segment that it reads.
@@ -100,7 +102,7 @@ impl Bug {
     ];
 
     /// The bugs that need a cluster of several nodes.
-    pub const MULTI_NODE: [Self; 9] = [
+    pub const MULTI_NODE: [Self; 10] = [
         Self::HighWatermarkTooFar,
         Self::SkipTruncation,
         Self::TrustUncleanReplicas,
@@ -110,6 +112,7 @@ impl Bug {
         Self::FetchBeforeSync,
         Self::TrustMissingLog,
         Self::AbandonElr,
+        Self::KeepLongLease,
     ];
 
     /// The bugs that need tiered storage.

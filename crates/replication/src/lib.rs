@@ -7,5 +7,6 @@
 mod planted;
 
 pub mod divergence;
+pub mod gaps;
 pub mod partition;
 pub mod quorum;

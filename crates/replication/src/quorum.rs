@@ -28,6 +28,7 @@
 //!   epoch.
 //! * `fetch`, `follower`: a follower's log is a prefix of the leader's, or is truncated to the point of
 //!   divergence.
+//! * `liveness`: a follower suspects a hung leader early, and a leader knows until when it had no successor.
 //! * `snapshot`: if the leader has deleted the records that a follower needs, a snapshot replaces the
 //!   follower's log.
 //! * `membership`, `voter_change`: voters change one at a time, and a change takes effect as soon as it is in
@@ -50,6 +51,7 @@ mod fetched_batches;
 mod follower;
 mod jitter;
 mod leader;
+mod liveness;
 mod log_state;
 mod membership;
 mod observer;
@@ -72,6 +74,7 @@ use ottla_protocol::random::Random;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
+use crate::gaps::Gaps;
 pub use config::{QuorumLimits, QuorumReplicaConfig};
 use connections::Connections;
 pub use connections::Destination;
@@ -124,6 +127,16 @@ pub struct Quorum {
     controllers: BTreeSet<BrokerId>,
     /// See [`Self::last_leader_contact`].
     last_leader_contact: Option<(BrokerId, Monotonic)>,
+    /// The epoch of that contact.
+    last_contact_epoch: LeaderEpoch,
+    /// See [`Self::predecessor`].
+    predecessor: Option<BrokerId>,
+    /// The start of this replica's latest candidacy.
+    candidate_since: Monotonic,
+    /// The waits for fetch responses.
+    leader_gaps: Gaps,
+    /// The fetch timeout that the latest early pre-vote has anticipated.
+    suspected_until: Monotonic,
     connections: Connections,
     random: Random,
     outbox: Outbox,
@@ -161,6 +174,11 @@ impl Quorum {
             is_caught_up: false,
             controllers: BTreeSet::new(),
             last_leader_contact: None,
+            last_contact_epoch: LeaderEpoch::UNKNOWN,
+            predecessor: None,
+            candidate_since: Monotonic(0),
+            leader_gaps: Gaps::default(),
+            suspected_until: Monotonic(0),
             random: Random::new(seed),
             outbox: Outbox::default(),
             is_started: false,
@@ -276,6 +294,13 @@ impl Quorum {
     #[must_use]
     pub fn last_leader_contact(&self) -> Option<(BrokerId, Monotonic)> {
         self.last_leader_contact
+    }
+
+    /// Returns the last leader before this replica's latest leadership that may have committed a record, if
+    /// this replica has fetched from it.
+    #[must_use]
+    pub fn predecessor(&self) -> Option<BrokerId> {
+        self.predecessor
     }
 
     /// Returns the endpoints of the current leader, or an empty slice if they are unknown.
@@ -402,7 +427,10 @@ impl Quorum {
     fn on_failure(&mut self, source: BrokerId, failure: RequestFailure, now: Now) -> bool {
         match (&self.state, failure) {
             // The peer does not support pre-vote, so skip that phase. Source: Kafka `handleVoteResponse`.
-            (State::Prospective(_), RequestFailure::UnsupportedVersion) => {
+            // An early suspicion is too weak a reason for that.
+            (State::Prospective(_), RequestFailure::UnsupportedVersion)
+                if now.mono >= self.suspected_until =>
+            {
                 self.become_candidate(now);
                 true
             }

@@ -1,9 +1,8 @@
 //! Fault that flips a bit in the log of one replica. The corrupt batch must never be served, and no record
 //! may be lost (docs/decisions/0013).
 //!
-//! A broker repairs only the corruption that it finds during log recovery. Otherwise a simulated operator
-//! stops the node, waits until the partition no longer depends on it, removes the replica's directory and
-//! restarts the node.
+//! A consumer reads the batch from that replica, and the broker must then repair it without an operator
+//! (docs/decisions/0060).
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -11,7 +10,6 @@ use std::path::PathBuf;
 use ottla_protocol::record::batches;
 use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::types::{Offset, PartitionId};
-use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 
 use crate::event::Event;
@@ -32,7 +30,6 @@ pub struct BitFlip {
     machine: usize,
     partition: PartitionId,
     topic: &'static str,
-    dir: PathBuf,
     segment: PathBuf,
     is_segment_closed: bool,
     position: usize,
@@ -92,7 +89,6 @@ impl World {
             machine: index,
             partition,
             topic,
-            dir,
             segment,
             is_segment_closed: chosen + 1 < names.len(),
             position: before.iter().map(|batch| batch.bytes().len()).sum(),
@@ -149,41 +145,23 @@ impl World {
         }
     }
 
-    /// Runs one step of the operator's repair.
-    pub(crate) fn repair(&mut self) {
+    /// Ends the fault once the broker has repaired the batch, and reads it again otherwise.
+    pub(crate) fn check_repair(&mut self) {
         let Some(bit_flip) = self.bit_flip.take() else { return };
         let machine = &mut self.machines[bit_flip.machine];
         let Some(corrupt) = &bit_flip.corrupt else { return };
-        if !bit_flip.is_on(&machine.disk, corrupt) {
-            self.context.history().count("corrupt batches dropped by brokers", 1);
-            return machine.release(&self.sim);
-        }
-        let (id, image) = (broker_id(bit_flip.machine), self.checker.committed_image());
+        let image = self.checker.committed_image();
         let partition = image.as_ref().and_then(|image| image.topics.partition(bit_flip.partition));
-        // If no other replica is electable, the others must first catch up with this one.
-        let is_needed = partition.is_some_and(|it| it.isr.iter().chain(&it.elr).all(|other| *other == id));
-        if is_needed {
-            machine.release(&self.sim);
-        } else {
-            machine.hold(&self.sim);
-        }
-        let is_redundant =
-            partition.is_some_and(|it| it.has_leader() && !it.isr.contains(&id) && !it.elr.contains(&id));
-        if machine.process.is_none() && is_redundant {
-            // Faults that were meant for the broker must not hit the operator.
-            machine.planned_crash = None;
-            machine.disk.crash(CrashMode::ProcessKill);
-            let removed = machine
-                .disk
-                .remove_dir_all(&bit_flip.dir)
-                .and_then(|_| machine.disk.sync_dir("/data".as_ref()));
-            removed.expect("the disk has no pending faults");
-            self.sim.log(|| format!("the operator removes {} on node {id}", bit_flip.dir.display()));
-            self.context.history().count("corrupt replicas removed by the operator", 1);
+        let is_replica = partition.is_some_and(|it| it.replicas.contains(&broker_id(bit_flip.machine)));
+        if !is_replica || !bit_flip.is_on(&machine.disk, corrupt) {
+            let is_repaired = bit_flip.is_on(&machine.disk, &bit_flip.intact);
+            self.context.history().count("corrupt batches repaired", is_repaired.into());
             return machine.release(&self.sim);
         }
+        let partition = (bit_flip.topic.to_owned(), bit_flip.partition.partition);
+        workload::probe(&self.context, partition, bit_flip.machine, bit_flip.offset.0);
         self.bit_flip = Some(bit_flip);
-        self.sim.after(SECOND, Event::Repair);
+        self.sim.after(5 * SECOND, Event::Repair);
     }
 }
 

@@ -205,7 +205,9 @@ impl World {
             ClusterFault::Mistake => self.begin_mistake(index),
             ClusterFault::Restart => self.machines[index].stop(&sim),
             ClusterFault::Pause => {
-                self.machines[index].paused_until = sim.now() + sim.range(50 * MS, 20 * SECOND);
+                // Short pauses end around the time at which the broker is fenced early.
+                let longest = [3 * SECOND, 20 * SECOND][sim.index(2)];
+                self.machines[index].paused_until = sim.now() + sim.range(50 * MS, longest);
             }
             ClusterFault::FullDisk => {
                 let machine = &mut self.machines[index];

@@ -80,6 +80,7 @@ impl InvariantChecker {
         let is_newest = self.images.last_key_value().is_none_or(|(newest, _)| offset > *newest);
         if is_newest {
             check_fences(image, history);
+            sim.image.replace(Arc::clone(image));
         }
         if !self.images.contains_key(&offset) {
             let before = self.images.range(..offset).next_back();
@@ -94,6 +95,21 @@ impl InvariantChecker {
             self.images.pop_first();
         }
         is_newest.then_some(offset)
+    }
+
+    /// Checks that a node is not fenced while it relies on the image `leased`, in which it is unfenced.
+    pub fn check_lease(&self, index: usize, leased: Option<&Arc<MetadataImage>>, history: &mut History) {
+        let Some(leased) = leased else { return };
+        let id = crate::machine::broker_id(index);
+        let Some(own) = leased.cluster.broker(id).filter(|own| !own.fenced) else { return };
+        let is_fenced = |image: &MetadataImage| {
+            image.cluster.broker(id).is_some_and(|broker| broker.fenced && broker.epoch == own.epoch)
+        };
+        let mut later = self.images.range(leased.provenance.last_contained_offset..);
+        if let Some((offset, _)) = later.find(|(_, image)| is_fenced(image)) {
+            history
+                .fail("a broker is not fenced during its lease", format!("broker {id}, at offset {offset}"));
+        }
     }
 
     /// Checks the partitions that a node leads, at most once per [`INTERVAL`].

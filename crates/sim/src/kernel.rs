@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+
+use ottla_metadata::image::MetadataImage;
 
 use crate::event::Event;
 use crate::event_queue::EventQueue;
@@ -24,6 +27,8 @@ pub const MICRO: u64 = 1_000;
 pub const MS: u64 = 1_000_000;
 /// A second of virtual time.
 pub const SECOND: u64 = 1_000_000_000;
+/// The largest error in the rate of a node's clock, in thousandths. A single node has none.
+pub const CLOCK_RATE_ERROR: u64 = 40;
 
 /// Limit up to which the think time factor extends one think time.
 const THINK_TIME_MAX: u64 = 20 * SECOND;
@@ -81,6 +86,8 @@ pub struct Kernel {
     pub tiering: Option<Tiering>,
     /// The faults and client kinds that have started, each with its log line.
     pub parts: RefCell<Vec<(Part, String)>>,
+    /// The newest metadata image that any node has published.
+    pub image: RefCell<Arc<MetadataImage>>,
     /// The simulated network.
     pub network: RefCell<Network>,
 }
@@ -109,6 +116,7 @@ impl Kernel {
             has_authorizer: Random::new(seed ^ AUTHORIZER_STREAM).range(0, 100) < options.authorizer_percent,
             has_operator: options.has_operator,
             parts: RefCell::default(),
+            image: RefCell::default(),
         })
     }
 

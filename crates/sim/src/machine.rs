@@ -25,7 +25,7 @@ use ottla_storage::remote::RemoteStorage;
 
 use crate::event::Event;
 use crate::feature_change::ELR_FEATURE;
-use crate::kernel::{MS, Sim};
+use crate::kernel::{CLOCK_RATE_ERROR, MS, Sim};
 use crate::network::{ADMIN_USER, ListenerId, NODE_USER};
 use crate::process::{Message, Process};
 use crate::tiering::Tiering;
@@ -58,6 +58,8 @@ pub struct ClusterConfig {
     pub isr_size_min: usize,
     /// Whether the cluster is formatted with eligible leader replicas (KIP-966).
     pub has_elr: bool,
+    /// `ottla.failure.detection.ms`.
+    pub failure_detection_ms: u64,
 }
 
 /// The kind of controller quorum.
@@ -283,6 +285,9 @@ impl Machine {
         }
         let mut process =
             Process::new(self.index, self.incarnations, sim.now(), booted.node, factory, shards);
+        if sim.nodes() > 1 {
+            process.clock_rate = sim.range(1000 - CLOCK_RATE_ERROR, 1000 + CLOCK_RATE_ERROR);
+        }
         process.start(sim);
         self.process = Some(process);
         Ok(())
@@ -402,6 +407,8 @@ impl Machine {
         let mut configs = vec![
             (key, voters.join(",")),
             ("controller.quorum.election.timeout.ms", election_timeout_ms.to_string()),
+            ("ottla.balancer.enable", "true".to_owned()),
+            ("ottla.failure.detection.ms", self.cluster_config.failure_detection_ms.to_string()),
             ("controller.quorum.auto.join.enable", joins.to_string()),
             ("ottla.lost.log.dir.ids", Vec::from_iter(self.lost_dir_ids.clone()).join(",")),
         ];

@@ -16,7 +16,7 @@ use ottla_broker::request::ConnectionId;
 use ottla_protocol::api::ApiKey;
 
 use crate::event::Event;
-use crate::kernel::{Kernel, MICRO, MS, SECOND, Sim, TaskId};
+use crate::kernel::{CLOCK_RATE_ERROR, Kernel, MICRO, MS, SECOND, Sim, TaskId};
 
 /// The network address of all clients. A node's address is its index.
 pub const CLIENTS: usize = usize::MAX;
@@ -215,6 +215,12 @@ impl Kernel {
     #[must_use]
     pub fn nodes(&self) -> usize {
         self.network.borrow().members.len()
+    }
+
+    /// Returns the virtual time after which a timeout expires on the fastest clock that a node may have.
+    #[must_use]
+    pub fn on_fastest_clock(&self, timeout: u64) -> u64 {
+        if self.nodes() > 1 { timeout * 1000 / (1000 + CLOCK_RATE_ERROR) } else { timeout }
     }
 
     /// Returns the nodes that clients bootstrap from and that are assigned replicas.

@@ -32,11 +32,13 @@ pub enum Clients {
     Archive,
     /// Consumers that read from the log start offset, in a run with tiered storage.
     Replay,
+    /// The balancer, in a run with several nodes.
+    Balancer,
 }
 
 impl Clients {
     /// All kinds.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Producers,
         Self::Pipeline,
         Self::Transactions,
@@ -50,6 +52,7 @@ impl Clients {
         Self::Guests,
         Self::Archive,
         Self::Replay,
+        Self::Balancer,
     ];
 }
 

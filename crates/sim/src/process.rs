@@ -84,6 +84,8 @@ pub struct Process {
     machine: usize,
     incarnation: u64,
     started_at: u64,
+    /// The rate of its monotonic clock, in thousandths of the true one.
+    pub clock_rate: u64,
     node: Node,
     /// The data shards, once started. In cluster mode one more shard serves the controller listener.
     shards: Vec<Option<Shard>>,
@@ -119,6 +121,7 @@ impl Process {
             machine,
             incarnation,
             started_at,
+            clock_rate: 1000,
             node,
             shards,
             factory,
@@ -166,6 +169,11 @@ impl Process {
         self.shards.iter().flatten().flat_map(Shard::replica_statuses)
     }
 
+    /// Returns the image on which a thread's shard relies under the broker's lease, if it has one.
+    pub fn leased_image(&self, thread: usize, now: Now) -> Option<&Arc<MetadataImage>> {
+        self.shards.get(thread.checked_sub(1)?)?.as_ref()?.leased_image(now)
+    }
+
     /// Returns the incarnation number of this process.
     pub const fn incarnation(&self) -> u64 {
         self.incarnation
@@ -173,7 +181,7 @@ impl Process {
 
     /// Returns the clocks as the process reads them.
     pub const fn clock(&self, sim_now: u64, wall: ottla_protocol::time::Timestamp) -> Now {
-        Now { wall, mono: Monotonic(sim_now - self.started_at) }
+        Now { wall, mono: Monotonic((sim_now - self.started_at) * self.clock_rate / 1000) }
     }
 
     /// Schedules the first run of every thread.
@@ -271,7 +279,8 @@ impl Process {
         }
         let deadline = self.deadline(thread);
         if deadline < Monotonic::NEVER {
-            let at = self.started_at.saturating_add(deadline.0);
+            let at =
+                self.started_at.saturating_add(deadline.0.saturating_mul(1000).div_ceil(self.clock_rate));
             self.schedule(sim, thread, at.max(sim.now() + 10 * MICRO));
         }
     }
@@ -414,9 +423,9 @@ impl Process {
                         self.send_message(sim, thread, Message::Shard(ShardInput::LogDirFailed { log_dir }));
                     }
                 }
-                NodeEffect::SessionExpiresAt(time) => {
+                NodeEffect::Session(session) => {
                     for thread in 1..=usize::from(self.factory.shard_count) {
-                        self.send_message(sim, thread, Message::Shard(ShardInput::SessionExpiresAt(time)));
+                        self.send_message(sim, thread, Message::Shard(ShardInput::Session(session)));
                     }
                 }
                 NodeEffect::SetLogFilter(_) => {}

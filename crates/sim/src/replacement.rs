@@ -163,7 +163,7 @@ impl World {
                 others.retain(|id| !replicas.contains(id));
                 replicas[at] = others[self.sim.index(others.len())];
                 let replicas = Some(replicas.iter().map(|id| id.0).collect());
-                Some(ReassignablePartition { partition_index: *index, replicas })
+                Some(ReassignablePartition { partition_index: *index, replicas, ..Default::default() })
             });
             topics.push(ReassignableTopic { name: topic.name.to_string(), partitions: partitions.collect() });
         }

@@ -20,6 +20,7 @@ mod access;
 mod admin;
 mod archive;
 mod auditor;
+mod balancer;
 mod churn;
 mod classic_member;
 mod consumer;
@@ -212,6 +213,8 @@ fn start_clients(context: &ClientContext, kind: Clients) {
                 sim.spawn(format!("replay {isolation:?}"), replay::run(context.clone(), isolation));
             }
         }
+        Clients::Balancer if sim.nodes() > 1 => sim.spawn("balancer", balancer::run(context.clone())),
+        Clients::Balancer => {}
         Clients::Churn => sim.spawn("churn", churn::run(context.clone())),
         Clients::Admin if sim.nodes() > 1 => sim.spawn("administrator", admin::run(context.clone())),
         Clients::Admin => sim.spawn("operator", operator::run(context.clone())),

@@ -189,6 +189,7 @@ impl World {
             has_short_metadata_log: false,
             isr_size_min,
             has_elr,
+            failure_detection_ms: if sim.nodes() > 1 && sim.chance(200) { 0 } else { 1000 },
         };
         let replacing_fault =
             (sim.nodes() >= VOTERS_MAX && !sim.has_operator && sim.chance(250)).then(|| sim.index(5) as u32);
@@ -369,7 +370,7 @@ impl World {
             Event::Fault(number) => self.fault(number),
             Event::FaultEnd(fault_end) => self.end_fault(fault_end),
             Event::Replace => self.replace(),
-            Event::Repair => self.repair(),
+            Event::Repair => self.check_repair(),
             Event::Operate => self.operate(),
             Event::ChangeFeature => self.change_feature(),
             Event::NextPhase => match sim.phase() {
@@ -515,7 +516,14 @@ impl World {
                         self.check_synced(committed, &mut history);
                     }
                 }
-                _ => self.checker.check_partitions(index, process, sim.now(), &mut history),
+                _ => {
+                    // A broker that stops is fenced at its own request, and a copy of it may have taken its
+                    // id.
+                    if !process.is_stopping && !sim.has_operator {
+                        self.checker.check_lease(index, process.leased_image(thread, now), &mut history);
+                    }
+                    self.checker.check_partitions(index, process, sim.now(), &mut history);
+                }
             }
         }
         self.after_disk_work(index);

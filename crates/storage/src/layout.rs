@@ -10,6 +10,7 @@
 //!     any of these with .deleted (to unlink), .cleaned (compaction in progress), .swap (finished)
 //!     <20-digit offset>.truncated .gapless.deleted (Ottla's own, short-lived)
 //!     <20-digit offset>.start (Ottla's own, after DeleteRecords)
+//!     <20-digit base offset>.unreadable .unreplayed (Ottla's own, while the segment has a corrupt range)
 //!   <topic>-<partition>.<32 hex>-delete | -stray | -future/      being deleted | unassigned | being copied
 //! ```
 //!
@@ -151,6 +152,37 @@ pub fn roll_marker_name(offset: Offset) -> String {
 #[must_use]
 pub fn parse_roll_marker(name: &str) -> Option<Offset> {
     offset_of(name.strip_suffix(ROLL_MARKER_SUFFIX)?)
+}
+
+/// A corruption marker: an empty file that is named after a segment with a corrupt range. Apache Kafka
+/// ignores it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CorruptionMarker {
+    /// Base offset of the segment.
+    pub segment: Offset,
+    /// `true` if the producer state or a transaction index was derived without the range's batches.
+    pub is_unreplayed: bool,
+}
+
+impl CorruptionMarker {
+    /// Parses a file name. Returns `None` for any other file.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        let (offset, extension) = name.split_once('.')?;
+        let is_unreplayed = extension == "unreplayed";
+        (is_unreplayed || extension == "unreadable")
+            .then_some(Self { segment: offset_of(offset)?, is_unreplayed })
+    }
+
+    /// Returns the file's path in the replica's directory `dir`.
+    #[must_use]
+    pub fn in_dir(self, dir: &Path) -> PathBuf {
+        dir.join(format!(
+            "{:020}.{}",
+            self.segment.0,
+            if self.is_unreplayed { "unreplayed" } else { "unreadable" }
+        ))
+    }
 }
 
 fn offset_of(digits: &str) -> Option<Offset> {

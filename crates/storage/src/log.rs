@@ -17,6 +17,7 @@ mod append;
 mod clean;
 mod close;
 mod copy;
+mod corruption;
 mod fence;
 mod flush;
 mod inspect;
@@ -25,6 +26,7 @@ mod log_start;
 mod lookup;
 mod nonblocking;
 mod open;
+mod patch;
 mod preallocate;
 mod producer_batches;
 mod read;
@@ -61,6 +63,8 @@ use crate::leader_epochs::{EpochEnd, EpochEntry, LeaderEpochs};
 use crate::producer_state::{ProducerStates, ProducerSummary, TransactionChange};
 use crate::segment::Segment;
 pub use close::{delete_replica, mark_stray};
+pub use corruption::KeptRange;
+use corruption::KeptRanges;
 use fence::FencedDisk;
 pub use fence::LogFence;
 use flush::SyncState;
@@ -69,6 +73,7 @@ pub use inspect::{CorruptRange, LogInspection, ScanDepth, StaleFile};
 pub use journal::JournalTicket;
 use nonblocking::DeferredWork;
 pub use open::OpenContext;
+pub use patch::Patch;
 pub use read::{AbortedTransaction, CachedRead, ColdRead, ReadError, ReadRequest, Region};
 use recent_batches::RecentBatches;
 pub(crate) use recover::{BatchBounds, check_batch, epoch_of as batch_epoch};
@@ -108,6 +113,8 @@ pub struct Log {
     gapless_from: Option<Offset>,
     /// Offsets of the truncations that the recovery point checkpoint may not reflect.
     truncation_markers: TruncationMarkers,
+    /// The known corrupt ranges.
+    corrupt: KeptRanges,
     epochs: LeaderEpochs,
     producers: ProducerStates,
     /// Rebuilding the producer state failed after a truncation. It must be retried before the next write.

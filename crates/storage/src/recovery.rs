@@ -40,6 +40,20 @@ pub enum OnCorruption {
     Fail,
     /// Truncate the log at the corrupt batch. Another replica has the later batches.
     Truncate,
+    /// Keep the corrupt range and the later batches (docs/decisions/0060).
+    Keep {
+        /// `true` if another replica has all committed records, so that missing ones are fetched again.
+        is_redundant: bool,
+    },
+    /// Like `Keep`, for a sole replica: also keep a corrupt last batch that was synced, so that its offsets
+    /// are not used again.
+    KeepAll,
+}
+
+impl OnCorruption {
+    pub(crate) const fn is_redundant(self) -> bool {
+        matches!(self, Self::Truncate | Self::Keep { is_redundant: true })
+    }
 }
 
 /// Location and cause of corruption in a log.
@@ -64,10 +78,12 @@ pub struct RecoveryReport {
     pub segments_scanned: usize,
     /// The bytes that were truncated from the end, if any.
     pub torn_tail: Option<TornTail>,
-    /// Size in bytes of the batches that were appended from the journal.
+    /// Size in bytes of the batches that were taken from the journal.
     pub bytes_replayed: u64,
     /// Corruption that was truncated under [`OnCorruption::Truncate`].
     pub corruption: Option<Corruption>,
+    /// Number of corrupt ranges that the log keeps.
+    pub corrupt_range_count: usize,
     /// Number of segments whose indexes were rebuilt without a scan.
     pub indexes_rebuilt: usize,
     /// Number of obsolete files that were removed.
@@ -81,7 +97,7 @@ pub struct RecoveryReport {
     pub unverified_log_start: Option<Offset>,
     /// The log ends below its checkpointed recovery point, and no truncation explains that.
     pub lacks_synced_records: bool,
-    /// The oldest segments were removed, and not by retention. With [`OnCorruption::Truncate`] the log is
+    /// The oldest segments were removed, and not by retention. A redundant log is
     /// emptied, so that it fetches them again. Otherwise its log start offset has risen.
     pub lacks_oldest_segments: bool,
 }
@@ -110,9 +126,11 @@ impl fmt::Display for RecoveryReport {
         if let Some(corruption) = &self.corruption {
             write!(f, ", corruption truncated: {}", OpenError::Corrupt(Box::new(corruption.clone())))?;
         }
-        for (count, what) in
-            [(self.indexes_rebuilt, "indexes rebuilt"), (self.files_removed, "files removed")]
-        {
+        for (count, what) in [
+            (self.corrupt_range_count, "corrupt ranges kept"),
+            (self.indexes_rebuilt, "indexes rebuilt"),
+            (self.files_removed, "files removed"),
+        ] {
             if count > 0 {
                 write!(f, ", {count} {what}")?;
             }

@@ -1,4 +1,4 @@
-//! Offline repair of logs that are not open. Every replaced file is kept under another name.
+//! Repair of logs that are not open. Replaced bytes are kept under another name.
 
 use std::io::IoSlice;
 use std::ops::Range;
@@ -31,11 +31,41 @@ pub fn remove_corrupt_ranges(
     path: &Path,
     ranges: &[CorruptRange],
 ) -> Result<PathBuf, StorageError> {
+    let backup = back_up(disk, path)?;
+    splice(disk, path, ranges, &[FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex])?;
+    Ok(backup)
+}
+
+/// Rewrites a segment as [`remove_corrupt_ranges`] describes, without a backup, and removes these `indexes`.
+pub(crate) fn splice(
+    disk: &dyn Disk,
+    path: &Path,
+    ranges: &[CorruptRange],
+    indexes: &[FileKind],
+) -> Result<(), StorageError> {
+    let temporary = with_suffix(path, TEMPORARY_SUFFIX);
+    write_spliced(disk, path, &temporary, ranges).inspect_err(|_| drop(disk.remove_file(&temporary)))?;
+    let dir = path.parent().unwrap_or(Path::new("."));
+    if let Some(name) = path.file_name().and_then(|name| FileName::parse(name.to_str()?)) {
+        // Missing indexes are rebuilt on demand.
+        for kind in indexes {
+            disk.remove_file(&FileName::live(name.offset, *kind).in_dir(dir))?;
+        }
+    }
+    disk.sync_dir(dir)?;
+    disk.rename(&temporary, path)?;
+    disk.sync_dir(dir)
+}
+
+fn write_spliced(
+    disk: &dyn Disk,
+    path: &Path,
+    to: &Path,
+    ranges: &[CorruptRange],
+) -> Result<(), StorageError> {
     let original = disk.open(path, OpenMode::ReadOnly)?;
     let size = original.len()?;
-    let backup = back_up(disk, path)?;
-    let temporary = with_suffix(path, TEMPORARY_SUFFIX);
-    let mut repaired = Copy::begin(disk, &temporary)?;
+    let mut repaired = Copy::begin(disk, to)?;
     let mut from = 0;
     for range in ranges {
         repaired.copy_from(&original, from, range.from)?;
@@ -46,7 +76,7 @@ pub fn remove_corrupt_ranges(
             repaired.file.write_at(&[IoSlice::new(&range.epoch.0.to_be_bytes())], position)?;
         } else {
             let (mut next, mut epoch) = (range.offset, range.epoch);
-            for batch in &range.journaled {
+            for batch in &range.intact_batches {
                 let Ok(header) = BatchHeader::parse(batch) else { continue };
                 repaired.write(&placeholder(next..header.base_offset, epoch))?;
                 repaired.write(batch)?;
@@ -57,19 +87,7 @@ pub fn remove_corrupt_ranges(
         from = range.to;
     }
     repaired.copy_from(&original, from, size)?;
-    repaired.file.sync_data()?;
-    let dir = path.parent().unwrap_or(Path::new("."));
-    disk.sync_dir(dir)?;
-    disk.rename(&temporary, path)?;
-    let name = path.file_name().and_then(|name| name.to_str()).and_then(FileName::parse);
-    if let Some(name) = name {
-        // Missing indexes are rebuilt on demand.
-        for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex] {
-            disk.remove_file(&FileName::live(name.offset, kind).in_dir(dir))?;
-        }
-    }
-    disk.sync_dir(dir)?;
-    Ok(backup)
+    repaired.file.sync_data()
 }
 
 /// Returns the path of a file's backup.

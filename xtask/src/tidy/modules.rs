@@ -19,7 +19,7 @@ const SERVER_LAYERS: [&[&str]; 8] = [
     &["security", "remote_storage", "service_manager"],
     &["network"],
     &["inter_broker"],
-    &["http"],
+    &["http", "services"],
     &["doctor"],
     &["runtime", "preflight"],
     &["process", "embedded"],

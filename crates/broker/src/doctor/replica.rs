@@ -54,7 +54,7 @@ impl ReplicaCheck<'_> {
             let epochs = epochs.ok().flatten().unwrap_or_default();
             for range in &mut found.corruption {
                 let offsets = range.offset..range.resumes_at.unwrap_or(range.offset);
-                range.journaled = journaled.batches_in(&offsets, &epochs);
+                range.intact_batches = journaled.batches_in(&offsets, &epochs);
             }
         }
         self.add_findings(&found, findings);
@@ -122,7 +122,6 @@ impl ReplicaCheck<'_> {
     }
 
     fn add_findings(&self, found: &LogInspection, findings: &mut Vec<Finding>) {
-        let fails_to_open = found.open_result.is_err();
         match &found.open_result {
             Ok(report) => {
                 // A running broker may be in the middle of a write.
@@ -150,7 +149,7 @@ impl ReplicaCheck<'_> {
         }
         let mut last: Option<&Path> = None;
         for range in ranges.clone() {
-            let mut finding = corruption(range, fails_to_open);
+            let mut finding = corruption(range);
             if last != Some(&*range.path) {
                 let of_file = ranges.clone().filter(|other| other.path == range.path);
                 finding = finding.with_repair(Repair::RemoveCorruptBytes(of_file.cloned().collect()));
@@ -200,7 +199,7 @@ fn rebuilt(path: &Path, report: &RecoveryReport) -> Vec<Finding> {
     findings
 }
 
-fn corruption(range: &CorruptRange, fails_to_open: bool) -> Finding {
+fn corruption(range: &CorruptRange) -> Finding {
     let lost = match range.resumes_at {
         _ if range.is_epoch_only => "its records are intact".to_owned(),
         Some(end) if end.0 == range.offset.0 + 1 => {
@@ -212,18 +211,14 @@ fn corruption(range: &CorruptRange, fails_to_open: bool) -> Finding {
         Some(_) => "no offset is lost".to_owned(),
         None => format!("the records from offset {} on are lost", range.offset),
     };
-    let lost = match range.journaled.len() {
+    let lost = match range.intact_batches.len() {
         0 => lost,
         count => {
             format!("{lost}, except for {count} of their batches, which a repair takes from the journal")
         }
     };
     let description = format!("{} bytes are corrupt: {}; {lost}", range.to - range.from, range.reason);
-    let at_start = if fails_to_open {
-        "the partition is offline; other partitions are served"
-    } else {
-        "the partition is served; fetches of the corrupt range fail"
-    };
+    let at_start = "the partition is served; fetches of the range fail until another replica provides it";
     Finding::problem(&range.path, description).at(range.from).with_start(at_start)
 }
 

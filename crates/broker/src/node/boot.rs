@@ -235,11 +235,12 @@ impl Node {
     }
 }
 
-fn lifecycle_config(config: &BrokerConfig) -> LifecycleConfig {
+pub(super) fn lifecycle_config(config: &BrokerConfig) -> LifecycleConfig {
     let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
     LifecycleConfig {
         heartbeat_interval: millis(config.node.heartbeat_interval_ms),
         session_timeout: millis(config.node.session_timeout_ms),
+        failure_detection: config.node.failure_detection,
         registration_timeout: millis(config.node.registration_timeout_ms),
         request_timeout: config.inter_node.controller_request_timeout,
         is_controlled_shutdown_enabled: config.node.is_controlled_shutdown_enabled,

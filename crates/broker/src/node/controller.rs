@@ -11,6 +11,7 @@
 pub(super) mod brokers;
 pub(super) mod duplicate_nodes;
 pub(super) mod failure_detector;
+pub(super) mod silence_detector;
 pub(super) mod size_limit;
 pub(super) mod snapshot_schedule;
 
@@ -53,6 +54,8 @@ use crate::node::metadata_log::{
 const BOOTSTRAP_SIZE_MAX: u64 = 64 << 20;
 /// A duration after which the session of the broker's previous incarnation has certainly expired.
 const LONGER_THAN_ANY_SESSION: Duration = Duration::from_secs(1 << 30);
+/// Maximum time that the quorum's leader delays a fetch, with early failure detection.
+const SHORT_FETCH_WAIT: Duration = Duration::from_millis(200);
 
 /// Records that were appended and are not yet committed.
 #[derive(Debug)]
@@ -243,7 +246,10 @@ impl QuorumController {
             controller.replay(at, record).map_err(|reason| ReplayFailure { offset, reason })?;
         }
         controller.begin_sessions(now.mono);
-        if let Some((predecessor, last_contact)) = self.metadata_log.quorum().last_leader_contact() {
+        let quorum = self.metadata_log.quorum();
+        if let Some((predecessor, last_contact)) = quorum.last_leader_contact()
+            && quorum.predecessor() == Some(predecessor)
+        {
             controller.backdate_session(predecessor, last_contact, now.mono);
         }
         Ok(controller)
@@ -595,7 +601,8 @@ fn quorum_config(setup: &NodeSetup, config: &BrokerConfig, directories: &Directo
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         Some((host.to_string(), port.parse().ok()?))
     };
-    let quorum = &config.quorum;
+    let (quorum, detection, defaults) =
+        (&config.quorum, config.node.failure_detection, QuorumLimits::default());
     QuorumReplicaConfig {
         cluster_id: directories.cluster_id.clone(),
         local: Voter {
@@ -615,7 +622,9 @@ fn quorum_config(setup: &NodeSetup, config: &BrokerConfig, directories: &Directo
             retry_backoff: millis(quorum.retry_backoff_ms),
             fetch_bytes_max: quorum.fetch_bytes_max,
             fetch_snapshot_bytes_max: quorum.fetch_snapshot_bytes_max,
-            ..QuorumLimits::default()
+            // The election must be over before a broker that has hung with the leader can be fenced.
+            suspicion_timeout: detection.filter(|_| !quorum.is_fetch_timeout_fixed).map(|time| time * 7 / 10),
+            fetch_wait_max: detection.map_or(defaults.fetch_wait_max, |_| SHORT_FETCH_WAIT),
         },
     }
 }

@@ -119,7 +119,7 @@ impl Node {
     pub(super) fn log_session(&mut self) {
         let broker = self.controller_channel.as_ref().and_then(|channel| channel.broker.as_ref());
         let Some(broker) = broker.filter(|_| self.phase == Phase::Running) else { return };
-        let is_expired = broker.session_expires_at() <= self.now.mono;
+        let is_expired = broker.session().expires_at <= self.now.mono;
         match (std::mem::replace(&mut self.event_log.is_session_expired, is_expired), is_expired) {
             (false, true) => tracing::warn!(
                 event = LogEvent::NodeStatus.as_field(),

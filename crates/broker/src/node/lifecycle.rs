@@ -23,16 +23,22 @@ use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use ottla_protocol::messages::broker_registration_response::BrokerRegistrationResponse;
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::{BrokerId, Offset, Uuid};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, Uuid};
 
 use super::controller::duplicate_nodes::report_duplicate;
 use crate::log_event::{ForeignNode, LogEvent};
 use crate::log_throttle::LogThrottle;
+use crate::message::Session;
 
 /// Heartbeat interval while the broker waits for a state change.
 const EAGER_INTERVAL: Duration = Duration::from_millis(10);
+/// Heartbeat interval while the controller grants short leases.
+const LEASE_INTERVAL: Duration = Duration::from_millis(200);
+/// The smallest `ottla.failure.detection.ms`.
+const FAILURE_DETECTION_MIN: Duration = Duration::from_secs(1);
 /// Heartbeat interval during controlled shutdown. Kafka uses it once and then returns to its normal interval.
 const SHUTDOWN_INTERVAL: Duration = Duration::from_millis(50);
 /// Backoff after the first failure; it doubles up to [`BACKOFF_MAX`].
@@ -62,6 +68,8 @@ pub struct LifecycleConfig {
     pub heartbeat_interval: Duration,
     /// `broker.session.timeout.ms`.
     pub session_timeout: Duration,
+    /// `ottla.failure.detection.ms`, unless it is off.
+    pub failure_detection: Option<Duration>,
     /// `initial.broker.registration.timeout.ms`.
     pub registration_timeout: Duration,
     /// `controller.socket.timeout.ms`.
@@ -70,6 +78,22 @@ pub struct LifecycleConfig {
     pub is_controlled_shutdown_enabled: bool,
     /// `log.dir.failure.timeout.ms`.
     pub directory_failure_timeout: Duration,
+}
+
+impl LifecycleConfig {
+    /// Returns the lease that ends before the successor of a hung controller can fence that node's broker.
+    #[must_use]
+    pub fn lease_min(&self) -> Duration {
+        let half_session = self.session_timeout / 2;
+        lease_within(self.failure_detection.map_or(half_session, |_| half_session.min(FAILURE_DETECTION_MIN)))
+    }
+}
+
+/// Returns the lease of a broker that is fenced no earlier than `timeout` after its heartbeat. The margin
+/// covers clocks whose rates differ by a tenth.
+#[must_use]
+pub fn lease_within(timeout: Duration) -> Duration {
+    timeout * 9 / 10
 }
 
 /// A request from the broker to the active controller.
@@ -102,7 +126,7 @@ pub enum LifecycleEvent {
     CaughtUp,
     /// The broker is unfenced for the first time and may serve clients.
     Unfenced,
-    /// The controller has fenced the broker because its session expired. The next heartbeats request
+    /// The controller has fenced the broker because its heartbeats were missing. The next ones request
     /// unfencing.
     Fenced,
     /// The broker may shut down.
@@ -134,12 +158,18 @@ pub struct Lifecycle {
     /// The failed directories in the in-flight heartbeat.
     reported_dirs: BTreeSet<Uuid>,
     is_in_flight: bool,
+    /// `true` if the last request was a heartbeat, and not a registration.
+    is_heartbeat_sent: bool,
     /// Time of the next request. If `is_urgent` is set, it follows the in-flight request immediately instead.
     next_at: Monotonic,
     is_urgent: bool,
     /// Send time of the last request. The controller starts a session no earlier.
     sent_at: Monotonic,
-    session_expires_at: Monotonic,
+    session: Session,
+    /// Send time of the heartbeat that last renewed the session.
+    renewed_at: Monotonic,
+    /// The epoch of the active controller.
+    quorum_epoch: LeaderEpoch,
     failures: u32,
     /// Start of the current run of unreachable attempts; `None` after a response.
     unreachable_since: Option<Monotonic>,
@@ -173,10 +203,13 @@ impl Lifecycle {
             cordoned_dirs: None,
             reported_dirs: BTreeSet::new(),
             is_in_flight: false,
+            is_heartbeat_sent: false,
             next_at: now,
             is_urgent: false,
             sent_at: now,
-            session_expires_at: Monotonic::NEVER,
+            session: Session::ENDLESS,
+            renewed_at: now,
+            quorum_epoch: LeaderEpoch::UNKNOWN,
             failures: 0,
             unreachable_since: None,
             last_error: ErrorCode::REQUEST_TIMED_OUT,
@@ -194,7 +227,10 @@ impl Lifecycle {
             broker_epoch: Some(broker_epoch),
             is_ready: true,
             is_fenced: false,
-            session_expires_at: self.sent_at + self.config.session_timeout,
+            session: Session {
+                expires_at: self.sent_at + self.config.session_timeout,
+                lease_expires_at: self.sent_at + self.config.lease_min(),
+            },
             registration_deadline: Monotonic::NEVER,
             ..self
         }
@@ -231,11 +267,10 @@ impl Lifecycle {
         self.is_fenced
     }
 
-    /// Returns the earliest time at which the controller may fence this broker and elect other leaders,
-    /// according to this broker's `broker.session.timeout.ms`. `NEVER` until the broker is first unfenced.
+    /// Returns the session with the controller. It is endless until the broker is first unfenced.
     #[must_use]
-    pub fn session_expires_at(&self) -> Monotonic {
-        self.session_expires_at
+    pub fn session(&self) -> Session {
+        self.session
     }
 
     /// Records that the logs are open, so that heartbeats request unfencing.
@@ -296,12 +331,23 @@ impl Lifecycle {
         self.expedite(now);
     }
 
-    /// Handles a change of the active controller: resets the backoff and sends the next request at once,
-    /// because the new controller does not know yet which brokers are alive.
-    pub fn controller_changed(&mut self, now: Monotonic) {
+    /// Handles a new active controller: resets the backoff and sends the next request at once, because that
+    /// controller does not know yet which brokers are alive.
+    ///
+    /// Returns `true` if the in-flight heartbeat was abandoned. The caller must then drop its result.
+    pub fn controller_changed(&mut self, quorum_epoch: LeaderEpoch, now: Monotonic) -> bool {
+        self.quorum_epoch = quorum_epoch;
         self.failures = 0;
         self.unreachable_since = None;
+        // The new controller does not know which leases its predecessors have granted.
+        if self.session != Session::ENDLESS && !has_bug(Bug::KeepLongLease) {
+            let latest = self.renewed_at + self.config.lease_min();
+            self.session.lease_expires_at = self.session.lease_expires_at.min(latest);
+        }
+        let is_abandoned = self.is_in_flight && self.is_heartbeat_sent;
+        self.is_in_flight &= !is_abandoned;
         self.expedite(now);
+        is_abandoned
     }
 
     /// Sends a heartbeat at once. Another broker's controlled shutdown waits for this broker's metadata
@@ -318,6 +364,7 @@ impl Lifecycle {
             return None;
         }
         self.is_in_flight = true;
+        self.is_heartbeat_sent = self.broker_epoch.is_some();
         self.sent_at = now;
         self.is_urgent = false;
         let Some(broker_epoch) = self.broker_epoch else {
@@ -334,6 +381,7 @@ impl Lifecycle {
             want_shut_down: self.state == LifecycleState::PendingControlledShutdown,
             offline_log_dirs: self.reported_dirs.iter().copied().collect(),
             cordoned_log_dirs: self.cordoned_dirs.clone(),
+            ottla_quorum_epoch: self.quorum_epoch.0,
         }))
     }
 
@@ -453,9 +501,15 @@ impl Lifecycle {
         }
         let was_fenced = std::mem::replace(&mut self.is_fenced, response.is_fenced);
         if !response.is_fenced {
-            self.session_expires_at = self.sent_at + self.config.session_timeout;
+            let timeout = self.config.session_timeout;
+            let granted =
+                u64::try_from(response.ottla_lease_ms).ok().filter(|_| !has_bug(Bug::KeepLongLease));
+            let lease = granted.map_or(lease_within(timeout), Duration::from_millis).min(timeout);
+            self.session =
+                Session { expires_at: self.sent_at + timeout, lease_expires_at: self.sent_at + lease };
+            self.renewed_at = self.sent_at;
         } else if !was_fenced {
-            self.session_expires_at = self.sent_at;
+            self.session = Session::until(self.sent_at);
         }
         let (event, wait) = self.advance(response, was_fenced);
         self.next_at = if std::mem::take(&mut self.is_urgent) { now } else { now + wait };
@@ -469,7 +523,9 @@ impl Lifecycle {
         response: &BrokerHeartbeatResponse,
         was_fenced: bool,
     ) -> (Option<LifecycleEvent>, Duration) {
-        let interval = self.config.heartbeat_interval;
+        let is_lease_short = self.config.failure_detection.is_some() && response.ottla_lease_ms >= 0;
+        let interval =
+            self.config.heartbeat_interval.min(if is_lease_short { LEASE_INTERVAL } else { Duration::MAX });
         match self.state {
             LifecycleState::Starting if response.is_caught_up => {
                 self.state = LifecycleState::Recovering;

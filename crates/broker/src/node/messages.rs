@@ -8,7 +8,6 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::BrokerId;
 use ottla_replication::quorum::Fault;
 use ottla_storage::StorageError;
@@ -89,8 +88,8 @@ pub enum NodeEffect {
         /// Index in `log.dirs`.
         log_dir: usize,
     },
-    /// Pass `ShardInput::SessionExpiresAt` to every shard.
-    SessionExpiresAt(Monotonic),
+    /// Pass `ShardInput::Session` to every shard.
+    Session(crate::message::Session),
     /// Logger levels have changed: install this log filter, which has the syntax of `RUST_LOG`.
     SetLogFilter(String),
     /// The broker is registered and unfenced, and those records are on disk: accept clients.

@@ -1,5 +1,7 @@
 //! A read-only summary of the control plane, for metrics and health probes.
 
+use std::time::Duration;
+
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
@@ -25,8 +27,25 @@ pub struct NodeStatus {
     pub is_stalled: bool,
     /// The append time of the last applied metadata record, if there is one.
     pub last_applied_at: Option<Timestamp>,
+    /// The latest early fence of each broker by this node as the active controller, for ten minutes.
+    pub early_fences: Vec<EarlyFence>,
     /// Counts since the start of the process.
     pub counters: ControllerCounters,
+}
+
+/// The fencing of a silent broker before its session had expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EarlyFence {
+    /// The broker.
+    pub broker: BrokerId,
+    /// The time of the fence.
+    pub at: Monotonic,
+    /// The time for which the broker had been silent.
+    pub silence: Duration,
+    /// The time of the next heartbeat of the same process, which makes this a false fence.
+    pub returned_at: Option<Monotonic>,
+    /// Number of the broker's recent false fences. Each doubles its threshold.
+    pub false_count: u32,
 }
 
 /// The stage of a node between startup and shutdown (Kafka `BrokerState`).
@@ -104,6 +123,10 @@ pub struct VoterStatus {
 pub struct ControllerCounters {
     /// Elections of a leader from outside the ISR and the ELR, by this node as the active controller.
     pub unclean_elections: u64,
+    /// Brokers that this node has fenced before their sessions had expired.
+    pub early_fences: u64,
+    /// Early fences after which the same process has returned.
+    pub false_fences: u64,
     /// Changes that removed replicas from the ISR of a partition that this broker leads.
     pub isr_shrinks: u64,
     /// Changes that added replicas to the ISR of a partition that this broker leads.
@@ -125,14 +148,19 @@ impl Node {
         status.state = self.state();
         status.is_active_controller = self.control.as_ref().is_some_and(|control| control.is_active());
         status.session_expires_at =
-            broker.map(|broker| broker.session_expires_at()).filter(|at| *at != Monotonic::NEVER);
+            broker.map(|broker| broker.session().expires_at).filter(|at| *at != Monotonic::NEVER);
         status.is_stalled = self.is_stalled;
         status.last_applied_at =
             Some(self.published.provenance.last_contained_log_timestamp).filter(|at| at.0 > 0);
         if let Some(control) = &self.control {
             status.quorum = self.quorum_status(control.metadata_log.quorum());
-            status.counters = control.counters;
+            status.counters = ControllerCounters {
+                early_fences: self.silence_detector.early_fence_count,
+                false_fences: self.silence_detector.false_fence_count,
+                ..control.counters
+            };
         }
+        status.early_fences = self.silence_detector.early_fences(self.now.mono).collect();
     }
 
     /// Counts the ISR changes between the published image and `image`. A starting node replays the changes of

@@ -15,6 +15,8 @@ use ottla_protocol::time::Monotonic;
 pub struct ReplicationQuotas {
     /// Quota for data that this broker fetches as a follower.
     pub(crate) follower: ReplicationQuota,
+    /// Quota for the new replicas that this broker copies for the balancer.
+    pub(crate) balancer: ReplicationQuota,
     /// Quota for data that this broker serves as a leader.
     pub(crate) leader: ReplicationQuota,
 }

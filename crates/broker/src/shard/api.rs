@@ -29,6 +29,7 @@ use fetch_session::FetchSessions;
 use log_wait::LogWaiters;
 use measurement::MeasuredRequests;
 use produce::ValidationQueue;
+use refresh_hints::RefreshHints;
 use request_memory::RequestMemory;
 use share::sessions::ShareSessions;
 use telemetry::Telemetry;
@@ -64,6 +65,7 @@ pub(crate) mod metadata;
 mod offset_for_leader_epoch;
 pub(crate) mod pipeline;
 pub(crate) mod produce;
+mod refresh_hints;
 pub(crate) mod request_memory;
 mod sasl;
 pub(crate) mod share;
@@ -90,6 +92,7 @@ pub(crate) struct ApiState {
     share_sessions: ShareSessions,
     api_versions: ApiVersionsCache,
     pub telemetry: Telemetry,
+    pub refresh_hints: RefreshHints,
     /// Connections on which other brokers send heartbeats to this node's controller.
     heartbeat_connections: BTreeSet<ConnectionId>,
     logins: authentication::Logins,
@@ -128,6 +131,7 @@ impl ApiState {
             share_sessions: ShareSessions::new(session_bytes_max, &cx.budgets),
             api_versions: ApiVersionsCache::default(),
             telemetry: Telemetry::new(cx),
+            refresh_hints: RefreshHints::default(),
             heartbeat_connections: BTreeSet::new(),
             logins: authentication::Logins::default(),
             rejection_log: LogThrottle::default(),
@@ -194,6 +198,7 @@ pub(crate) fn on_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now
     apis.state.metered.disconnected(connection);
     apis.state.telemetry.disconnected(apis.cx, connection);
     apis.state.measured.disconnected(connection);
+    apis.state.refresh_hints.disconnected(connection);
     apis.state.traced_requests.extract_if(connection.requests(), |_, _| true).for_each(drop);
     on_broker_disconnected(apis, connection, now);
     for member in apis.state.share_sessions.disconnected(connection) {

@@ -24,6 +24,7 @@ use crate::budget::BrokerBudgets;
 use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
+use crate::message::Session;
 use crate::metrics::{ShardMetrics, TopicMetrics};
 use crate::peer::{PeerAddress, PeerBody, PeerChannel};
 use crate::request::rejection_log::RejectionLog;
@@ -77,9 +78,8 @@ pub(crate) struct ShardContext {
     pub secrets: SecretRandom,
     /// Set once the shard has received `ShardInput::Stop`. Nothing is retried after that.
     pub is_stopping: bool,
-    /// Expiry of the broker's session with the controller. Never, while this broker is the only node of its
-    /// cluster.
-    pub session_expires_at: Monotonic,
+    /// The broker's session with the controller.
+    pub session: Session,
     /// The time at which the shard must next run to show that it is not paused, or `None` if it was paused
     /// since the last heartbeat.
     pub pause_check_at: Option<Monotonic>,
@@ -149,9 +149,14 @@ impl ShardContext {
         self.image.topics.partition(id).is_some_and(|partition| partition.isr.contains(&broker))
     }
 
-    /// Returns `true` if the controller may have fenced this broker.
+    /// Returns `true` if the broker has been without a controller for `broker.session.timeout.ms`.
     pub fn is_session_expired(&self, now: Now) -> bool {
-        self.session_expires_at <= now.mono
+        self.session.expires_at <= now.mono
+    }
+
+    /// Returns `true` unless the controller may have fenced this broker.
+    pub fn has_lease(&self, now: Now) -> bool {
+        self.session.lease_expires_at > now.mono
     }
 
     /// Returns `true` if this process was paused since its last heartbeat, so that another one may have its
@@ -160,10 +165,11 @@ impl ShardContext {
         self.pause_check_at.is_none_or(|at| now.mono > at && now.mono.since(at) >= PAUSE_MIN)
     }
 
-    /// Handles a heartbeat response, after which the session expires at `time`.
-    pub fn renew_session(&mut self, time: Monotonic, now: Now) {
-        self.session_expires_at = time;
-        if time > now.mono {
+    /// Handles a heartbeat response, or a change of the active controller.
+    pub fn set_session(&mut self, session: Session, now: Now) {
+        let is_renewed = session.expires_at != self.session.expires_at && session.expires_at > now.mono;
+        self.session = session;
+        if is_renewed {
             self.schedule_pause_check(now);
         }
     }
@@ -179,7 +185,7 @@ impl ShardContext {
 
     fn schedule_pause_check(&mut self, now: Now) {
         let interval = Duration::from_millis(self.config.node.heartbeat_interval_ms.max(0) as u64);
-        let has_session = self.session_expires_at != Monotonic::NEVER;
+        let has_session = self.session != Session::ENDLESS;
         self.pause_check_at =
             Some(if has_session { now.mono + interval + HEARTBEAT_LATENCY } else { Monotonic::NEVER });
     }
@@ -187,11 +193,11 @@ impl ShardContext {
     /// Returns the error for a client's offset or epoch beyond the end of a log, or `None` for the API's
     /// usual result.
     ///
-    /// After the broker's session has expired, a new leader may have committed that offset. The usual result
+    /// After the broker's lease has expired, a new leader may have committed that offset. The usual result
     /// would make a consumer reset its position, so the client gets a retriable error. Kafka lacks this
     /// check.
     pub fn beyond_log_end_error(&self, now: Now) -> Option<ErrorCode> {
-        self.is_session_expired(now).then_some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        (!self.has_lease(now)).then_some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
 
     /// Returns the indexes of the partitions of `topic` that this broker leads.

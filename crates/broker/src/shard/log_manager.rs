@@ -45,6 +45,8 @@ pub(crate) trait ManagedLog {
     fn confirmed_copied_end(&mut self) -> Offset;
     /// Returns the log if it is open.
     fn log_if_open(&mut self) -> Option<&mut Log>;
+    /// Returns the flag that `retention.bytes` was lowered since the free space was last checked.
+    fn has_lowered_retention(&mut self) -> &mut bool;
     /// Returns `true` while a job opens the log or has it.
     fn has_log_job(&self) -> bool;
     /// Returns `true` if a flush is required and none is in flight.
@@ -77,10 +79,14 @@ pub(crate) struct LogManager {
     /// Files that are removed once their readers have had time to close them.
     removals: Removals,
     next_retention: Monotonic,
+    /// The time of the next attempt to free space; never while no directory is full.
+    next_reclaim: Monotonic,
     /// Logs whose retention check is repeated when their job ends.
     postponed_retention: BTreeSet<PartitionId>,
     /// Both clocks at the last retention check.
     retention_clock: ClockWatch,
+    /// `true` if that check was skipped, because the wall clock had jumped.
+    has_clock_jumped: bool,
     /// Number of jobs in flight that close logs.
     closing: usize,
     events: VecDeque<LogEvent>,
@@ -95,8 +101,10 @@ impl LogManager {
             cleaner: LogCleaner::new(now.mono, config),
             removals: Removals::default(),
             next_retention: now.mono + millis(config.initial_task_delay_ms),
+            next_reclaim: Monotonic::NEVER,
             postponed_retention: BTreeSet::new(),
             retention_clock: ClockWatch::new(now),
+            has_clock_jumped: false,
             closing: 0,
             events: VecDeque::new(),
         }
@@ -121,7 +129,7 @@ impl LogManager {
     /// Returns the time of the next retention check, compaction step or file removal.
     pub fn next_deadline(&self) -> Monotonic {
         let removal = self.removals.first_due().unwrap_or(Monotonic::NEVER);
-        self.next_retention.min(self.cleaner.next_deadline()).min(removal)
+        self.next_retention.min(self.next_reclaim).min(self.cleaner.next_deadline()).min(removal)
     }
 
     /// Starts the job that closes and flushes logs in the directory at index `at`.

@@ -25,6 +25,7 @@ use future_replicas::ReplicaMoves;
 use leader::IsrChanges;
 use partition::{Partition, PartitionWaiters};
 use producer_limit::ProducerEntries;
+use repair::Repair;
 use tiered::PausedFollower;
 
 mod checkpoints;
@@ -42,6 +43,7 @@ mod metadata;
 pub(crate) mod partition;
 mod producer_limit;
 mod recovery;
+mod repair;
 mod reports;
 mod resignation;
 mod shutdown;
@@ -80,6 +82,8 @@ pub(crate) struct ReplicaManager {
     isr_changes: IsrChanges,
     /// Replicas that are moving to another log directory.
     moves: ReplicaMoves,
+    /// Replicas whose logs have corrupt ranges.
+    repairs: BTreeMap<PartitionId, Repair>,
     producer_entries: ProducerEntries,
     /// Partitions whose log has not been opened yet.
     unopened: VecDeque<PartitionId>,
@@ -116,6 +120,7 @@ impl ReplicaManager {
             fetchers: BTreeMap::new(),
             isr_changes: IsrChanges::new(),
             moves: ReplicaMoves::default(),
+            repairs: BTreeMap::new(),
             producer_entries: ProducerEntries::new(&cx.budgets),
             unopened: VecDeque::new(),
             awaited_at_stop: Vec::new(),
@@ -198,7 +203,8 @@ impl ReplicaManager {
         let opening = if self.may_open_unused_log() { Monotonic(0) } else { Monotonic::NEVER };
         // A stopping shard continues no move, so a due one would stay due.
         let moves = if cx.is_stopping { Monotonic::NEVER } else { self.moves.next_deadline() };
-        let replication = self.isr_changes.deadline().min(self.next_fetch(cx)).min(moves);
+        let replication =
+            self.isr_changes.deadline().min(self.next_fetch(cx)).min(moves).min(self.next_repair(cx));
         opening
             .min(replication)
             .min(self.next_checkpoint)
@@ -244,7 +250,8 @@ impl ReplicaManager {
             if !cx.is_stopping {
                 self.limit_producer_entries(cx);
                 self.fail_unopened(cx);
-                self.report_corrupt_replicas(cx);
+                self.repeat_quarantine_reports(cx);
+                self.find_corrupt_logs(cx, now);
                 self.retry_flushes();
                 self.logs.trim_journals(cx, &mut self.partitions);
                 self.report_checkpoints(cx);
@@ -256,10 +263,12 @@ impl ReplicaManager {
             }
             self.logs.retain(&mut self.partitions, now);
         }
+        self.logs.reclaim_space(cx, &mut self.partitions, is_checkpoint_due, now);
         self.flush_expired(now);
         let moves = &self.moves;
         self.logs.tick_cleaner(cx, &mut self.partitions, &|id| moves.is_moving(id), now);
         self.tick_moves(cx, now);
+        self.tick_repairs(cx, now);
         self.logs.run_removals(cx, now.mono);
         self.check_lag(cx, now);
         is_checkpoint_due

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::partition::TopicPartition;
+use ottla_protocol::types::TopicPartition;
 
 /// Maximum length in bytes of a topic's name. Source: Kafka `Topic.MAX_NAME_LENGTH`.
 const NAME_LENGTH_MAX: usize = 249;

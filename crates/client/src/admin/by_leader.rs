@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, TopicPartition};
 use tokio::time::Instant;
 
 use super::EachResult;
 use crate::client::{AutoCreate, Client, Deadline};
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 
 /// Per-partition results from one broker.
 pub(super) type PartitionResults<V> = BTreeMap<TopicPartition, Result<V, ApiError>>;

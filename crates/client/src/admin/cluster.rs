@@ -8,12 +8,11 @@ use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use ottla_protocol::messages::metadata_request::MetadataRequest;
 use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use ottla_protocol::messages::unregister_controller_request::UnregisterControllerRequest;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, TopicPartition};
 
 use super::Admin;
 use crate::BoxFuture;
 use crate::error::{ApiError, Error, RequestError};
-use crate::partition::TopicPartition;
 
 /// The result of [`Admin::describe_cluster`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,13 +9,12 @@ use ottla_protocol::messages::offset_commit_request::{
 use ottla_protocol::messages::offset_delete_request::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, TopicPartition};
 
 use super::by_leader::by_topic;
 use super::{Admin, EachResult};
 use crate::BoxFuture;
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 
 /// The generation id of a commit that does not come from a group member.
 const NO_GENERATION: i32 = -1;

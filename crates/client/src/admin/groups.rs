@@ -13,7 +13,7 @@ use ottla_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetF
 use ottla_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use ottla_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use ottla_protocol::messages::{Message, consumer_group_describe_response, describe_groups_response};
-use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use ottla_protocol::wire::Reader;
 
 use super::assignment::{ASSIGNED_MAX, collect_within, partitions_of};
@@ -21,7 +21,6 @@ use super::{Admin, EachResult};
 use crate::BoxFuture;
 use crate::client::AutoCreate;
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 
 /// A group in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]

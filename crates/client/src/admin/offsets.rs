@@ -7,13 +7,12 @@ use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 
 use super::by_leader::{PartitionResults, by_topic, send_to_leaders};
 use super::{Admin, EachResult};
 use crate::BoxFuture;
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 
 /// The offset to look up in a partition. Source: Kafka `ListOffsetsRequest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

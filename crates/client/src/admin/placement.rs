@@ -8,12 +8,11 @@ use ottla_protocol::messages::alter_partition_reassignments_request::{
 };
 use ottla_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use ottla_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, TopicPartition};
 
 use super::{Admin, EachResult};
 use crate::BoxFuture;
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 
 /// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,10 +39,27 @@ pub enum ElectionType {
 impl Admin {
     /// Reassigns partitions to the given replicas, with the preferred leader first. `None` cancels a
     /// reassignment in progress. Success means that the reassignment has started; use
-    /// [`Admin::list_reassignments`] to track it.
+    /// [`Admin::list_reassignments`] to track it. Ottla's balancer then leaves these partitions alone.
     pub fn reassign_partitions<'a>(
         &'a self,
         moves: &'a [(TopicPartition, Option<Vec<BrokerId>>)],
+    ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
+        self.reassign(moves, false)
+    }
+
+    /// Like [`Admin::reassign_partitions`], for the result of a planner, which Ottla's balancer may change
+    /// again.
+    pub fn reassign_planned_partitions<'a>(
+        &'a self,
+        moves: &'a [(TopicPartition, Option<Vec<BrokerId>>)],
+    ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
+        self.reassign(moves, true)
+    }
+
+    fn reassign<'a>(
+        &'a self,
+        moves: &'a [(TopicPartition, Option<Vec<BrokerId>>)],
+        ottla_is_planned: bool,
     ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
         Box::pin(async move {
             let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
@@ -51,16 +67,18 @@ impl Admin {
                 let replicas =
                     replicas.as_ref().map(|brokers| brokers.iter().map(|broker| broker.0).collect());
                 let partition_index = partition.partition;
-                topics
-                    .entry(&partition.topic)
-                    .or_default()
-                    .push(ReassignablePartition { partition_index, replicas });
+                topics.entry(&partition.topic).or_default().push(ReassignablePartition {
+                    partition_index,
+                    replicas,
+                    ..Default::default()
+                });
             }
             let topic =
                 |(name, partitions): (&str, _)| ReassignableTopic { name: name.to_owned(), partitions };
             let request = AlterPartitionReassignmentsRequest {
                 timeout_ms: self.timeout_ms(),
                 allow_replication_factor_change: true,
+                ottla_is_planned,
                 topics: topics.into_iter().map(topic).collect(),
             };
             let response = self.client.send_to_any(&request).await?;

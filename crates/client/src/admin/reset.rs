@@ -7,12 +7,11 @@ use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, TopicPartition};
 
 use super::{Admin, EachResult, IsolationLevel, OffsetSpec};
 use crate::BoxFuture;
 use crate::error::Error;
-use crate::partition::TopicPartition;
 
 /// The position to which a partition is reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use ottla_protocol::messages::describe_share_group_offsets_request::{
 };
 use ottla_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use ottla_protocol::messages::share_group_describe_response::Member;
-use ottla_protocol::types::{BrokerId, Offset};
+use ottla_protocol::types::{BrokerId, Offset, TopicPartition};
 
 use super::assignment::partitions_of;
 use super::by_leader::by_topic;
@@ -19,7 +19,6 @@ use super::groups::{GroupDescription, GroupMember};
 use super::{Admin, EachResult};
 use crate::BoxFuture;
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 
 /// A share group's progress in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

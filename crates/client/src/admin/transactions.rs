@@ -12,14 +12,13 @@ use ottla_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{BrokerId, Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::types::{BrokerId, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
 use super::by_leader::{PartitionResults, by_topic, send_to_leaders};
 use super::{Admin, EachResult};
 use crate::BoxFuture;
 use crate::client::AutoCreate;
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 
 /// A filter for [`Admin::list_transactions`]. The default matches all transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -15,8 +15,10 @@ use crate::error::Error;
 
 /// Cap on timeouts. Longer ones make no practical difference and could overflow an `Instant`.
 const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
-/// Interval at which a call that waits for one broker checks whether that broker has been fenced.
-const FENCING_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Time after which a call that waits for one broker first checks whether that broker has been fenced.
+const FENCING_CHECK_DELAY: Duration = Duration::from_secs(1);
+/// Interval of the further checks.
+const FENCING_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time limit of one call, over all its attempts.
 pub(crate) struct Deadline<'a> {
@@ -67,7 +69,7 @@ impl Client {
         exchange: Pin<&mut impl Future<Output = Result<T, Error>>>,
     ) -> Result<T, Error> {
         let fenced = async {
-            sleep(FENCING_CHECK_INTERVAL).await;
+            sleep(FENCING_CHECK_DELAY).await;
             // On a shared connection, the check would queue after the request.
             let client = self.with_own_connections();
             let is_listed = |cluster: Arc<Cluster>| cluster.brokers.contains_key(&id);

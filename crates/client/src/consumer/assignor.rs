@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::partition::TopicPartition;
+use ottla_protocol::types::TopicPartition;
 
 /// A group member's subscription, as received by the group leader.
 #[derive(Clone, Debug, PartialEq, Eq)]

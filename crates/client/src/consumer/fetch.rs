@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 use ottla_protocol::messages::fetch_response::{FetchResponse, PartitionData};
-use ottla_protocol::types::{BrokerId, TopicId, Uuid};
+use ottla_protocol::types::{BrokerId, TopicId, TopicPartition, Uuid};
 use tokio::task::JoinSet;
 
 use super::options::ConsumerOptions;
@@ -15,7 +15,6 @@ use super::state::{PartitionState, Position};
 use crate::admin::{EachResult, ListedOffset};
 use crate::client::Client;
 use crate::error::Error;
-use crate::partition::TopicPartition;
 
 /// First Fetch version that identifies topics only by id.
 const TOPIC_IDS_FROM: i16 = 13;
@@ -134,7 +133,7 @@ impl Fetcher {
                 let timeout = connection.options().request_timeout + wait;
                 Ok(connection.enqueue(&request, version, timeout).await?.response().await?)
             };
-            Event::Fetched(id, generations, fetching.await)
+            Event::Fetched(id, generations, client.unless_fenced(id, std::pin::pin!(fetching)).await)
         });
     }
 

@@ -29,7 +29,7 @@ use ottla_protocol::messages::offset_commit_request::{
 };
 use ottla_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use ottla_protocol::messages::{Message, Request};
-use ottla_protocol::types::{BrokerId, Offset};
+use ottla_protocol::types::{BrokerId, Offset, TopicPartition};
 use ottla_protocol::wire::{Reader, Writer};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, interval_at, sleep_until};
@@ -38,7 +38,6 @@ use super::assignor::{Subscriber, assign_ranges};
 use crate::admin::decode_assignment;
 use crate::client::{AutoCreate, Client};
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 use crate::producer::GroupMetadata;
 
 /// Name of the only assignor that this client supports. All members must agree on it.

@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
-
-use crate::partition::TopicPartition;
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
 /// The fetch parameters of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,14 +4,13 @@ use std::collections::VecDeque;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::PartitionData;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, TopicPartition};
 
 use super::StartOffset;
 use super::chunk::{BatchFault, Chunk, ReadOptions};
 use super::options::ConsumerOptions;
 use crate::admin::IsolationLevel;
 use crate::error::ApiError;
-use crate::partition::TopicPartition;
 use crate::record::ConsumerRecord;
 
 /// The fetch position.

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, TopicPartition};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::membership::{GroupCommand, GroupEvent, GroupOptions, Membership, Positions};
 use super::{ConsumeError, Consumer, OffsetReset, StartOffset};
 use crate::error::Error;
-use crate::partition::TopicPartition;
 use crate::producer::GroupMetadata;
 use crate::task::Task;
 

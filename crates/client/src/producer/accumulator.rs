@@ -7,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use ottla_protocol::record::records::RecordHeader;
 use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::TopicPartition;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
@@ -14,7 +15,6 @@ use super::batch::ProducerIdentity;
 use super::delivery::{Delivery, ProduceError, RecordMetadata};
 use super::queue::{Appended, BatchId, Finished, Limits, PartitionQueue};
 use crate::cluster::Topic;
-use crate::partition::TopicPartition;
 use crate::partitioner::{StickyPartitioner, partition_for_key};
 use crate::random::Random;
 use crate::record::Record;

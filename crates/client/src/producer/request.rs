@@ -7,13 +7,12 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use ottla_protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse};
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{Offset, TopicId, Uuid};
+use ottla_protocol::types::{Offset, TopicId, TopicPartition, Uuid};
 
 use super::options::ProducerOptions;
 use super::queue::BatchId;
 use super::transaction::TransactionState;
 use crate::error::ApiError;
-use crate::partition::TopicPartition;
 
 /// First Produce version that identifies topics only by id.
 const TOPIC_IDS_FROM: i16 = 13;

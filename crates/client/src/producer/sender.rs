@@ -1,6 +1,7 @@
 //! The sender task, which drains ready batches, groups them by leader, sends them and handles the responses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::messages::produce_response::ProduceResponse;
 use ottla_protocol::record::Compression;
-use ottla_protocol::types::{BrokerId, ProducerEpoch, ProducerId, TopicId};
+use ottla_protocol::types::{BrokerId, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -26,7 +27,6 @@ use crate::backoff::Backoff;
 use crate::client::{AutoCreate, Client};
 use crate::connection::Connection;
 use crate::error::{ApiError, Error, RequestError};
-use crate::partition::TopicPartition;
 
 /// Maximum time that the sender sleeps.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
@@ -238,7 +238,9 @@ impl Sender {
                 broker.connection = None;
                 if broker.connecting.begin(round.now) {
                     let client = self.shared.client.clone();
-                    self.events.spawn(async move { Event::Connected(id, client.connection(id).await) });
+                    self.events.spawn(async move {
+                        Event::Connected(id, client.unless_fenced(id, pin!(client.connection(id))).await)
+                    });
                 }
                 round.wake_by(broker.connecting.not_before.filter(|&at| at > round.now));
                 false
@@ -270,7 +272,7 @@ impl Sender {
             match connection.enqueue_one_way(&request, version, options.request_timeout).await {
                 Ok(one_way) => {
                     let written = async move { one_way.written().await.map(|()| None) };
-                    self.events.spawn(async move { Event::Produced(id, batches, written.await) });
+                    self.await_result(id, connection, batches, written);
                 }
                 Err(error) => {
                     broker.in_flight -= 1;
@@ -282,14 +284,34 @@ impl Sender {
         // Enqueue before building the next request to this broker, to keep the sequences in order.
         match connection.enqueue(&request, version, options.request_timeout).await {
             Ok(in_flight) => {
-                self.events
-                    .spawn(async move { Event::Produced(id, batches, in_flight.response().await.map(Some)) });
+                self.await_result(
+                    id,
+                    connection,
+                    batches,
+                    async move { in_flight.response().await.map(Some) },
+                );
             }
             Err(error) => {
                 broker.in_flight -= 1;
                 self.on_produce_result(batches, Err(error));
             }
         }
+    }
+
+    /// Waits for the result of a request in the background. If the broker is fenced first, all requests on
+    /// its connection fail, so that their batches go to the new leaders in order.
+    fn await_result(
+        &mut self,
+        id: BrokerId,
+        connection: Arc<Connection>,
+        batches: Vec<SentBatch>,
+        result: impl Future<Output = Result<Option<ProduceResponse>, RequestError>> + Send + 'static,
+    ) {
+        let client = self.shared.client.clone();
+        self.events.spawn(async move {
+            let result = client.unless_fenced(id, pin!(async { Ok(result.await) })).await;
+            Event::Produced(id, batches, result.unwrap_or_else(|_| Err(connection.abort())))
+        });
     }
 
     fn handle(&mut self, event: Event) {

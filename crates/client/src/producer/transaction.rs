@@ -24,7 +24,7 @@ use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use ottla_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use ottla_protocol::types::{BrokerId, Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::types::{BrokerId, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
 use super::batch::ProducerIdentity;
 use super::delivery::{Delivery, ProduceError};
@@ -33,7 +33,6 @@ use super::{Acks, Producer};
 use crate::BoxFuture;
 use crate::client::{AutoCreate, Client};
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 use crate::partitioner::partition_for_key;
 use crate::random::Random;
 use crate::record::Record;

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use ottla_protocol::messages::share_acknowledge_request::AcknowledgementBatch;
-use ottla_protocol::types::{Offset, TopicId};
+use ottla_protocol::types::{Offset, TopicId, TopicPartition};
 
 use super::session::SessionId;
-use crate::partition::TopicPartition;
 
 /// The wire type for offsets without a record: control batches, and records that compaction has removed.
 const GAP: i8 = 0;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::share_acknowledge_response::ShareAcknowledgeResponse;
 use ottla_protocol::messages::share_fetch_response::ShareFetchResponse;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, TopicPartition};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
@@ -23,7 +23,6 @@ use crate::client::{AutoCreate, Client};
 use crate::connection::Connection;
 use crate::consumer::ConsumeError;
 use crate::error::{ApiError, Error};
-use crate::partition::TopicPartition;
 
 /// A command of the consumer. Each produces one [`Event`].
 #[derive(Debug)]

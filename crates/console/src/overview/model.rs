@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use ottla_monitor::diagnosis::{Health, diagnose};
 use ottla_monitor::json::{Quorum, public};
 use ottla_monitor::report::{
-    ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary, HistoryQuery,
-    NodeQuery, NodeReport, Sample,
+    BalancerReport, ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary,
+    HistoryQuery, NodeQuery, NodeReport, Sample,
 };
 use ottla_monitor::{Cluster, FanOut, QueryError, Unavailable};
 use ottla_protocol::error::ErrorCode;
@@ -41,6 +41,8 @@ pub(super) struct Overview {
     pub disks: BTreeMap<i32, Vec<DiskReport>>,
     /// The quorum, or `None` if its leader did not respond.
     pub quorum: Option<Quorum>,
+    /// The balancer, or `None` if it does not run.
+    pub balancer: Option<BalancerReport>,
     pub history: Vec<Sample>,
     pub events: Vec<ClusterEvent>,
     pub unavailable: Vec<Unavailable>,
@@ -49,7 +51,7 @@ pub(super) struct Overview {
 pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
     let first_groups = ListParams::first(GROUP_COUNT);
     let latest_events = EventsQuery { filter: String::new(), limit: EVENT_COUNT };
-    let (report, diagnosis, groups, nodes, disks, history, events, quorum) = tokio::join!(
+    let (report, diagnosis, groups, nodes, disks, history, events, quorum, balancer) = tokio::join!(
         cluster.query_any(&ClusterQuery {}),
         diagnose(cluster),
         groups::load(cluster, &first_groups, None),
@@ -58,6 +60,7 @@ pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
         cluster.query_all(&HistoryQuery { after: 0 }),
         cluster.query_all(&latest_events),
         cluster.quorum(),
+        cluster.balancer(),
     );
     let (report, mut diagnosis, groups) = (report?, diagnosis?, groups?);
     diagnosis.findings.truncate(FINDING_COUNT);
@@ -87,6 +90,7 @@ pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
         nodes,
         disks,
         quorum: quorum.as_ref().map(Quorum::from),
+        balancer,
         history: traffic::merge(history),
         events,
         unavailable,

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use ottla_monitor::health::ReplicaState;
 use ottla_monitor::json::Quorum;
-use ottla_monitor::report::Sample;
+use ottla_monitor::report::{BalancerReport, Sample};
 
 use super::model::{Overview, load};
 use super::{broker, events, traffic};
@@ -29,6 +29,7 @@ pub(super) async fn show(session: Session) -> Result<Markup, HttpError> {
             (traffic::charts(&overview.history))
         }
         @if !overview.cluster.brokers.is_empty() { (view::card("Brokers", brokers(&overview))) }
+        @if let Some(report) = &overview.balancer { (balancer(report)) }
         @if !overview.groups.is_empty() {
             @let all = html! { a href="/groups" { "All groups" } };
             (view::card_with("Groups by lag", all, groups::table(&overview.groups)))
@@ -178,6 +179,29 @@ fn brokers(overview: &Overview) -> Markup {
         }
     };
     view::table(&columns, rows)
+}
+
+fn balancer(report: &BalancerReport) -> Markup {
+    let brokers = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
+    let rows = html! {
+        @for it in &report.moves {
+            tr {
+                td { (view::link(&view::topic_url(&it.topic), &format!("{}-{}", it.topic, it.partition))) }
+                td { (brokers(&it.from)) }
+                td { (brokers(&it.to)) }
+                td { (view::meter(it.copied_bytes as f64 / it.size_bytes.max(1) as f64, Tone::Info)) }
+                td.num { (format::bytes(it.size_bytes)) }
+            }
+        }
+    };
+    let columns = [Text("Partition"), Text("From broker"), Text("To broker"), Text("Copied"), Number("Size")];
+    let mut summary = report.summary() + ".";
+    summary[..1].make_ascii_uppercase();
+    let content = html! {
+        p.padded { (summary) }
+        @if !report.moves.is_empty() { (view::table(&columns, rows)) }
+    };
+    view::card("Balancer", content)
 }
 
 fn quorum(quorum: Option<&Quorum>) -> Markup {

@@ -17,7 +17,8 @@ use super::{ConfigDef, Listener, TokenSecret, TopicConfig};
 use crate::topic_name::INTERNAL_TOPICS;
 
 /// The keys that the sections declare.
-pub(super) const SECTION_KEYS: [&[ConfigDef]; 20] = [
+pub(super) const SECTION_KEYS: [&[ConfigDef]; 21] = [
+    BalancerConfig::KEYS,
     MonitorConfig::KEYS,
     NodeConfig::KEYS,
     NetworkConfig::KEYS,
@@ -71,6 +72,8 @@ pub struct BrokerConfig {
     pub quorum: QuorumConfig,
     /// Replication between brokers.
     pub replication: ReplicationConfig,
+    /// Automatic moves of replicas and leaders.
+    pub balancer: BalancerConfig,
     /// Groups and committed offsets.
     pub groups: GroupCoordinatorConfig,
     /// Groups of the consumer protocol.
@@ -85,6 +88,22 @@ pub struct BrokerConfig {
     pub share_coordinator: ShareCoordinatorConfig,
     /// Transactions and producer ids.
     pub transactions: TransactionConfig,
+}
+
+section! {
+    /// Automatic moves of replicas and leaders (docs/decisions/0059).
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct BalancerConfig from keys {
+        is_enabled: bool = key("ottla.balancer.enable", Boolean, Text("false"), Any, ClusterWide, "move replicas and leaders automatically; true by default for a node without process.roles", Implemented);
+        interval_ms: i64 = key("ottla.balancer.interval.ms", Long, Text("5000"), AtLeast(100.0), ClusterWide, "time between two measurements of the brokers, and between two plans; it grows with more than 5,000 partitions", Implemented);
+        replace_after_ms: i64 = key("ottla.balancer.replace.after.ms", Long, Text("1800000"), AtLeast(-1.0), ClusterWide, "time for which a broker is down before its replicas are rebuilt on the others; -1 = never", Implemented);
+        moves_max: i32 = key("ottla.balancer.concurrent.moves", Int, Text("4"), AtLeast(1.0), ClusterWide, "maximum number of partitions that the balancer copies at a time", Implemented);
+        bytes_per_second_max: i64 = key("ottla.balancer.throttled.rate", Long, Text("104857600"), AtLeast(1.0), ClusterWide, "bytes/s at which a broker copies new replicas that are neither pinned nor throttled otherwise, while the balancer is enabled", Implemented);
+        /// `ottla.maintenance.brokers`.
+        maintenance_brokers: Vec<String> = key("ottla.maintenance.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers that lead only what no other replica can, and whose replicas are not rebuilt; `ottla cluster maintenance` sets it", Implemented);
+        /// `ottla.balancer.full.brokers`.
+        full_brokers: Vec<String> = key("ottla.balancer.full.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers whose disks are above 85 %, so that new partitions avoid them; the balancer sets it", Implemented);
+    }
 }
 
 section! {
@@ -187,6 +206,8 @@ section! {
         lost_log_dir_ids: Vec<String> = key("ottla.lost.log.dir.ids", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "ids of log directories that are lost for good; partitions whose only replica was in one of them restart empty, instead of staying offline", Implemented);
         /// `ottla.coordinator.skip.unreadable`.
         partitions_with_skipped_records: Vec<String> = key("ottla.coordinator.skip.unreadable", List, Text(""), ListOf(AllowEmpty, &[]), ClusterWide, "partitions, such as __consumer_offsets-7, whose coordinator skips the records that it cannot decode, instead of staying unavailable", Implemented);
+        /// `ottla.skip.corrupt.ranges`.
+        skipped_corrupt_ranges: Vec<String> = key("ottla.skip.corrupt.ranges", List, Text(""), ListOf(AllowEmpty, &[]), ClusterWide, "corrupt ranges, such as orders-0@1742, whose records are given up unless another replica provides them; `ottla topic skip-corrupt` sets it", Implemented);
         /// `metadata.log.dir`, or the first of `log_dirs`.
         metadata_log_dir: String {
             let dir: Option<String> = key("metadata.log.dir", String, Null, Any, ReadOnly, "directory of __cluster_metadata-0; null = first log directory", Implemented);
@@ -199,6 +220,11 @@ section! {
         };
         heartbeat_interval_ms: i32 = key("broker.heartbeat.interval.ms", Int, Text("2000"), Any, ReadOnly, "interval between broker heartbeats", Implemented);
         session_timeout_ms: i32 = key("broker.session.timeout.ms", Int, Text("9000"), Any, ReadOnly, "time without a heartbeat after which the controller fences a broker", Implemented);
+        /// `ottla.failure.detection.ms`, or `None` if only the session timeout applies.
+        failure_detection: Option<Duration> {
+            let ms: i32 = key("ottla.failure.detection.ms", Int, Text("1000"), Between(0.0, 30000.0), ReadOnly, "shortest silence after which a hung broker is fenced, at least 1000; 0 = wait for broker.session.timeout.ms, which is also the default if that key is set", Implemented);
+            => resolve::failure_detection(&keys, ms)?
+        };
         registration_timeout_ms: i32 = key("initial.broker.registration.timeout.ms", Int, Text("60000"), Any, ReadOnly, "time within which the broker must register, or startup fails", Implemented);
         is_controlled_shutdown_enabled: bool = key("controlled.shutdown.enable", Boolean, Text("true"), Any, ReadOnly, "move leadership to other brokers before shutting down", Implemented);
         log_dir_failure_timeout_ms: i64 = key("log.dir.failure.timeout.ms", Long, Text("30000"), AtLeast(1.0), ReadOnly, "time within which the broker must report a failed log directory to the controller, or it shuts down; if a directory's I/O hangs for half of this time, the broker resigns as leader of its partitions", Implemented);
@@ -484,6 +510,11 @@ section! {
         election_timeout_ms: i32 = key("controller.quorum.election.timeout.ms", Int, Text("1000"), AtLeast(0.0), ReadOnly, "base election timeout", Implemented);
         election_backoff_ms_max: i32 = key("controller.quorum.election.backoff.max.ms", Int, Text("1000"), AtLeast(0.0), ReadOnly, "maximum exponential backoff between elections", Implemented);
         fetch_timeout_ms: i32 = key("controller.quorum.fetch.timeout.ms", Int, Text("2000"), AtLeast(0.0), ReadOnly, "fetch timeout of followers; also the basis of the timeout after which a leader resigns", Implemented);
+        /// `true` if `controller.quorum.fetch.timeout.ms` is set and `ottla.failure.detection.ms` is not, so
+        /// that a follower waits for the whole fetch timeout.
+        is_fetch_timeout_fixed: bool {
+            => keys.is_set("controller.quorum.fetch.timeout.ms") && !keys.is_set("ottla.failure.detection.ms")
+        };
         append_linger_ms: i32 = key("controller.quorum.append.linger.ms", Int, Text("25"), AtLeast(0.0), ReadOnly, "time for which the quorum leader accumulates a batch", NotApplicable(ONE_BATCH));
         request_timeout_ms: i32 = key("controller.quorum.request.timeout.ms", Int, Text("2000"), AtLeast(0.0), ReadOnly, "raft request timeout", Implemented);
         retry_backoff_ms: i32 = key("controller.quorum.retry.backoff.ms", Int, Text("20"), AtLeast(0.0), ReadOnly, "backoff before retrying a Raft request", Implemented);

@@ -100,6 +100,8 @@ pub enum Validator {
     NotEmptyText,
     /// `*`, or items of the form `partition:broker`.
     ThrottledReplicas,
+    /// A list of numbers and ranges, such as `0,4-7`.
+    Numbers,
     /// Items of the form `id@host:port`.
     QuorumVoters,
     /// `latest`, `earliest` or `by_duration:` and an ISO-8601 duration.

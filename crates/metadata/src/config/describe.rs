@@ -20,7 +20,7 @@ use super::{
     topic_def, topic_defs,
 };
 use crate::api_error::ApiError;
-use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, MetadataImage};
+use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, MetadataImage, PINNED_PARTITIONS};
 use crate::topic_name;
 
 /// One config, as reported by DescribeConfigs and CreateTopics.
@@ -82,7 +82,10 @@ pub fn resource(
     match entries(request, image, layers, id) {
         Ok(entries) => {
             let requested = request.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-            let is_requested = |name: &String| requested.is_none_or(|keys| keys.contains(name));
+            // The controller sets the pins. MirrorMaker would copy them to a cluster that rejects them, and
+            // tools that reconcile configs would delete them.
+            let is_requested =
+                |name: &String| requested.map_or(name != PINNED_PARTITIONS, |keys| keys.contains(name));
             let shown = entries.into_iter().filter(|entry| is_requested(&entry.name));
             result.configs = shown.map(|entry| entry.into_result(options)).collect();
         }

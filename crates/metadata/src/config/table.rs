@@ -20,8 +20,8 @@ pub(super) use super::definition::EmptyList::{AllowEmpty, NotEmpty};
 pub(super) use super::definition::Status::{Implemented, NotApplicable, NotYet, Rejected};
 pub(super) use super::definition::UpdateMode::{ClusterWide, OnResource, PerBroker, ReadOnly};
 pub(super) use super::definition::Validator::{
-    Any, AtLeast, Between, BetweenOr, ListOf, NotEmptyText, OffsetReset, OneOf, OneOfAnyCase, QuorumVoters,
-    ThrottledReplicas,
+    Any, AtLeast, Between, BetweenOr, ListOf, NotEmptyText, Numbers, OffsetReset, OneOf, OneOfAnyCase,
+    QuorumVoters, ThrottledReplicas,
 };
 use super::definition::{ConfigDef, ConfigType, DefaultValue, Status, UpdateMode, Validator};
 

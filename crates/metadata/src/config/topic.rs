@@ -4,7 +4,7 @@ use ottla_protocol::record::{Compression, TimestampType};
 use ottla_protocol::types::{BrokerId, CleanupPolicy};
 
 use super::section::FromValue;
-use super::{ConfigDef, ConfigLayers, ConfigValue, topic_def};
+use super::{ConfigDef, ConfigLayers, ConfigValue, NumberSet, topic_def};
 use crate::image::ConfigMap;
 
 /// The durability guarantee for a record acknowledged with acks=all (`ack.durability`).
@@ -102,6 +102,7 @@ topic_config! {
     min_cleanable_dirty_ratio: f64 = key("min.cleanable.dirty.ratio", Double, Text("0.5"), Between(0.0, 1.0), OnResource, "minimum fraction of uncompacted bytes at which a log is compacted", Implemented);
     min_compaction_lag_ms: i64 = key("min.compaction.lag.ms", Long, Text("0"), AtLeast(0.0), OnResource, "records younger than this stay uncompacted", Implemented);
     min_insync_replicas: i32 = key("min.insync.replicas", Int, Text("1"), AtLeast(1.0), OnResource, "minimum ISR size for acks=all writes (with ELR enabled, the broker default is cluster-wide only)", Implemented);
+    pinned_partitions: NumberSet = key("ottla.balancer.pinned.partitions", List, Text(""), Numbers, OnResource, "partitions that the balancer leaves alone; while it is enabled, a manual assignment adds its partition", Implemented);
     preallocate: bool = key("preallocate", Boolean, Text("false"), Any, OnResource, "allocate segment file up front", NotYet(PREALLOCATE));
     remote_copy_lag_bytes: i64 = key("remote.copy.lag.bytes", Long, Text("-1"), AtLeast(-1.0), OnResource, "size of newer local data after which a segment is copied to remote storage; -1 = the local retention size", Implemented);
     remote_copy_lag_ms: i64 = key("remote.copy.lag.ms", Long, Text("0"), AtLeast(-1.0), OnResource, "age at which a segment is copied to remote storage; -1 = the local retention time", Implemented);
@@ -187,6 +188,12 @@ impl FromValue for CleanupPolicy {
         let items = Vec::from_value(value)?;
         let has = |policy: &str| items.iter().any(|item| item == policy);
         Some(Self { compact: has("compact"), delete: has("delete") })
+    }
+}
+
+impl FromValue for NumberSet {
+    fn from_value(value: ConfigValue) -> Option<Self> {
+        Some(Self::parse(Vec::<String>::from_value(value)?))
     }
 }
 

@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use super::NumberSet;
 use super::definition::{ConfigDef, ConfigType, EmptyList, Validator};
 
 /// A parsed value.
@@ -113,6 +114,14 @@ impl ConfigDef {
             }
             (Validator::NotEmptyText, ConfigValue::Text(text)) if text.is_empty() => {
                 Err(InvalidConfig::new(name, "", "String must be non-empty"))
+            }
+            (Validator::Numbers, ConfigValue::List(items)) => {
+                match items.iter().find(|it| NumberSet::range(it).is_none()) {
+                    Some(item) => Err(InvalidConfig(format!(
+                        "Invalid value {item} for configuration {name}: expected a number, or a range such as 4-7"
+                    ))),
+                    None => Ok(()),
+                }
             }
             (Validator::ThrottledReplicas, ConfigValue::List(items)) => check_throttled_replicas(name, items),
             (Validator::QuorumVoters, ConfigValue::List(items)) => check_quorum_voters(name, items),

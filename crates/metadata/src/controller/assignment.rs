@@ -58,7 +58,7 @@ impl Controller {
         let isr: Vec<_> = replicas.iter().copied().filter(|id| self.latest.cluster.is_active(*id)).collect();
         Some(PartitionRegistration {
             directories: replicas.iter().map(|id| self.default_directory(*id)).collect(),
-            leader: *isr.first()?,
+            leader: *isr.iter().find(|id| !self.maintenance.contains(id.0)).or(isr.first())?,
             isr,
             replicas,
             leader_recovery_state: LeaderRecoveryState::Recovered,

@@ -249,8 +249,8 @@ impl Controller {
             return reject(ErrorCode::STALE_BROKER_EPOCH);
         };
         let metadata_offset = Offset(request.current_metadata_offset);
-        let register_offset = self.register_offsets.get(&id).copied().unwrap_or(Offset(broker.epoch.0));
-        let is_caught_up = metadata_offset >= register_offset;
+        let catch_up_offset = self.catch_up_offsets.get(&id).copied().unwrap_or(Offset(broker.epoch.0));
+        let is_caught_up = metadata_offset >= catch_up_offset;
         let current = current_state(&broker);
         let next = self.next_state(&broker, current, request, is_caught_up);
         // The previous controller may have failed partway through a controlled shutdown.
@@ -290,7 +290,11 @@ impl Controller {
             BrokerState::Fenced if !request.want_fence && is_caught_up => BrokerState::Unfenced,
             BrokerState::Fenced => BrokerState::Fenced,
             BrokerState::Unfenced if request.want_fence && request.want_shut_down => BrokerState::ShutdownNow,
-            BrokerState::Unfenced if request.want_fence => BrokerState::Fenced,
+            // Ottla's brokers want that only while they are fenced, so the request is late, and the broker
+            // may have got a lease since (docs/decisions/0058).
+            BrokerState::Unfenced if request.want_fence && request.ottla_quorum_epoch < 0 => {
+                BrokerState::Fenced
+            }
             BrokerState::Unfenced if !request.want_shut_down => BrokerState::Unfenced,
             BrokerState::Unfenced if self.has_leaderships(broker.id) => BrokerState::ControlledShutdown,
             BrokerState::Unfenced => BrokerState::ShutdownNow,
@@ -401,6 +405,13 @@ impl Controller {
             Some(broker) => Outcome::in_order(self.fence_records(broker), Some(broker.id)),
             None => Outcome::unchanged(None),
         }
+    }
+
+    /// Fences a broker whose lease has ended. Its session continues, so no other process can take its id yet.
+    #[must_use]
+    pub fn fence_broker(&self, id: BrokerId) -> Outcome<()> {
+        let broker = self.latest.cluster.broker(id).filter(|broker| !broker.fenced);
+        Outcome::in_order(broker.map(|broker| self.fence_records(broker)).unwrap_or_default(), ())
     }
 
     /// Returns the earliest time at which [`Self::fence_stale_broker`] may fence a broker.

@@ -10,7 +10,7 @@ use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::{BrokerId, DirectoryId, PartitionId, TopicId};
 
 use super::Controller;
-use crate::config::{ConfigLayers, ConfigValue};
+use crate::config::{ConfigLayers, ConfigValue, NumberSet};
 use crate::features::MetadataVersion;
 use crate::image::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 
@@ -49,6 +49,8 @@ pub(super) struct PartitionChange<'a> {
     elr_enabled: bool,
     election: Election,
     is_acceptable_leader: &'a dyn Fn(BrokerId) -> bool,
+    /// The brokers that lead only if no other replica can.
+    maintenance: &'a NumberSet,
     unclean_shutdown: Option<BrokerId>,
     isr: Vec<BrokerId>,
     replicas: Vec<BrokerId>,
@@ -208,7 +210,10 @@ impl PartitionChange<'_> {
         let preferred = self.replicas.first().copied().filter(|_| self.election == Election::Preferred);
         let candidates =
             preferred.into_iter().chain([self.partition.leader]).chain(self.replicas.iter().copied());
-        if let Some(leader) = candidates.into_iter().find(|id| self.is_valid_leader(*id)) {
+        let mut valid = candidates.filter(|id| self.is_valid_leader(*id));
+        if let Some(leader) =
+            valid.clone().find(|id| !self.maintenance.contains(id.0)).or_else(|| valid.next())
+        {
             return clean(leader);
         }
         // The last known leader has more data than any other replica, but may still lack committed records.
@@ -384,7 +389,7 @@ impl Controller {
     }
 
     pub(super) fn partition_change<'a>(
-        &self,
+        &'a self,
         topic_id: TopicId,
         index: i32,
         partition: &'a PartitionRegistration,
@@ -403,6 +408,7 @@ impl Controller {
                 || (depends_on_elr && !has_bug(Bug::AbandonElr)),
             election: Election::Online,
             is_acceptable_leader,
+            maintenance: &self.maintenance,
             unclean_shutdown: None,
             isr: partition.isr.clone(),
             replicas: partition.replicas.clone(),

@@ -93,8 +93,12 @@ impl Controller {
                 self.check_added_assignments(topic, &lists, additional)?;
                 lists.into_iter().map(|list| list.iter().copied().map(BrokerId).collect()).collect()
             }
-            None => placement::place(self.usable_brokers(), additional, replication_factor(topic)?, random)
-                .map_err(|reason| ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, reason))?,
+            None => {
+                let factor = replication_factor(topic)?;
+                let brokers = self.avoid_full_brokers(self.usable_brokers().collect(), factor);
+                placement::place(brokers.into_iter(), additional, factor, random)
+                    .map_err(|reason| ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, reason))?
+            }
         };
         let is_manual = request.assignments.is_some();
         let mut records = Vec::with_capacity(additional);
@@ -103,6 +107,10 @@ impl Controller {
             let partition =
                 self.new_partition(replicas).ok_or_else(|| no_active_replica(is_manual, index, factor))?;
             records.push(partition_record(topic.id, index, &partition).into());
+        }
+        if is_manual {
+            let pinned = self.latest.configs.pinned_partitions(&topic.name);
+            records.extend(self.pin(&topic.name, &pinned, [first..=request.count - 1]));
         }
         Ok(records)
     }

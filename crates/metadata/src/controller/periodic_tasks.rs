@@ -24,6 +24,9 @@ pub const ELECTIONS_PER_ROUND_MAX: usize = 1000;
 /// disk, and would otherwise retry in a busy loop.
 const GROWTH_DELAY: Duration = Duration::from_secs(1);
 
+/// Minimum time between two rounds of elections for brokers in maintenance.
+const MAINTENANCE_DELAY: Duration = Duration::from_millis(100);
+
 /// The schedule of one periodic task. The task runs only while it has work to do.
 #[derive(Clone, Copy, Debug)]
 struct Schedule {
@@ -48,12 +51,18 @@ pub(super) struct PeriodicTasks {
     unclean: Schedule,
     /// Adding replicas to partitions of internal topics that have too few.
     growth: Schedule,
+    /// Elections for the partitions that a broker in maintenance leads.
+    maintenance: Schedule,
 }
 
 impl PeriodicTasks {
     /// The state before [`Controller::schedule_periodic_tasks`], in which no task is due.
-    pub(super) const NONE: Self =
-        Self { preferred: Schedule::NONE, unclean: Schedule::NONE, growth: Schedule::NONE };
+    pub(super) const NONE: Self = Self {
+        preferred: Schedule::NONE,
+        unclean: Schedule::NONE,
+        growth: Schedule::NONE,
+        maintenance: Schedule::NONE,
+    };
 
     /// Schedules the elections that a new or changed partition needs.
     pub(super) fn partition_changed(&mut self, partition: &PartitionRegistration) {
@@ -64,6 +73,11 @@ impl PeriodicTasks {
     /// Schedules a check of the internal topics, after a broker or an internal topic has changed.
     pub(super) fn check_internal_topics(&mut self) {
         self.growth.is_needed = true;
+    }
+
+    /// Schedules the elections that move leaderships away from brokers in maintenance.
+    pub(super) fn check_maintenance(&mut self, is_needed: bool) {
+        self.maintenance.is_needed = is_needed;
     }
 
     /// Makes unclean elections due immediately. Called when `unclean.leader.election.enable` changes, so that
@@ -104,6 +118,14 @@ impl Controller {
             }
             return Outcome::in_order(records, true);
         }
+        if self.tasks.maintenance.due() <= now {
+            let records =
+                self.elections(|_, it| self.maintenance.contains(it.leader.0).then_some(Election::Online));
+            // A controller whose disk is full must not retry in a busy loop.
+            self.tasks.maintenance =
+                Schedule { is_needed: !records.is_empty(), not_before: now + MAINTENANCE_DELAY };
+            return Outcome::in_order(records, true);
+        }
         if self.tasks.growth.due() <= now {
             self.tasks.growth.is_needed = false;
             return Outcome::in_order(self.grow_internal_topics(), true);
@@ -121,7 +143,8 @@ impl Controller {
     /// [`Self::periodic_tasks_deadline`], this ignores broker sessions.
     #[must_use]
     pub fn partition_tasks_deadline(&self) -> Monotonic {
-        self.tasks.preferred.due().min(self.tasks.unclean.due()).min(self.tasks.growth.due())
+        let PeriodicTasks { preferred, unclean, growth, maintenance } = self.tasks;
+        preferred.due().min(unclean.due()).min(growth.due()).min(maintenance.due())
     }
 
     pub(super) fn schedule_periodic_tasks(&mut self, now: Monotonic) {
@@ -129,7 +152,9 @@ impl Controller {
             preferred: Schedule { is_needed: false, not_before: self.next_preferred_round(now) },
             unclean: Schedule { is_needed: false, not_before: self.next_unclean_round(now) },
             growth: Schedule { is_needed: true, not_before: self.first_growth_round(now) },
+            maintenance: Schedule { is_needed: false, not_before: now + MAINTENANCE_DELAY },
         };
+        self.update_maintenance();
         for partition in self.latest.topics.iter().flat_map(|topic| topic.partitions.values()) {
             self.tasks.partition_changed(partition);
         }

@@ -6,10 +6,12 @@
 //! Source: Kafka `ReplicationControlManager.alterPartitionReassignments`, `PartitionReassignmentReplicas`,
 //! `PartitionReassignmentRevert`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
+use ottla_protocol::messages::alter_partition_reassignments_request::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition,
+};
 use ottla_protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
@@ -26,24 +28,21 @@ use crate::api_error::{ApiError, code_and_message};
 use crate::image::{PartitionRegistration, TopicImage, TopicsImage};
 
 impl Controller {
-    /// Handles an AlterPartitionReassignments request. Each partition succeeds or fails independently.
+    /// Handles an AlterPartitionReassignments request. Each partition succeeds or fails independently. Unless
+    /// the request comes from a planner, it pins its partitions.
     #[must_use]
     pub fn alter_partition_reassignments(
         &self,
         request: &AlterPartitionReassignmentsRequest,
     ) -> Outcome<AlterPartitionReassignmentsResponse> {
         let allow_replication_factor_change = request.allow_replication_factor_change;
-        let (mut records, mut changed) = (Vec::new(), BTreeSet::new());
+        let (mut records, mut changed, mut placed) =
+            (Vec::new(), BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
         let responses = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|requested| {
-                let target = requested.replicas.as_deref();
-                let record = self.reassign(
-                    &topic.name,
-                    requested.partition_index,
-                    target,
-                    allow_replication_factor_change,
-                );
-                let key = (topic.name.as_str(), requested.partition_index);
+                let record = self.reassign(&topic.name, requested, allow_replication_factor_change);
+                let index = requested.partition_index;
+                let key = (topic.name.as_str(), index);
                 let result = match record {
                     // The second record would be based on a state that the first one has replaced.
                     _ if changed.contains(&key) => Err(ApiError::invalid_request("Duplicate partition.")),
@@ -54,16 +53,18 @@ impl Controller {
                     }
                     unchanged => unchanged.map(drop),
                 };
-                let (error_code, error_message) = code_and_message(&result);
-                ReassignablePartitionResponse {
-                    partition_index: requested.partition_index,
-                    error_code,
-                    error_message,
+                if result.is_ok() && requested.replicas.is_some() && !request.ottla_is_planned {
+                    placed.entry(key.0).or_default().push(index..=index);
                 }
+                let (error_code, error_message) = code_and_message(&result);
+                ReassignablePartitionResponse { partition_index: index, error_code, error_message }
             });
             ReassignableTopicResponse { name: topic.name.clone(), partitions: partitions.collect() }
         });
         let responses = responses.collect();
+        let pin = |(topic, indexes)| self.pin(topic, &self.latest.configs.pinned_partitions(topic), indexes);
+        // A broker throttles a new replica unless it is pinned.
+        records.splice(..0, placed.into_iter().filter_map(pin));
         let response = AlterPartitionReassignmentsResponse {
             allow_replication_factor_change,
             responses,
@@ -75,10 +76,10 @@ impl Controller {
     fn reassign(
         &self,
         name: &str,
-        index: i32,
-        target: Option<&[i32]>,
+        requested: &ReassignablePartition,
         allow_replication_factor_change: bool,
     ) -> Result<Option<MetadataRecord>, ApiError> {
+        let (index, epoch) = (requested.partition_index, requested.ottla_partition_epoch);
         let unknown = |reason: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, reason);
         let topic = self
             .latest
@@ -88,7 +89,14 @@ impl Controller {
         let partition = topic
             .partition(index)
             .ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
-        match target {
+        // A balancer may have been paused or replaced since it has decided.
+        if epoch >= 0
+            && (epoch != partition.partition_epoch
+                || self.latest.configs.pinned_partitions(name).contains(index))
+        {
+            return Err(ErrorCode::INVALID_UPDATE_VERSION.into());
+        }
+        match requested.replicas.as_deref() {
             None => self.cancel_reassignment(topic, index, partition),
             Some(target) => {
                 self.check_manual_assignment(target, None)?;

@@ -24,7 +24,7 @@ use super::configs::{AlterOperation, ConfigChange};
 use super::{Controller, Outcome, RequestContext, check_record_count, placement};
 use crate::api_error::ApiError;
 use crate::config::validate::is_true;
-use crate::config::{ConfigLayers, ConfigValue, RemoteStorageConfig, broker_def, describe};
+use crate::config::{ConfigLayers, ConfigValue, NumberSet, RemoteStorageConfig, broker_def, describe};
 use crate::image::{ConfigMap, ConfigResource, PartitionRegistration};
 use crate::restore::RestoredTopic;
 use crate::snapshot::partition_record;
@@ -202,6 +202,10 @@ impl Creation<'_> {
         self.records.push(record.into());
         // Config records precede the partition records, so that brokers open the logs with the right configs.
         self.records.extend(config_records);
+        if restored.is_none() && !topic.assignments.is_empty() {
+            let all = 0..=i32::try_from(partitions.len() - 1).unwrap_or(i32::MAX);
+            self.records.extend(self.controller.pin(&topic.name, &NumberSet::default(), [all]));
+        }
         for (index, partition) in (0..).zip(&partitions) {
             self.records.push(partition_record(topic_id, index, partition).into());
         }
@@ -368,6 +372,7 @@ impl Creation<'_> {
             brokers = self.controller.uncordoned_brokers().collect();
         }
         let count = usize::try_from(count).unwrap_or(0);
+        let brokers = self.controller.avoid_full_brokers(brokers, factor);
         let placed = placement::place(brokers.into_iter(), count, factor, &mut self.random)
             .map_err(|reason| unable(&reason))?;
         let partitions = placed.into_iter().map(|replicas| self.controller.new_partition(replicas));

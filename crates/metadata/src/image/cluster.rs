@@ -94,6 +94,20 @@ impl BrokerRegistration {
         !self.fenced && !self.in_controlled_shutdown
     }
 
+    /// Returns `true` if the broker runs Ottla, and `false` for Apache Kafka.
+    #[must_use]
+    pub fn is_ottla(&self) -> bool {
+        self.features.contains_key(crate::features::OTTLA_VERSION)
+    }
+
+    /// Returns the shortest silence after which the broker may be fenced, or `None` if it needs its whole
+    /// session.
+    #[must_use]
+    pub fn failure_detection(&self) -> Option<std::time::Duration> {
+        let range = self.features.get(crate::features::FAILURE_DETECTION)?;
+        Some(std::time::Duration::from_millis(range.max.unsigned_abs().into()))
+    }
+
     /// Returns the endpoint with this listener name.
     #[must_use]
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {

@@ -6,6 +6,13 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use ottla_protocol::types::BrokerId;
 
+use crate::config::NumberSet;
+
+/// The topic config that lists the partitions that the balancer leaves alone.
+pub const PINNED_PARTITIONS: &str = "ottla.balancer.pinned.partitions";
+/// The cluster config that lists the brokers in maintenance.
+pub const MAINTENANCE_BROKERS: &str = "ottla.maintenance.brokers";
+
 /// The type of a config resource (Kafka `ConfigResource.Type`). The discriminant is the id in records and on
 /// the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -123,6 +130,13 @@ impl ConfigsImage {
     #[must_use]
     pub fn get_or_empty(&self, resource: &ConfigResource) -> ConfigMap {
         self.get(resource).cloned().unwrap_or_default()
+    }
+
+    /// Returns the partitions of `topic` that the balancer leaves alone.
+    #[must_use]
+    pub fn pinned_partitions(&self, topic: &str) -> NumberSet {
+        let list = self.get(&ConfigResource::topic(topic)).and_then(|configs| configs.get(PINNED_PARTITIONS));
+        NumberSet::parse(list.into_iter().flat_map(|list| list.split(',')))
     }
 
     /// Returns every resource that has configs, sorted by type and name.

@@ -104,6 +104,14 @@ fn leader_resigns_by_proposing_isr_without_itself() {
     assert_eq!(alter(&mut scenario, 2, out_of_sync), 42);
 }
 
+/// The broker may hold a lease from a later heartbeat.
+#[test]
+fn late_heartbeat_of_a_starting_broker_does_not_fence_it() {
+    let late = BrokerHeartbeatRequest { want_fence: true, ottla_quorum_epoch: 1, ..Default::default() };
+    let (error, is_fenced, _) = three_brokers().heartbeat(3, late);
+    assert_eq!((error, is_fenced), (0, false));
+}
+
 #[test]
 fn only_active_brokers_join_isr_and_broker_epochs_are_optional() {
     let mut scenario = three_brokers();
@@ -149,7 +157,11 @@ fn reassign_partition(
     replicas: Option<&[i32]>,
     allow_change: bool,
 ) -> (i16, String) {
-    let partitions = vec![ReassignablePartition { partition_index, replicas: replicas.map(<[i32]>::to_vec) }];
+    let partitions = vec![ReassignablePartition {
+        partition_index,
+        replicas: replicas.map(<[i32]>::to_vec),
+        ..Default::default()
+    }];
     let request = AlterPartitionReassignmentsRequest {
         allow_replication_factor_change: allow_change,
         topics: vec![ReassignableTopic { name: "a".into(), partitions }],
@@ -447,8 +459,11 @@ fn lost_log_keeps_replica_order_while_partition_has_leader() {
 fn duplicate_partition_in_request_is_changed_once() {
     let mut scenario = Scenario::new(&[1, 2, 3]);
     scenario.create_ok(assigned("a", &[&[1, 2]]));
-    let target =
-        |replicas: &[i32]| ReassignablePartition { partition_index: 0, replicas: Some(replicas.to_vec()) };
+    let target = |replicas: &[i32]| ReassignablePartition {
+        partition_index: 0,
+        replicas: Some(replicas.to_vec()),
+        ..Default::default()
+    };
     let topics =
         vec![ReassignableTopic { name: "a".into(), partitions: vec![target(&[1, 2, 3]), target(&[2, 1])] }];
     let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
@@ -481,7 +496,11 @@ fn disable_elr(scenario: &mut Scenario) {
 }
 
 fn move_partition_0(scenario: &mut Scenario, replicas: &[i32]) {
-    let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(replicas.to_vec()) }];
+    let partitions = vec![ReassignablePartition {
+        partition_index: 0,
+        replicas: Some(replicas.to_vec()),
+        ..Default::default()
+    }];
     let topics = vec![ReassignableTopic { name: "a".into(), partitions }];
     let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
     let response = scenario.run(|controller, _| controller.alter_partition_reassignments(&request));

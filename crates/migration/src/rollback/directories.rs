@@ -13,8 +13,8 @@ use ottla_storage::checkpoint::read_offsets;
 use ottla_storage::io::EntryKind;
 use ottla_storage::journal::{self, JournalContents};
 use ottla_storage::layout::{
-    BOOTSTRAP_CHECKPOINT, CLEAN_SHUTDOWN, CLUSTER_METADATA_DIR, COMMITTED_METADATA, DELETED_TOPICS,
-    INCARNATION, META_PROPERTIES, RECOVERY_POINT_CHECKPOINT, REMOTE_LOG_INDEX_CACHE,
+    BOOTSTRAP_CHECKPOINT, CLEAN_SHUTDOWN, CLUSTER_METADATA_DIR, COMMITTED_METADATA, CorruptionMarker,
+    DELETED_TOPICS, INCARNATION, META_PROPERTIES, RECOVERY_POINT_CHECKPOINT, REMOTE_LOG_INDEX_CACHE,
     REMOTE_METADATA_SNAPSHOT_PREFIX, ReplicaDirName,
 };
 use ottla_storage::log::{Log, OpenContext, ScanDepth};
@@ -81,6 +81,25 @@ pub(super) fn check_journals(node: &LocalNode) -> anyhow::Result<()> {
                 !found.open_result.is_ok_and(|report| report.bytes_replayed > 0),
                 "{} lacks records that only Ottla's journal has, as after a power loss\n  Start node {} \
                  once, and stop it cleanly.",
+                path.display(),
+                node.id
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Errors: a log has a known corrupt range, at which Kafka's recovery would truncate it.
+pub(super) fn check_corrupt_ranges(node: &LocalNode) -> anyhow::Result<()> {
+    for dir in &node.log_dirs {
+        for replica in
+            node.disk.list(dir)?.iter().filter(|entry| ReplicaDirName::parse(&entry.name).is_some())
+        {
+            let path = dir.join(&replica.name);
+            ensure!(
+                node.disk.list(&path)?.iter().all(|entry| CorruptionMarker::parse(&entry.name).is_none()),
+                "{} has corrupt records, and Kafka would discard all later ones\n  Start node {} and the other \
+                 replicas. If `ottla diagnose` then still reports the records, run `ottla topic skip-corrupt`.",
                 path.display(),
                 node.id
             );

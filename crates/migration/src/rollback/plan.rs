@@ -121,6 +121,7 @@ pub(super) fn plan(tree: Tree, claim: &Claim, node: &LocalNode, options: &Option
         ensure!(!progress.skipped.contains(&node.id.0), left_behind(node));
     } else {
         directories::check_journals(node)?;
+        directories::check_corrupt_ranges(node)?;
         add_nodes(&mut progress, &stages.draft.tree, node, options)?;
         let exported = select_export(&mut progress, node, options)?;
         is_exporting = exported.is_some();

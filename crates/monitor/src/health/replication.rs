@@ -105,10 +105,12 @@ fn under_replicated(cluster: &Snapshot<'_>, id: BrokerId, affected: &Affected) -
 
 /// Finds partitions whose preferred replica is in sync, but does not lead.
 fn not_preferred(cluster: &Snapshot<'_>) -> Option<Finding> {
+    let is_in_maintenance =
+        |id: &BrokerId| cluster.brokers.get(id).is_some_and(|it: &super::Broker| it.is_in_maintenance);
     let is_electable = |it: &Partition<'_>| {
         it.has_other_leader()
             && !it.is_reassigning
-            && it.replicas.first().is_some_and(|id| it.isr.contains(id))
+            && it.replicas.first().is_some_and(|id| it.isr.contains(id) && !is_in_maintenance(id))
     };
     let affected = cluster.affected(&|_| true, &is_electable)?;
     Some(Finding::new(

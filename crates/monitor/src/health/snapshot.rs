@@ -31,6 +31,8 @@ pub struct Broker {
     pub state: BrokerState,
     /// `true` if none of its directories accepts new replicas (KIP-1066).
     pub is_cordoned: bool,
+    /// `true` if it is one of `ottla.maintenance.brokers`.
+    pub is_in_maintenance: bool,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// The log directories, if they are known.

@@ -31,6 +31,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         (Metric::ReassignmentBytesIn, total.replication.reassignment_bytes_in),
         (Metric::ReassignmentBytesOut, total.replication.reassignment_bytes_out),
         (Metric::InvalidMessageCrcRecords, total.invalid_crc_batches),
+        (Metric::RepairedRanges, total.repaired_ranges),
         (Metric::FailedIsrUpdates, total.failed_isr_updates),
         (Metric::RequestQueueSize, 0),
         (Metric::ResponseQueueSize, 0),

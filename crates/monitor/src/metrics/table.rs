@@ -50,6 +50,9 @@ metrics! {
         InvalidMessageCrcRecords: Counter "kafka_server_brokertopicmetrics_invalidmessagecrcrecords_total" []
             "kafka.server:type=BrokerTopicMetrics,name=InvalidMessageCrcRecordsPerSec"
             "Produced batches with a wrong checksum.";
+        RepairedRanges: Counter "ottla_repaired_ranges_total" []
+            ""
+            "Corrupt ranges of logs that were replaced with the batches of another replica.";
     }
 
     Node "Requests" {
@@ -248,6 +251,9 @@ metrics! {
         DiskTimeUntilFull: Gauge "ottla_disk_time_until_full_seconds" ["log_directory"]
             ""
             "Time until produced records are rejected, or +Inf unless the free space keeps shrinking.";
+        CorruptRanges: Gauge "ottla_corrupt_ranges" []
+            ""
+            "Number of known corrupt ranges in the node's logs.";
         UncleanablePartitionsCount: Gauge "kafka_log_logcleanermanager_uncleanable_partitions_count"
             ["logDirectory"]
             "kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count"
@@ -352,6 +358,21 @@ metrics! {
         UncleanLeaderElections: Counter "kafka_controller_controllerstats_uncleanleaderelections_total" []
             "kafka.controller:type=ControllerStats,name=UncleanLeaderElectionsPerSec"
             "Unclean leader elections by this controller.";
+        BalancerMoves: Counter "ottla_balancer_moves_total" []
+            ""
+            "Moves of replicas or leaders that the balancer has started in this controller's epoch.";
+        BalancerPendingMoves: Gauge "ottla_balancer_pending_moves" []
+            ""
+            "Number of moves that are in progress or planned.";
+        BalancerRemainingBytes: Gauge "ottla_balancer_remaining_bytes" []
+            ""
+            "Bytes that those moves have yet to copy.";
+        EarlyFences: Counter "ottla_early_fences_total" []
+            ""
+            "Silent brokers that this controller has fenced before their sessions had expired.";
+        FalseFences: Counter "ottla_false_fences_total" []
+            ""
+            "Early fences after which the same process has returned.";
         EventQueueTimeMs: Quantiles "kafka_controller_controllereventmanager_eventqueuetimems" []
             "kafka.controller:type=ControllerEventManager,name=EventQueueTimeMs"
             "Upper bound of an input's wait for the control plane: the time since its queue was empty.";

@@ -129,6 +129,7 @@ fn write_sample_totals(sources: &Sources, replicas: &Replicas, now: Monotonic, o
         out.add(Metric::CleanerTimeSinceLastRunMs, &[], now.since(last_scan).as_millis());
     }
     out.add(Metric::DeadThreadCount, &[], 0);
+    out.add(Metric::CorruptRanges, &[], replicas.corrupt_ranges().count());
 }
 
 fn write_disks(disks: &[Disk], out: &mut Writer) {

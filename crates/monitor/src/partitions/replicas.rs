@@ -9,6 +9,7 @@ use ottla_broker::shard::{
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, Offset, PartitionId};
+use ottla_storage::log::KeptRange;
 
 use super::tiering::Tiering;
 use crate::sources::Sources;
@@ -64,6 +65,8 @@ pub(super) struct ShardSample {
     replicas: Vec<Option<Replica>>,
     /// The transactions, sorted by partition.
     pub transactions: Vec<TrackedTransaction>,
+    /// The corrupt ranges, sorted by partition. Those of a log that a job has are from the previous sample.
+    pub corrupt_ranges: Vec<(PartitionId, KeptRange)>,
     pub offline_count: usize,
     /// Number of offline replicas of partitions that another broker leads.
     pub failed_follower_count: usize,
@@ -113,6 +116,10 @@ impl Replicas {
     pub(super) fn tiered(&self) -> impl Iterator<Item = (PartitionId, &Tiering)> {
         let all = self.shards.iter().flat_map(|shard| shard.ids.iter().zip(&shard.replicas));
         all.filter_map(|(id, replica)| Some((*id, replica.as_ref()?.tiering.as_deref()?)))
+    }
+
+    pub(super) fn corrupt_ranges(&self) -> impl Iterator<Item = &(PartitionId, KeptRange)> {
+        self.shards.iter().flat_map(|shard| &shard.corrupt_ranges)
     }
 
     pub(super) fn transactions(&self) -> impl Iterator<Item = &TrackedTransaction> {
@@ -214,7 +221,12 @@ impl ShardSample {
         let position = self.replicas.len();
         let id = self.ids[position];
         self.offline_count += usize::from(snapshot == ReplicaSnapshot::Offline);
-        let ReplicaSnapshot::Open(log) = snapshot else { return self.replicas.push(None) };
+        if snapshot == ReplicaSnapshot::Unknown {
+            self.corrupt_ranges.extend(previous.corrupt_ranges.iter().filter(|(it, _)| *it == id).cloned());
+        }
+        let ReplicaSnapshot::Open(mut log) = snapshot else { return self.replicas.push(None) };
+        self.corrupt_ranges
+            .extend(std::mem::take(&mut log.corrupt_ranges).into_iter().map(|range| (id, range)));
         if let Some(dir) = self.dirs.get_mut(log.log_dir as usize) {
             dir.size = dir.size.saturating_add(log.size);
             dir.uncleanable_count += usize::from(log.is_uncleanable);

@@ -42,6 +42,7 @@ impl<'a> Replication<'a> {
 
     /// Returns the cluster as the image shows it, without disks and configs. O(partitions).
     pub fn snapshot(self, quorum: Quorum, is_visible: &'a dyn Fn(&str) -> bool) -> Snapshot<'a> {
+        let maintenance = crate::balancer::brokers_in_maintenance(self.image);
         let broker = |registration: &BrokerRegistration| Broker {
             state: match (registration.fenced, registration.in_controlled_shutdown) {
                 (true, has_shut_down) => BrokerState::Fenced { has_shut_down: Some(has_shut_down) },
@@ -49,6 +50,7 @@ impl<'a> Replication<'a> {
                 (false, false) => BrokerState::Up,
             },
             is_cordoned: !registration.has_uncordoned_dir(),
+            is_in_maintenance: maintenance.contains(registration.id.0),
             rack: registration.rack.as_deref().map(str::to_owned),
             ..Broker::default()
         };

@@ -202,3 +202,38 @@ pub struct TopicLoad {
     /// Its part of `total_rate`.
     pub busiest_mean_rate: f64,
 }
+
+/// A query for the known corrupt ranges of the node's logs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CorruptRangesQuery {}
+
+/// Records of one replica that cannot be read.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CorruptRangeReport {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The first offset.
+    pub offset: i64,
+    /// The offset of the next valid batch.
+    pub end_offset: i64,
+    /// Size of the range.
+    pub size_bytes: u64,
+    /// The fault of its first batch.
+    pub reason: String,
+    /// `true` unless the range is known to hold no transaction marker.
+    pub may_hold_marker: bool,
+}
+
+impl std::fmt::Display for CorruptRangeReport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { topic, partition, offset, .. } = self;
+        match self.end_offset - 1 {
+            last if last > *offset => {
+                write!(f, "{topic}-{partition} is corrupt at offsets {offset} to {last}")
+            }
+            _ => write!(f, "{topic}-{partition} is corrupt at offset {offset}"),
+        }
+    }
+}

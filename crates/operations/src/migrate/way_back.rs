@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::{Context, ensure};
 use ottla_client::ConfigSource;
 use ottla_metadata::features::METADATA_VERSION;
-use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
+use ottla_metadata::image::{PINNED_PARTITIONS, ZOOKEEPER_ROLLBACK_ENABLE};
+use ottla_monitor::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
 
 use super::program::{Program, Release};
 use super::survey::{BROKER_RESOURCE, Survey, Surveyor, TOPIC_RESOURCE, configs_request, resource};
@@ -26,13 +28,15 @@ const SEGMENT_BYTES: &str = "segment.bytes";
 /// The minimum of `segment.bytes` in Kafka 4 (KIP-1030).
 const KAFKA_4_SEGMENT_BYTES_MIN: i64 = 1 << 20;
 
-/// The dynamic configs that matter for a return to Kafka.
+/// The dynamic configs and the corruption that matter for a return to Kafka.
 #[derive(Debug, Default)]
 pub struct WayBack {
     /// Whether the cluster was taken over from ZooKeeper, and is not finalized.
     pub is_zookeeper_rollback_enabled: bool,
     /// One sentence for each config that Kafka would not honor, with its remedy.
     pub warnings: Vec<String>,
+    /// The corrupt ranges of all brokers. Kafka's recovery would truncate the logs there.
+    pub corrupt_ranges: Vec<CorruptRangeReport>,
 }
 
 impl WayBack {
@@ -48,7 +52,9 @@ impl WayBack {
             let mut resources = vec![resource(BROKER_RESOURCE, &id.to_string(), &[])];
             if index == 0 {
                 resources.push(resource(BROKER_RESOURCE, "", &[]));
-                let topic = |name| resource(TOPIC_RESOURCE, name, &[ACK_DURABILITY, SEGMENT_BYTES]);
+                let topic = |name| {
+                    resource(TOPIC_RESOURCE, name, &[ACK_DURABILITY, SEGMENT_BYTES, PINNED_PARTITIONS])
+                };
                 resources.extend(survey.topics().into_iter().map(topic));
             }
             let response = surveyor.send(broker, &configs_request(resources)).await;
@@ -66,8 +72,25 @@ impl WayBack {
                     found.add(config.config_source.into(), &result.resource_name, &config.name, value);
                 }
             }
+            let query = serde_json::to_vec(&AnyQuery::from(CorruptRangesQuery {}))?.into();
+            let response = surveyor.send(broker, &OttlaQueryRequest { query }).await;
+            let response = response.with_context(|| format!("cannot query the logs of broker {id}"))?;
+            // An older Ottla does not know the query, and keeps no corrupt ranges.
+            found
+                .corrupt_ranges
+                .extend(serde_json::from_slice::<Vec<_>>(&response.result).unwrap_or_default());
         }
         Ok(found)
+    }
+
+    /// Returns the reason why corruption forbids a return to Kafka, with the remedy.
+    pub fn corruption(&self) -> Option<String> {
+        let range = self.corrupt_ranges.first()?;
+        Some(format!(
+            "{range}, and Kafka would discard all later records\n  Start its other replicas, or run `ottla topic \
+             skip-corrupt {}:{}`. `ottla diagnose` lists all corrupt records.",
+            range.topic, range.partition
+        ))
     }
 
     /// Adds one config of the topic or broker `name`, if it is set on that resource itself.

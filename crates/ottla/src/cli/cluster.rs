@@ -13,6 +13,8 @@ Examples:
   ottla cluster                                  show brokers, leaders and problems
   ottla cluster rebalance --dry-run              show which replicas and leaderships would move
   ottla cluster rebalance --bandwidth 50MB       move them, with at most 50 MB per second and broker
+  ottla cluster move orders:0 --leader 2         move one leadership, or with --to its replicas
+  ottla cluster maintenance 3                    move the leaders off broker 3, before you stop it
   ottla cluster quorum                           show the controllers and their lag
   ottla cluster upgrade --release-version 4.4    enable the features of Kafka 4.4
 
@@ -53,6 +55,42 @@ Examples:
         /// Reassignment options.
         #[command(flatten)]
         options: MoveOptions,
+    },
+    /// Move the replicas or the leadership of one partition.
+    #[command(after_help = "\
+The balancer then leaves the partition alone, until `ottla cluster release`.
+
+Examples:
+  ottla cluster move orders:0 --leader 2
+  ottla cluster move orders:0 --to 4,2,3 --bandwidth 50MB")]
+    Move(MoveTarget),
+    /// Let the balancer move partitions again that were placed by hand.
+    #[command(after_help = "\
+Examples:
+  ottla cluster release orders:0
+  ottla cluster release orders returns")]
+    Release {
+        /// Topics, or some of their partitions
+        #[arg(required = true, value_name = "TOPIC[:N,..]")]
+        topics: Vec<TopicPartitions>,
+        /// The mode.
+        #[command(flatten)]
+        mode: Mode,
+    },
+    /// Move a broker's leaderships away, and keep its replicas from being rebuilt while it is down.
+    #[command(after_help = "\
+The broker keeps its replicas, and keeps them in sync while it runs. The cluster is not balanced meanwhile.
+
+Examples:
+  ottla cluster maintenance 3
+  ottla cluster maintenance 3 --end")]
+    Maintenance {
+        /// The node.
+        #[command(flatten)]
+        options: NodeOptions,
+        /// End the maintenance, and give the broker its leaderships back
+        #[arg(long)]
+        end: bool,
     },
     /// Move all replicas off a broker, and cordon it so that it gets no new ones.
     #[command(after_help = "\
@@ -158,6 +196,23 @@ pub enum QuorumCommand {
     },
     /// Make a voter an observer. Its broker is not affected.
     RemoveVoter(NodeOptions),
+}
+
+/// Options of `ottla cluster move`.
+#[derive(Debug, Args)]
+pub struct MoveTarget {
+    /// The partition
+    #[arg(value_name = "TOPIC:N")]
+    pub partition: TopicPartitions,
+    /// The brokers of all its replicas, with the leader first
+    #[arg(long, value_name = "NODE,..", value_delimiter = ',', required_unless_present = "leader")]
+    pub to: Vec<i32>,
+    /// The broker that leads it
+    #[arg(long, value_name = "NODE")]
+    pub leader: Option<i32>,
+    /// Reassignment options.
+    #[command(flatten)]
+    pub options: MoveOptions,
 }
 
 /// Options of a command that changes one node.

@@ -99,6 +99,26 @@ Examples:
   ottla topic delete-records orders:0,2 --before-offset 1742
   ottla topic delete-records orders returns --all")]
     DeleteRecords(DeleteRecordsOptions),
+    /// Give up the corrupt records of partitions, so that consumers get past them.
+    #[command(after_help = "\
+`ottla diagnose` reports corrupt records. A broker copies them from an intact replica by itself, so this \
+command is needed only if there is none. The running broker rewrites the segment with a gap in the offsets. \
+All other records stay, and the corrupt bytes are kept in a file beside the segment.
+
+Examples:
+  ottla topic skip-corrupt orders --dry-run
+  ottla topic skip-corrupt orders:0")]
+    SkipCorrupt {
+        /// Topics, or some of their partitions
+        #[arg(required = true, value_name = "TOPIC[:N,..]")]
+        topics: Vec<TopicPartitions>,
+        /// Also if a replica is down, which may have the records
+        #[arg(long)]
+        force: bool,
+        /// The mode and the confirmation.
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
     /// Delete topics with all their records. If one of them does not exist, none is deleted.
     Delete {
         /// Names of the topics

@@ -49,7 +49,7 @@ impl Brokers {
                 broker.id.to_string(),
                 broker.address.to_string(),
                 broker.rack.clone().unwrap_or_default(),
-                broker.state().name().to_owned(),
+                broker.state_label(),
                 optional_bytes(broker.size()),
                 optional_bytes(broker.usable_bytes_min()),
             ]);

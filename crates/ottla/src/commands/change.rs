@@ -11,13 +11,14 @@ use ottla_client::ConfigChange;
 use crate::cli::{Confirmation, Mode};
 
 /// The configs of topics and brokers whose change can delete records, each with a value that never does.
-const DELETING_CONFIGS: [(&str, &str); 10] = [
+const DELETING_CONFIGS: [(&str, &str); 11] = [
     ("cleanup.policy", ""),
     ("delete.retention.ms", ""),
     ("log.cleanup.policy", ""),
     ("log.retention.bytes", "-1"),
     ("log.retention.ms", "-1"),
     ("ottla.lost.log.dir.ids", ""),
+    ("ottla.skip.corrupt.ranges", ""),
     ("remote.storage.enable", "true"),
     ("retention.bytes", "-1"),
     ("retention.ms", "-1"),

@@ -7,6 +7,7 @@ mod elections;
 pub mod features;
 mod moves;
 mod outcome;
+mod placement;
 mod progress;
 mod quorum;
 mod reassignments;
@@ -57,6 +58,11 @@ impl ClusterAdmin {
             ClusterCommand::Rebalance { replicas, options } => self.rebalance(replicas, options).await,
             ClusterCommand::Drain { node, replicas, options } => {
                 self.drain(BrokerId(node), replicas, options).await
+            }
+            ClusterCommand::Move(target) => self.move_partition(target).await,
+            ClusterCommand::Release { topics, mode } => self.release(&topics, mode).await,
+            ClusterCommand::Maintenance { options, end } => {
+                self.maintenance(BrokerId(options.node), end, options.mode).await
             }
             ClusterCommand::Uncordon(options) => self.uncordon(BrokerId(options.node), options.mode).await,
             ClusterCommand::Remove(options) => self.remove(BrokerId(options.node), options.mode).await,

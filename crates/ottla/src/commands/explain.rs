@@ -34,7 +34,8 @@ pub fn cluster_error(error: &anyhow::Error) -> Option<&Error> {
 pub fn fetch_remedy(error: &ConsumeError) -> Option<String> {
     let remedy = match error {
         ConsumeError::Batch { .. } => {
-            "The leader's log is corrupt. Stop that broker, and run `ottla doctor` on its data directory."
+            "The leader's log has changed in its memory. Restart that broker: it then verifies the log, and repairs it \
+             from another replica."
         }
         ConsumeError::Partition { error: ApiError { code: ErrorCode::CORRUPT_MESSAGE, .. }, .. } => {
             "The leader's log, or an object in remote storage, is corrupt. `ottla diagnose` shows the remedy."

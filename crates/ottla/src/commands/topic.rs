@@ -3,6 +3,7 @@
 mod alter;
 mod delete_records;
 mod filter;
+mod skip_corrupt;
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -52,6 +53,9 @@ impl Topics {
             }
             TopicCommand::Alter(options) => self.alter(&options).await,
             TopicCommand::DeleteRecords(options) => self.delete_records(&options).await,
+            TopicCommand::SkipCorrupt { topics, force, confirmation } => {
+                self.skip_corrupt(&topics, force, confirmation).await
+            }
             TopicCommand::Delete { topics, if_exists, confirmation } => {
                 self.delete(&topics, if_exists, confirmation).await
             }

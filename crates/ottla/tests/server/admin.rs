@@ -19,7 +19,8 @@ pub struct Cluster {
 
 /// A node that is not started. Leaderships move only when a test moves them.
 pub fn node() -> Server {
-    Server::new(2).set("offsets.topic.num.partitions", "2").set("auto.leader.rebalance.enable", "false")
+    let node = Server::new(2).set("offsets.topic.num.partitions", "2").set("ottla.balancer.enable", "false");
+    node.set("auto.leader.rebalance.enable", "false")
 }
 
 impl Cluster {

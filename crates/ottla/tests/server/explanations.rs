@@ -20,8 +20,8 @@ async fn eventually_fails(shell: &Shell, line: &str, expected: &str) {
 }
 
 #[tokio::test]
-async fn corrupt_segment_is_reported_by_consume_and_diagnose() {
-    let mut node = Server::new(2);
+async fn corrupt_segment_is_reported_and_skipped_on_the_running_node() {
+    let mut node = Server::new(2).set("ottla.monitor.interval.ms", "200");
     node.start().await;
     let shell = shell(&node);
     shell.run("topic create t --partitions 1", "").unwrap();
@@ -45,9 +45,12 @@ async fn corrupt_segment_is_reported_by_consume_and_diagnose() {
     for expected in ["t-0", "offset 0", "CORRUPT_MESSAGE", "`ottla diagnose`"] {
         assert!(error.contains(expected), "{error}");
     }
-    shell.fails("diagnose", "[corrupt_log]\n  - A read of t-0 failed");
+    eventually_fails(&shell, "diagnose", "ottla topic skip-corrupt t:0").await;
+    shell.fails("diagnose", "[corrupt_log]\n  - t-0 is corrupt at offset 0");
+    assert!(shell.run("migrate status", "").unwrap().contains("blocked: t-0 is corrupt"));
     shell.fails(&format!("doctor {}", node.path("data").display()), "A broker is running on this data");
-    shell.run("topic delete t", "").unwrap();
+    shell.prints("topic skip-corrupt t:0", "", "skipped 1 corrupt range").await;
+    assert!(shell.run("consume t", "").unwrap().starts_with("a\na\n"));
     shell.prints("diagnose", "", "single_node").await;
 }
 

@@ -10,6 +10,7 @@ mod admin_changes;
 mod admin_nodes;
 mod admin_status;
 mod backups;
+mod balancer;
 mod command_line;
 mod command_line_mistakes;
 mod command_line_outages;

@@ -362,6 +362,7 @@ impl Arbitrary for messages::broker_heartbeat_request::BrokerHeartbeatRequest {
             } else {
                 None
             },
+            ottla_quorum_epoch: if random.bool() { random.i32() } else { -1 },
         }
     }
 }
@@ -375,6 +376,7 @@ impl Arbitrary for messages::broker_heartbeat_response::BrokerHeartbeatResponse 
             is_fenced: random.bool(),
             should_shut_down: random.bool(),
             ottla_duplicate_address: if random.bool() { random.string() } else { String::new() },
+            ottla_lease_ms: if random.bool() { random.i32() } else { -1 },
         }
     }
 }
@@ -6074,6 +6076,7 @@ impl Arbitrary for messages::alter_partition_reassignments_request::AlterPartiti
                 version,
                 messages::alter_partition_reassignments_request::ReassignableTopic::arbitrary,
             ),
+            ottla_is_planned: if random.bool() { random.bool() } else { false },
         }
     }
 }
@@ -6092,7 +6095,11 @@ impl Arbitrary for messages::alter_partition_reassignments_request::Reassignable
 
 impl Arbitrary for messages::alter_partition_reassignments_request::ReassignablePartition {
     fn arbitrary(random: &mut Random, _version: i16) -> Self {
-        Self { partition_index: random.i32(), replicas: random.bool().then(|| random.list(Random::i32)) }
+        Self {
+            partition_index: random.i32(),
+            replicas: random.bool().then(|| random.list(Random::i32)),
+            ottla_partition_epoch: if random.bool() { random.i32() } else { -1 },
+        }
     }
 }
 

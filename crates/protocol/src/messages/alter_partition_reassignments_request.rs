@@ -18,11 +18,18 @@ pub struct AlterPartitionReassignmentsRequest {
     pub allow_replication_factor_change: bool,
     /// `Topics`.
     pub topics: Vec<ReassignableTopic>,
+    /// `OttlaIsPlanned`, tag 10000.
+    pub ottla_is_planned: bool,
 }
 
 impl Default for AlterPartitionReassignmentsRequest {
     fn default() -> Self {
-        Self { timeout_ms: 60_000, allow_replication_factor_change: true, topics: Vec::new() }
+        Self {
+            timeout_ms: 60_000,
+            allow_replication_factor_change: true,
+            topics: Vec::new(),
+            ottla_is_planned: false,
+        }
     }
 }
 
@@ -33,12 +40,20 @@ impl Message for AlterPartitionReassignmentsRequest {
 
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         message::begin_decode::<Self>(reader, version)?;
-        let this = Self {
+        let mut this = Self {
             timeout_ms: reader.i32()?,
             allow_replication_factor_change: if version >= 1 { reader.bool()? } else { true },
             topics: reader.array(version, ReassignableTopic::decode)?,
+            ottla_is_planned: false,
         };
-        reader.skip_tagged_fields()?;
+        for _ in 0..reader.tagged_field_count()? {
+            let field = reader.tagged_field()?;
+            match field.tag {
+                10000 => this.ottla_is_planned = reader.bool()?,
+                _ => reader.skip_tagged_field(&field),
+            }
+            reader.end_tagged_field(&field)?;
+        }
         Ok(this)
     }
 
@@ -49,7 +64,13 @@ impl Message for AlterPartitionReassignmentsRequest {
             writer.bool(self.allow_replication_factor_change);
         }
         writer.array(version, &self.topics, ReassignableTopic::encode);
-        writer.no_tagged_fields();
+        let has_ottla_is_planned = self.ottla_is_planned;
+        writer.unsigned_varint(u32::from(has_ottla_is_planned));
+        if has_ottla_is_planned {
+            let start = writer.begin_tagged_field(10000);
+            writer.bool(self.ottla_is_planned);
+            writer.end_tagged_field(start);
+        }
     }
 }
 
@@ -86,24 +107,49 @@ impl ReassignableTopic {
 }
 
 /// `ReassignablePartition` in `AlterPartitionReassignmentsRequest`.
-#[derive(Clone, Debug, PartialEq, Default)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct ReassignablePartition {
     /// `PartitionIndex`.
     pub partition_index: i32,
     /// `Replicas`.
     pub replicas: Option<Vec<i32>>,
+    /// `OttlaPartitionEpoch`, tag 10000, default -1.
+    pub ottla_partition_epoch: i32,
+}
+
+impl Default for ReassignablePartition {
+    fn default() -> Self {
+        Self { partition_index: 0, replicas: None, ottla_partition_epoch: -1 }
+    }
 }
 
 impl ReassignablePartition {
     pub(crate) fn decode(reader: &mut Reader<'_>, _version: i16) -> Result<Self, DecodeError> {
-        let this = Self { partition_index: reader.i32()?, replicas: reader.nullable_i32_array()? };
-        reader.skip_tagged_fields()?;
+        let mut this = Self {
+            partition_index: reader.i32()?,
+            replicas: reader.nullable_i32_array()?,
+            ottla_partition_epoch: -1,
+        };
+        for _ in 0..reader.tagged_field_count()? {
+            let field = reader.tagged_field()?;
+            match field.tag {
+                10000 => this.ottla_partition_epoch = reader.i32()?,
+                _ => reader.skip_tagged_field(&field),
+            }
+            reader.end_tagged_field(&field)?;
+        }
         Ok(this)
     }
 
     pub(crate) fn encode(&self, writer: &mut Writer, _version: i16) {
         writer.i32(self.partition_index);
         writer.nullable_i32_array(self.replicas.as_deref());
-        writer.no_tagged_fields();
+        let has_ottla_partition_epoch = self.ottla_partition_epoch != -1;
+        writer.unsigned_varint(u32::from(has_ottla_partition_epoch));
+        if has_ottla_partition_epoch {
+            let start = writer.begin_tagged_field(10000);
+            writer.i32(self.ottla_partition_epoch);
+            writer.end_tagged_field(start);
+        }
     }
 }

@@ -27,6 +27,8 @@ pub struct BrokerHeartbeatRequest {
     pub offline_log_dirs: Vec<Uuid>,
     /// `CordonedLogDirs`, from version 2, tag 1.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
+    /// `OttlaQuorumEpoch`, tag 10000, default -1.
+    pub ottla_quorum_epoch: i32,
 }
 
 impl Default for BrokerHeartbeatRequest {
@@ -39,6 +41,7 @@ impl Default for BrokerHeartbeatRequest {
             want_shut_down: false,
             offline_log_dirs: Vec::new(),
             cordoned_log_dirs: None,
+            ottla_quorum_epoch: -1,
         }
     }
 }
@@ -58,12 +61,14 @@ impl Message for BrokerHeartbeatRequest {
             want_shut_down: reader.bool()?,
             offline_log_dirs: Vec::new(),
             cordoned_log_dirs: None,
+            ottla_quorum_epoch: -1,
         };
         for _ in 0..reader.tagged_field_count()? {
             let field = reader.tagged_field()?;
             match field.tag {
                 0 if version >= 1 => this.offline_log_dirs = reader.uuid_array()?,
                 1 if version >= 2 => this.cordoned_log_dirs = reader.nullable_uuid_array()?,
+                10000 => this.ottla_quorum_epoch = reader.i32()?,
                 _ => reader.skip_tagged_field(&field),
             }
             reader.end_tagged_field(&field)?;
@@ -80,7 +85,12 @@ impl Message for BrokerHeartbeatRequest {
         writer.bool(self.want_shut_down);
         let has_offline_log_dirs = version >= 1 && !self.offline_log_dirs.is_empty();
         let has_cordoned_log_dirs = version >= 2 && self.cordoned_log_dirs.is_some();
-        writer.unsigned_varint(u32::from(has_offline_log_dirs) + u32::from(has_cordoned_log_dirs));
+        let has_ottla_quorum_epoch = self.ottla_quorum_epoch != -1;
+        writer.unsigned_varint(
+            u32::from(has_offline_log_dirs)
+                + u32::from(has_cordoned_log_dirs)
+                + u32::from(has_ottla_quorum_epoch),
+        );
         if has_offline_log_dirs {
             let start = writer.begin_tagged_field(0);
             writer.uuid_array(&self.offline_log_dirs);
@@ -89,6 +99,11 @@ impl Message for BrokerHeartbeatRequest {
         if has_cordoned_log_dirs {
             let start = writer.begin_tagged_field(1);
             writer.nullable_uuid_array(self.cordoned_log_dirs.as_deref());
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_quorum_epoch {
+            let start = writer.begin_tagged_field(10000);
+            writer.i32(self.ottla_quorum_epoch);
             writer.end_tagged_field(start);
         }
     }

@@ -24,6 +24,8 @@ pub struct BrokerHeartbeatResponse {
     pub should_shut_down: bool,
     /// `OttlaDuplicateAddress`, tag 10000.
     pub ottla_duplicate_address: String,
+    /// `OttlaLeaseMs`, tag 10001, default -1.
+    pub ottla_lease_ms: i32,
 }
 
 impl Default for BrokerHeartbeatResponse {
@@ -35,6 +37,7 @@ impl Default for BrokerHeartbeatResponse {
             is_fenced: true,
             should_shut_down: false,
             ottla_duplicate_address: String::new(),
+            ottla_lease_ms: -1,
         }
     }
 }
@@ -53,11 +56,13 @@ impl Message for BrokerHeartbeatResponse {
             is_fenced: reader.bool()?,
             should_shut_down: reader.bool()?,
             ottla_duplicate_address: String::new(),
+            ottla_lease_ms: -1,
         };
         for _ in 0..reader.tagged_field_count()? {
             let field = reader.tagged_field()?;
             match field.tag {
                 10000 => this.ottla_duplicate_address = reader.string()?,
+                10001 => this.ottla_lease_ms = reader.i32()?,
                 _ => reader.skip_tagged_field(&field),
             }
             reader.end_tagged_field(&field)?;
@@ -73,10 +78,16 @@ impl Message for BrokerHeartbeatResponse {
         writer.bool(self.is_fenced);
         writer.bool(self.should_shut_down);
         let has_ottla_duplicate_address = !self.ottla_duplicate_address.is_empty();
-        writer.unsigned_varint(u32::from(has_ottla_duplicate_address));
+        let has_ottla_lease_ms = self.ottla_lease_ms != -1;
+        writer.unsigned_varint(u32::from(has_ottla_duplicate_address) + u32::from(has_ottla_lease_ms));
         if has_ottla_duplicate_address {
             let start = writer.begin_tagged_field(10000);
             writer.string(&self.ottla_duplicate_address);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_lease_ms {
+            let start = writer.begin_tagged_field(10001);
+            writer.i32(self.ottla_lease_ms);
             writer.end_tagged_field(start);
         }
     }

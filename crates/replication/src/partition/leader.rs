@@ -191,6 +191,15 @@ impl Leader {
         self.followers.iter().map(|follower| follower.id).filter(|id| self.isr.may_contain(*id))
     }
 
+    /// Returns `true` if the ISR has followers, and none of them has fetched for `time`.
+    #[must_use]
+    pub fn is_isolated_for(&self, time: Duration, now: Monotonic) -> bool {
+        let in_sync = self.followers.iter().filter(|follower| self.isr.committed().contains(&follower.id));
+        let last_contact =
+            in_sync.map(|it| it.last_fetch.0.max(it.caught_up_at.unwrap_or(Monotonic(0)))).max();
+        last_contact.is_some_and(|at| now.since(at) >= time)
+    }
+
     /// Returns the lowest log start offset of the live replicas. All of them have deleted the records below
     /// it.
     /// Source: Kafka `Partition.lowWatermarkIfLeader`.

@@ -37,6 +37,13 @@ impl Tally {
         }
     }
 
+    /// Forgets a voter's rejection, so that the request is sent again.
+    pub(super) fn forget_rejection(&mut self, voter: BrokerId) {
+        if let Some((_, vote)) = self.votes.get_mut(&voter) {
+            vote.take_if(|is_granted| !*is_granted);
+        }
+    }
+
     pub(super) fn majority(&self) -> usize {
         self.votes.len() / 2 + 1
     }

@@ -37,6 +37,9 @@ pub struct QuorumLimits {
     /// `controller.quorum.fetch.timeout.ms`: the time without a fetch response after which a voter starts an
     /// election.
     pub fetch_timeout: Duration,
+    /// The shortest wait for a fetch response after which a follower suspects a leader that runs Ottla.
+    /// `None` leaves that to `fetch_timeout`.
+    pub suspicion_timeout: Option<Duration>,
     /// `controller.quorum.request.timeout.ms`.
     pub request_timeout: Duration,
     /// `controller.quorum.retry.backoff.ms`.
@@ -56,6 +59,7 @@ impl Default for QuorumLimits {
             election_timeout: Duration::from_millis(1000),
             election_backoff_max: Duration::from_millis(1000),
             fetch_timeout: Duration::from_millis(2000),
+            suspicion_timeout: None,
             request_timeout: Duration::from_millis(2000),
             retry_backoff: Duration::from_millis(20),
             fetch_wait_max: Duration::from_millis(500),

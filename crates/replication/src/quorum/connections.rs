@@ -112,6 +112,15 @@ impl Connections {
         self.connections.remove(&id);
     }
 
+    /// Forgets the in-flight request to `peer`, and backs off from it until `until`, also as a bootstrap
+    /// server.
+    pub(super) fn avoid(&mut self, peer: &Destination, until: Monotonic) {
+        let aliases = self.bootstrap.iter().filter(|it| it.host == peer.host && it.port == peer.port);
+        for id in aliases.map(|alias| alias.id).chain([peer.id]) {
+            self.connections.insert(id, Connection::BackingOff { until });
+        }
+    }
+
     /// Forgets all in-flight requests and backoffs.
     pub(super) fn reset_all(&mut self) {
         self.connections.clear();

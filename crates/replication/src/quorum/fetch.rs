@@ -41,6 +41,8 @@ struct FetchParams {
     high_watermark: Offset,
     max_bytes: i32,
     max_wait: Duration,
+    /// The session id (see `liveness`).
+    token: i32,
 }
 
 /// A fetch that waits for new data.
@@ -85,17 +87,22 @@ impl Quorum {
             high_watermark: Offset(partition.high_watermark),
             max_bytes: request.max_bytes.max(0),
             max_wait: Duration::from_millis(max_wait),
+            token: request.session_id,
         };
         self.fetch(context, params, now);
     }
 
-    fn fetch(&mut self, context: RequestContext, params: FetchParams, now: Now) {
+    fn fetch(&mut self, context: RequestContext, mut params: FetchParams, now: Now) {
         if let Err(error) = self.check_is_leader(params.epoch) {
             return self.respond_with_partition_error(&context, error);
         }
         let local = self.config.local.key.id;
         if params.replica.id == local {
             return self.respond_with_partition_error(&context, ErrorCode::INVALID_REQUEST);
+        }
+        if self.on_token(params.replica, params.token, now) {
+            // The lease of this node's broker needs frequent tokens, also from voters that would wait longer.
+            params.max_wait = params.max_wait.min(self.config.limits.fetch_wait_max);
         }
         let validity = self.validate_fetch_position(params.position);
         if validity == Validity::Valid && params.replica.id.0 >= 0 {
@@ -112,7 +119,7 @@ impl Quorum {
         let may_respond = self.outbox.is_durable();
         let may_wait = params.max_wait > Duration::ZERO && leader.delayed_fetches.len() < DELAYED_FETCHES_MAX;
         if may_respond && (has_new_data || !may_wait) {
-            self.complete_fetch(&context, &params, validity);
+            self.complete_fetch(&context, &params, validity, now);
         } else {
             self.delay_fetch(context, params, now);
         }
@@ -156,12 +163,18 @@ impl Quorum {
             leader.delayed_fetches.iter().map(|delayed| delayed.deadline).min().unwrap_or(Monotonic::NEVER);
         for delayed in due {
             let validity = self.validate_fetch_position(delayed.params.position);
-            self.complete_fetch(&delayed.context, &delayed.params, validity);
+            self.complete_fetch(&delayed.context, &delayed.params, validity, now);
         }
         next
     }
 
-    fn complete_fetch(&mut self, context: &RequestContext, params: &FetchParams, validity: Validity) {
+    fn complete_fetch(
+        &mut self,
+        context: &RequestContext,
+        params: &FetchParams,
+        validity: Validity,
+        now: Now,
+    ) {
         let State::Leader(leader) = &self.state else { return };
         let mut partition = self.partition_data(ErrorCode::NONE);
         partition.high_watermark = high_watermark_on_wire(leader);
@@ -180,7 +193,8 @@ impl Quorum {
             }
             Validity::Valid => {}
         }
-        let response = self.fetch_response(partition, context);
+        let session_id = self.issue_token(params.replica, now);
+        let response = FetchResponse { session_id, ..self.fetch_response(partition, context) };
         self.respond(context.id, response.into(), attachment);
     }
 

@@ -19,6 +19,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use super::connections::{Destination, Status};
 use super::fetched_batches;
+use super::liveness::{NO_TOKEN, PendingFetch};
 use super::log_state::OffsetAndEpoch;
 use super::role::State;
 use super::rpc::{LeaderHint, METADATA_PARTITION, METADATA_TOPIC, Request};
@@ -45,6 +46,10 @@ pub(super) struct Follower {
     pub(super) has_updated_leader: bool,
     /// The snapshot that is being fetched. No records are fetched meanwhile.
     pub(super) fetching: Option<FetchingSnapshot>,
+    /// The session id of the leader's last fetch response (see `liveness`).
+    pub(super) token: i32,
+    /// The fetch after whose timeout the leader is suspected.
+    pub(super) pending_fetch: Option<PendingFetch>,
     /// Number of consecutive connection failures to the leader.
     failures: u32,
 }
@@ -62,6 +67,8 @@ impl Follower {
             has_fetched: false,
             has_updated_leader: false,
             fetching: None,
+            token: NO_TOKEN,
+            pending_fetch: None,
             failures: 0,
         }
     }
@@ -75,6 +82,7 @@ impl Follower {
 
 impl Quorum {
     pub(super) fn poll_follower(&mut self, now: Now) -> Monotonic {
+        self.maybe_suspect_leader(now);
         let State::Follower(follower) = &self.state else { return Monotonic::NEVER };
         if self.is_shutting_down {
             return Monotonic::NEVER;
@@ -90,10 +98,12 @@ impl Quorum {
         let Some(to) = self.leader_destination() else { return fetch_deadline };
         let update = self.poll_membership_request(&to, now);
         let fetch = self.send_fetch_to_best(&to, now);
-        fetch_deadline.min(update).min(fetch)
+        let State::Follower(follower) = &self.state else { return Monotonic::NEVER };
+        let suspect_at = follower.pending_fetch.map_or(Monotonic::NEVER, |pending| pending.suspect_at);
+        fetch_deadline.min(update).min(fetch).min(suspect_at)
     }
 
-    fn leader_destination(&self) -> Option<Destination> {
+    pub(super) fn leader_destination(&self) -> Option<Destination> {
         self.destination(self.election.leader?, self.leader_endpoints())
     }
 
@@ -146,6 +156,9 @@ impl Quorum {
         match self.connections.begin(to.id, now.mono) {
             Ok(correlation_id) => {
                 let id = to.id;
+                if matches!(request, Request::Fetch(_)) {
+                    self.on_fetch_sent(now);
+                }
                 self.send(to, correlation_id, request);
                 self.connections.busy_until(id).unwrap_or(Monotonic::NEVER)
             }
@@ -203,6 +216,7 @@ impl Quorum {
             replica_state: ReplicaState { replica_id: local.id.0, ..Default::default() },
             max_wait_ms: i32::try_from(limits.fetch_wait_max.as_millis()).unwrap_or(i32::MAX),
             max_bytes: limits.fetch_bytes_max,
+            session_id: if let State::Follower(follower) = &self.state { follower.token } else { NO_TOKEN },
             topics: vec![FetchTopic {
                 topic: METADATA_TOPIC.into(),
                 topic_id: TopicId::METADATA.0,
@@ -220,6 +234,7 @@ impl Quorum {
         let nodes: Vec<_> = nodes
             .filter_map(|node| Some((node.node_id, node.host.clone(), u16::try_from(node.port).ok()?)))
             .collect();
+        let token = response.session_id;
         let Some(partition) = metadata_partition(response) else { return false };
         let leader = &partition.current_leader;
         let hint = LeaderHint::new(partition.error_code, leader.leader_epoch, leader.leader_id)
@@ -255,9 +270,11 @@ impl Quorum {
                 }
             }
         }
+        self.on_token_received(token, now);
         let fetch_timeout = self.config.limits.fetch_timeout;
         if let State::Follower(follower) = &mut self.state {
             self.last_leader_contact = self.election.leader.map(|leader| (leader, now.mono));
+            self.last_contact_epoch = self.election.epoch;
             follower.on_leader_contact(now, fetch_timeout);
         }
         true

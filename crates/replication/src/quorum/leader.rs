@@ -22,6 +22,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use super::config::QuorumLimits;
 use super::control::ControlRecord;
 use super::fetch::DelayedFetch;
+use super::liveness::Confirmation;
 use super::role::State;
 use super::rpc::{METADATA_PARTITION, METADATA_TOPIC};
 use super::voter_change::VoterChange;
@@ -44,6 +45,7 @@ pub(super) struct Progress {
     pub(super) end_offset: Option<Offset>,
     pub(super) last_fetch: Option<Now>,
     pub(super) last_caught_up: Option<Timestamp>,
+    pub(super) confirmation: Confirmation,
     /// The leader's log end offset at the replica's last fetch.
     end_offset_at_last_fetch: Offset,
 }
@@ -55,6 +57,7 @@ impl Progress {
             end_offset: None,
             last_fetch: None,
             last_caught_up: None,
+            confirmation: Confirmation::default(),
             end_offset_at_last_fetch: Offset::ZERO,
         }
     }
@@ -152,6 +155,10 @@ impl Leader {
             self.voters.values().filter(|voter| !voter.key.matches(self.local)).collect();
         others.sort_by_key(|voter| (Reverse(voter.end_offset), voter.key));
         others.into_iter().map(|voter| voter.key).collect()
+    }
+
+    pub(super) fn voter_mut(&mut self, key: ReplicaKey) -> Option<&mut Progress> {
+        self.voters.get_mut(&key.id).filter(|voter| voter.key.matches(key))
     }
 
     fn progress_mut(&mut self, key: ReplicaKey) -> Option<&mut Progress> {

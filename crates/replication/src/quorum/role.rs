@@ -201,6 +201,7 @@ impl Quorum {
         );
         let epoch = self.election.epoch.0.checked_add(1).expect("a log cannot have seen 2^31 elections");
         let local = self.config.local.key;
+        self.candidate_since = now.mono;
         let election = ElectionState { epoch: LeaderEpoch(epoch), leader: None, voted: Some(local) };
         let deadline = self.election_deadline(now);
         let nominee = Nominee::new(self.membership.voters(), local.id, deadline, Vec::new());
@@ -226,6 +227,8 @@ impl Quorum {
         let epoch_start_offset = self.log.end_offset();
         let leader = Leader::new(local.key, voters, in_memory, epoch_start_offset, &self.config.limits, now);
         let epoch = election.epoch;
+        let contact = self.last_leader_contact.filter(|_| self.log.end().epoch <= self.last_contact_epoch);
+        self.predecessor = contact.map(|(id, _)| id);
         self.transition(election, State::Leader(Box::new(leader)));
         self.outbox.push(Effect::AppendControl { epoch, records });
         let sequence = self.outbox.requested_sequence();

@@ -61,6 +61,12 @@ impl Quorum {
         let candidate = ReplicaKey::from_wire(request.replica_id, request.replica_directory_id);
         let is_up_to_date = self.is_up_to_date(last) && !self.may_be_replaced();
         if request.pre_vote {
+            // The sender has lost its leader too, and cannot win. It would grant what it has rejected.
+            if let State::Prospective(nominee) = &mut self.state
+                && !is_up_to_date
+            {
+                nominee.tally.forget_rejection(candidate.id);
+            }
             return Ok(is_up_to_date && !self.has_live_leader());
         }
         let is_granted = self.may_vote(candidate, is_up_to_date);

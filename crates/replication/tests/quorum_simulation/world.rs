@@ -366,6 +366,7 @@ impl World {
             limits: QuorumLimits {
                 fetch_snapshot_bytes_max: 700,
                 fetch_bytes_max: 4000,
+                suspicion_timeout: seed.is_multiple_of(2).then_some(std::time::Duration::from_millis(700)),
                 ..QuorumLimits::default()
             },
         };

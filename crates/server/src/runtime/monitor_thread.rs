@@ -104,6 +104,7 @@ fn run(runtime: &Runtime, mut server: Option<HttpServer>, setup: oneshot::Receiv
     let running = async {
         tokio::select! {
             () = Arc::clone(&monitor).run(queries) => Ok(()),
+            () = crate::services::run(&monitor) => Ok(()),
             result = serving => result,
             _ = stop => Ok(()),
         }

@@ -247,9 +247,9 @@ impl NodeHost {
                     self.send_to_shard(shard, ShardInput::LogDirFailed { log_dir });
                 }
             }
-            NodeEffect::SessionExpiresAt(time) => {
+            NodeEffect::Session(session) => {
                 for shard in 0..self.shard_count {
-                    self.send_to_shard(shard, ShardInput::SessionExpiresAt(time));
+                    self.send_to_shard(shard, ShardInput::Session(session));
                 }
             }
             NodeEffect::SetLogFilter(filter) => logging::set_levels(&filter),

@@ -74,7 +74,7 @@ impl Steps {
 pub(super) fn name_of(input: &ShardInput) -> &'static str {
     match input {
         ShardInput::Publish { .. } => "metadata change",
-        ShardInput::NodeResponse(_) | ShardInput::ProducerIds(_) | ShardInput::SessionExpiresAt(_) => {
+        ShardInput::NodeResponse(_) | ShardInput::ProducerIds(_) | ShardInput::Session(_) => {
             "message from the control plane"
         }
         ShardInput::JobDone(JobDone::Flushed { .. }) => "result of a flush",

@@ -49,7 +49,11 @@ pub async fn reassign(
     (topic, partition_index): (&str, i32),
     count: usize,
 ) {
-    let to = ReassignablePartition { partition_index, replicas: Some(replicas(&client.sim, count)) };
+    let to = ReassignablePartition {
+        partition_index,
+        replicas: Some(replicas(&client.sim, count)),
+        ..Default::default()
+    };
     let topic = ReassignableTopic { name: topic.to_owned(), partitions: vec![to] };
     let request =
         AlterPartitionReassignmentsRequest { timeout_ms: 5_000, topics: vec![topic], ..Default::default() };

@@ -38,7 +38,7 @@ pub async fn run(context: ClientContext, index: usize) {
             client.backoff().await;
             continue;
         };
-        let until = since + SESSION_MS * MS;
+        let until = since + context.sim.on_fastest_clock(SESSION_MS * MS);
         for topic_partition in &assigned {
             let lease = Lease { member: member_id.clone(), until };
             context.history().own(GROUP, topic_partition, &lease, sim.now());
@@ -188,7 +188,7 @@ async fn consume(
                 .await;
             match beat {
                 Ok((_, ErrorCode::NONE)) => {
-                    let until = since + SESSION_MS * MS;
+                    let until = since + context.sim.on_fastest_clock(SESSION_MS * MS);
                     context.history().renew_classic(GROUP, &membership.member_id, (since, until));
                 }
                 Ok((_, ErrorCode::REBALANCE_IN_PROGRESS)) => {

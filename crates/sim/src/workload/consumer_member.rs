@@ -98,7 +98,8 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
             let owned = consumer.topic_partitions().map(|topic_partition| topic_partition.1).collect();
             let request = H::of(HeartbeatState { membership: &membership, topic_id, owned, is_full });
             let since = sim.now();
-            let rebalance_end = *revoked_at.get_or_insert(since) + REBALANCE_MS as u64 * MS;
+            let rebalance_end =
+                *revoked_at.get_or_insert(since) + context.sim.on_fastest_clock(REBALANCE_MS as u64 * MS);
             let response =
                 client.call_coordinator(CoordinatorType::Group, H::GROUP, &request, H::error_code).await;
             next_heartbeat = sim.now() + 1500 * MS;
@@ -112,7 +113,8 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
                     let keeps_all = indexes.as_ref().is_none_or(|kept| {
                         consumer.topic_partitions().all(|topic_partition| kept.contains(&topic_partition.1))
                     });
-                    let until = if keeps_all { since + SESSION } else { rebalance_end.min(since + SESSION) };
+                    let session_end = since + context.sim.on_fastest_clock(SESSION);
+                    let until = if keeps_all { session_end } else { rebalance_end.min(session_end) };
                     revoked_at = revoked_at.filter(|_| !keeps_all);
                     context.history().renew(H::GROUP, member_id, until);
                     let Some(indexes) = indexes else { continue };
@@ -163,7 +165,10 @@ async fn reconcile(
         context.history().release(membership.group, &membership.member_id, Some(topic_partition));
     }
     for topic_partition in target.difference(&owned) {
-        let lease = Lease { member: membership.member_id.clone(), until: since + SESSION };
+        let lease = Lease {
+            member: membership.member_id.clone(),
+            until: since + context.sim.on_fastest_clock(SESSION),
+        };
         context.history().own(membership.group, topic_partition, &lease, client.sim.now());
     }
     for topic_partition in target.difference(&owned) {
@@ -175,7 +180,11 @@ async fn reconcile(
 /// Returns `true` if members may leave: the workload has ended, and every partition has had an owner since.
 fn is_over(context: &ClientContext, group: &'static str) -> bool {
     !context.sim.is_working()
-        && context.history().has_owned_all(group, EVENTS_PARTITIONS as usize, context.sim.now() + SESSION)
+        && context.history().has_owned_all(
+            group,
+            EVENTS_PARTITIONS as usize,
+            context.sim.now() + context.sim.on_fastest_clock(SESSION),
+        )
 }
 
 impl Heartbeat for ConsumerGroupHeartbeatRequest {

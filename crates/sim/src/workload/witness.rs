@@ -38,9 +38,9 @@ pub async fn probe(context: ClientContext, topic_partition: TopicPartition, node
     let sim = context.sim.clone();
     let mut client = Client::new(&context, "probe");
     let from = Source { topic_id: client.topic(&topic_partition.0).await.id, node, leader_epoch: -1 };
-    for _ in 0..6 {
-        sim.sleep(sim.range(0, 4 * SECOND)).await;
-        let offset = (offset + [0, 1, -1, -20][sim.index(4)]).max(0);
+    for attempt in 0..6 {
+        sim.sleep(sim.range(0, 2 * SECOND)).await;
+        let offset = if attempt == 2 { offset } else { (offset + [0, 1, -1, -20][sim.index(4)]).max(0) };
         if let Ok(Some(fetched)) =
             fetch_from(&mut client, &topic_partition, from, offset, Isolation::Uncommitted).await
         {

@@ -55,7 +55,8 @@ impl Log {
         high_watermark: Offset,
         now: Timestamp,
     ) -> Result<Option<CleanableStats>, StorageError> {
-        if !self.config.cleanup_policy.compact {
+        // A corrupt range may hide the marker that aborts a record, or the latest value of a key.
+        if !self.config.cleanup_policy.compact || !self.corrupt.ranges.is_empty() {
             return Ok(None);
         }
         let first_dirty = self.first_dirty();

@@ -20,6 +20,7 @@ use crate::index::transaction::AbortedTransactionEntry;
 use crate::io::overlay::OverlayDisk;
 use crate::io::{Disk, DiskFile, OpenMode};
 use crate::layout::{FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT};
+use crate::leader_epochs::LeaderEpochs;
 use crate::recovery::{OpenError, RecoveryReport, Search, is_lost_write};
 
 /// Amount of a log that an inspection reads.
@@ -51,8 +52,8 @@ pub struct CorruptRange {
     pub is_epoch_only: bool,
     /// Description of the first invalid batch.
     pub reason: String,
-    /// The batches of the range that the journal has, in order. A repair puts them back.
-    pub journaled: Vec<Vec<u8>>,
+    /// The batches of the range that the journal or another replica has, in order. A repair puts them back.
+    pub intact_batches: Vec<Vec<u8>>,
 }
 
 /// A derived file that disagrees with the batches.
@@ -122,7 +123,10 @@ impl Log {
                 None
             }
         };
-        let mut is_corrupt = matches!(found.open_result, Err(OpenError::Corrupt(_)));
+        let mut is_corrupt = match &found.open_result {
+            Ok(report) => report.corrupt_range_count > 0,
+            Err(error) => matches!(error, OpenError::Corrupt(_)),
+        };
         if depth == ScanDepth::Thorough {
             match try_open(Extent::Whole) {
                 Ok((mut whole, report)) => {
@@ -169,7 +173,7 @@ impl Log {
                         "its leader epoch {} is beyond that of the next segment",
                         header.leader_epoch
                     ),
-                    journaled: Vec::new(),
+                    intact_batches: Vec::new(),
                 });
             }
         }
@@ -265,7 +269,13 @@ fn find_corrupt_ranges(
     for (index, segment) in files.iter().enumerate() {
         let next = files.get(index + 1).map(|next| next.base_offset);
         let file = disk.open(&segment.path, OpenMode::ReadOnly)?;
-        for range in find_corrupt_ranges_in_segment(&file, segment, next, &mut epoch)? {
+        let size = u32::try_from(segment.size).unwrap_or(u32::MAX);
+        for range in find_corrupt_ranges_in_segment(
+            &file,
+            (segment.base_offset, size),
+            next,
+            (&mut epoch, &LeaderEpochs::default()),
+        )? {
             // Recovery truncates the log at such a hole, and replays the journal. A repair would fill the
             // hole with an empty batch instead.
             let is_unsynced = journaled.is_some() && range.offset >= recovery_point;
@@ -280,26 +290,29 @@ fn find_corrupt_ranges(
     Ok(corruption)
 }
 
-fn find_corrupt_ranges_in_segment(
+/// Verifies the segment with this base offset and size. `next` is the base offset of the next one, `epoch`
+/// that of the preceding batch, and `epochs` are those of the log, as far as they are certain.
+pub(super) fn find_corrupt_ranges_in_segment(
     file: &Arc<dyn DiskFile>,
-    segment: &SegmentFile,
+    (base_offset, size): (Offset, u32),
     next: Option<Offset>,
-    epoch: &mut Option<LeaderEpoch>,
+    (epoch, epochs): (&mut Option<LeaderEpoch>, &LeaderEpochs),
 ) -> Result<Vec<CorruptRange>, StorageError> {
-    let size = u32::try_from(segment.size).unwrap_or(u32::MAX);
     let (mut headers, mut bytes) = (vec![0; SCAN_SIZE], vec![0; CHUNK_SIZE]);
     let mut reader = HeaderReader::new(file, size, Access::Wait, &mut headers);
     let end = next.unwrap_or(Offset(i64::MAX));
-    let (mut position, mut expected) = (0, segment.base_offset);
+    let (mut position, mut expected) = (0, base_offset);
     let mut previous: Option<Previous> = None;
+    // The first of the consecutive batches whose epochs differ from `epochs`.
+    let mut first_wrong: Option<Previous> = None;
     let mut corruption = Vec::new();
     while position < size {
-        let (base_offset, epoch_before) = (segment.base_offset, *epoch);
-        let range = BatchBounds { base_offset, expected, end, epoch: epoch_before, checks_crc: true };
+        let range = BatchBounds { base_offset, expected, end, epoch: *epoch, checks_crc: true };
         let fault = match check_batch(&mut reader, position, &range, &mut bytes)? {
             Ok(header) => {
                 let now = Previous::new(position, expected, *epoch, header);
                 *epoch = Some(now.epoch());
+                first_wrong = (now.agrees_with(epochs) == Some(false)).then(|| first_wrong.unwrap_or(now));
                 previous = Some(now);
                 expected = header.next_offset();
                 position += header.size_bytes() as u32;
@@ -308,11 +321,18 @@ fn find_corrupt_ranges_in_segment(
             Err(fault) => fault,
         };
         let before = previous.take();
-        let bad =
-            locate_corruption(before.as_ref(), BadBatch { position, expected, epoch_before: *epoch, fault });
+        let bad = BadBatch { position, expected, epoch_before: *epoch, fault };
+        let bad = match (first_wrong.take(), &bad.fault) {
+            (Some(first), BatchFault::Epoch { got, .. })
+                if epochs.epoch_at(expected) == Some(LeaderEpoch(*got)) =>
+            {
+                first.with_raised_epoch(&bad, *got, expected)
+            }
+            _ => locate_corruption(before.as_ref(), bad, epochs),
+        };
         let search = Search {
             file,
-            segment: segment.base_offset,
+            segment: base_offset,
             size,
             from: bad.position,
             expected: bad.expected,
@@ -329,7 +349,7 @@ fn find_corrupt_ranges_in_segment(
             _ => search.run()?.map(|next_valid| (next_valid.position, next_valid.base_offset)),
         };
         corruption.push(CorruptRange {
-            path: segment.path.clone(),
+            path: file.path().to_path_buf(),
             from: bad.position.into(),
             to: next_valid.map_or(size, |(position, _)| position).into(),
             offset: bad.expected,
@@ -337,7 +357,7 @@ fn find_corrupt_ranges_in_segment(
             epoch: bad.epoch_before.unwrap_or(next_epoch),
             is_epoch_only: matches!(bad.fault, BatchFault::EpochAhead { .. }),
             reason: bad.fault.to_string(),
-            journaled: Vec::new(),
+            intact_batches: Vec::new(),
         });
         *epoch = bad.epoch_before;
         let Some((next_position, offset)) = next_valid else { break };

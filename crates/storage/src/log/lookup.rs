@@ -5,9 +5,9 @@ use std::sync::Arc;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::Offset;
 
-use super::Log;
 use super::nonblocking::DeferredWork;
 use super::recover::{BadBatch, BatchBounds, Previous, check_batch, locate_corruption};
+use super::{KeptRange, Log};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, check_crc};
 use crate::error::StorageError;
 use crate::index::lookup::{Key, neighbors};
@@ -35,7 +35,7 @@ pub(super) struct BatchLocation {
 
 impl Log {
     /// Finds the first batch in the segment at `index` whose last offset is at least `offset`. Returns `None`
-    /// if there is none.
+    /// if there is none. A corrupt range counts as one batch.
     pub(super) fn find_batch(
         &mut self,
         index: usize,
@@ -104,6 +104,18 @@ impl Log {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let segment = &mut self.segments[index];
         let base_offset = segment.base_offset;
+        let holds = |range: &&KeptRange| range.offsets.contains(&offset.max(base_offset));
+        if let Some(range) = self.corrupt.of(base_offset).find(holds) {
+            let (position, start) = (range.start(), range.offsets.start);
+            let size = range.end() - position;
+            return Ok(Ok(Some(BatchLocation { position, size, base_offset: start, expected: start })));
+        }
+        // The search stays between the corrupt ranges around `offset`.
+        let before = self.corrupt.of(base_offset).rfind(|range| range.offsets.end <= offset.max(base_offset));
+        let (mut position, mut least) =
+            before.map_or((0, base_offset), |range| (range.end(), range.offsets.end));
+        let after = self.corrupt.of(base_offset).find(|range| range.offsets.start > offset.max(base_offset));
+        let intact_to = after.map_or(u32::MAX, KeptRange::start);
         let target = u32::try_from(offset.0.saturating_sub(base_offset.0).max(0)).unwrap_or(u32::MAX);
         let file = segment.file(&*disk, &dir)?;
         let offsets = &segment.indexes().expect("opened above").offsets;
@@ -116,7 +128,7 @@ impl Log {
         )?;
         let mut buffer = [0; LOOKUP_CHUNK_SIZE];
         let mut reader = HeaderReader::new(&file, size, access, &mut buffer);
-        if let Some(next) = found.next {
+        if let Some(next) = found.next.filter(|next| (position..intact_to).contains(&next.position)) {
             // If most batches are indexed, the entry after the floor is the wanted batch.
             let Some(header) = entry_header(&mut reader, next, base_offset, size)? else {
                 return Ok(Err(BadIndex));
@@ -125,9 +137,8 @@ impl Log {
                 return Ok(Ok(Some(locate(next.position, &header, offset))));
             }
         }
-        let (mut position, mut least) = (0, base_offset);
         let mut passed = None;
-        if let Some(floor) = found.floor {
+        if let Some(floor) = found.floor.filter(|floor| (position..intact_to).contains(&floor.position)) {
             let Some(header) = entry_header(&mut reader, floor, base_offset, size)? else {
                 return Ok(Err(BadIndex));
             };
@@ -270,6 +281,13 @@ impl Log {
         // A batch is indexed only after the next one has confirmed its offsets.
         let mut last: Option<(u32, AnyHeader, Previous)> = None;
         while position < size {
+            if let Some(end) = self.corrupt.end_of(base_offset, position) {
+                if let Some((position, header, _)) = last.take() {
+                    segment.index_batch(position, &header, index_interval_bytes);
+                }
+                (position, expected) = end;
+                continue;
+            }
             let range = BatchBounds { base_offset, expected, end, epoch: None, checks_crc: false };
             let fault = match check_batch(&mut reader, position, &range, &mut [])? {
                 Ok(header) => {
@@ -286,7 +304,7 @@ impl Log {
             let before = last.take();
             let entry = before.as_ref().map(|(position, header, _)| (*position, *header));
             let bad = BadBatch { position, expected, epoch_before: None, fault };
-            let bad = locate_corruption(before.as_ref().map(|(.., previous)| previous), bad);
+            let bad = locate_corruption(before.as_ref().map(|(.., previous)| previous), bad, &self.epochs);
             expected = bad.expected;
             if bad.has_valid_crc() {
                 // The previous batch was the corrupt one, so check the current one again.

@@ -22,6 +22,8 @@ pub(super) enum DeferredWork {
     RebuildProducers,
     /// The producer snapshot at this offset.
     RebuildSnapshot(Offset),
+    /// The verification of the segment with this base offset, after a read of it has failed.
+    FindCorruptRanges(Offset),
 }
 
 impl Log {
@@ -57,6 +59,7 @@ impl Log {
             Some(DeferredWork::RestoreTransactionIndexes) => self.restore_transaction_indexes(),
             Some(DeferredWork::RebuildProducers) => self.complete_producers(now),
             Some(DeferredWork::RebuildSnapshot(offset)) => self.rebuild_snapshot(offset),
+            Some(DeferredWork::FindCorruptRanges(base_offset)) => self.find_corrupt_ranges(base_offset),
         }
     }
 

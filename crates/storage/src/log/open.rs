@@ -10,6 +10,7 @@ use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{Offset, TopicId};
 
+use super::corruption::KeptRanges;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::recent_batches::RecentBatches;
@@ -107,10 +108,10 @@ impl Log {
     /// exist.
     ///
     /// After an unclean shutdown, every segment from the recovery point on is scanned: its batches are
-    /// verified, its indexes, the leader epochs and the producer state are rebuilt, and the log is truncated
-    /// at the first invalid batch. Blocks on disk I/O.
+    /// verified, its indexes, the leader epochs and the producer state are rebuilt, and a torn tail is
+    /// truncated. Blocks on disk I/O.
     ///
-    /// Errors: the log is corrupt and `context` does not allow truncation, the directory has another topic
+    /// Errors: the log is corrupt and `context` does not allow that, the directory has another topic
     /// id, or a disk operation fails.
     /// Source: Kafka `LogLoader`.
     pub fn open(
@@ -150,6 +151,7 @@ impl Log {
         report.files_removed = files.removed;
         let mut log = Self::empty(disk, dir, config, SyncState::new(Offset::ZERO, false), context.seed);
         log.gapless_from = entries.iter().find_map(|entry| parse_roll_marker(&entry.name));
+        log.corrupt = KeptRanges::load(&entries);
         log.load_topic_id(context.topic_id)?;
         let has_lost_indexes = log.load_segments(files, context.now.wall)?;
         let epochs_are_known = log.load_epochs()?;
@@ -169,9 +171,11 @@ impl Log {
             // A power loss may have torn the batches that only the journal has made durable.
             recovery_point: journaled.map_or(durable_to, |it| it.segments_synced_to(durable_to)),
             log_start_offset: checkpointed_start.max(marked_start),
+            journaled: context.journaled.clone().filter(|_| journaled.is_some()),
             ..context.clone()
         };
         log.find_end(context, extent, &mut report)?;
+        log.load_corrupt_ranges()?;
         let recovery_point = if report.segments_scanned == 0 && context.had_clean_shutdown {
             log.log_end_offset
         } else {
@@ -201,19 +205,9 @@ impl Log {
             log.rebuild_epochs()?;
             report.epochs_rebuilt = true;
         }
-        log.epochs.truncate_from_end(log.epochs_end());
-        log.complete_epochs()?;
-        log.epochs.truncate_from_start(log.log_start_offset);
-        if report.segments_scanned == 0 {
-            log.rebuild_producers(context.now.wall)?;
-        }
-        if has_lost_indexes {
-            // The first lookup would replace the missing files, the only sign of lost transaction indexes.
-            log.restore_transaction_indexes().or_else(|it| it.is_corruption().then_some(()).ok_or(it))?;
-        }
-        log.producers.forget_replicated(log.log_start_offset);
+        log.complete_derived_state(&report, has_lost_indexes, context.now.wall)?;
         if let Some(journaled) = journaled.filter(|_| !has_bug(Bug::SkipJournalReplay)) {
-            report.bytes_replayed = log.replay(journaled, context.now)?;
+            report.bytes_replayed += log.replay(journaled, context.now)?;
             log.sync.set_recovery_point(durable_to.min(log.log_end_offset), recovery_point);
         }
         if log.log_end_offset < durable_to {
@@ -226,6 +220,8 @@ impl Log {
             // later recovery scan would cover it.
             log.sync.set_unsynced_truncation(log.recovery_point() >= log.log_end_offset);
         }
+        log.remove_obsolete_markers()?;
+        report.corrupt_range_count = log.corrupt_ranges().len();
         log.sync.set_on_other_device(is_on_other_device(&*log.disk, dir)?);
         if context.had_clean_shutdown && report.is_clean() {
             log.sync.set_durable_position(Some((log.active().base_offset, log.active().size)));
@@ -238,6 +234,28 @@ impl Log {
         log.maybe_unmark_gapless();
         log.release_files();
         Ok((log, report))
+    }
+
+    /// Brings the leader epochs, the producer state and the transaction indexes in line with the recovered
+    /// log.
+    fn complete_derived_state(
+        &mut self,
+        report: &RecoveryReport,
+        has_lost_indexes: bool,
+        now: Timestamp,
+    ) -> Result<(), StorageError> {
+        self.epochs.truncate_from_end(self.epochs_end());
+        self.complete_epochs()?;
+        self.epochs.truncate_from_start(self.log_start_offset);
+        if report.segments_scanned == 0 {
+            self.rebuild_producers(now)?;
+        }
+        if has_lost_indexes {
+            // The first lookup would replace the missing files, the only sign of lost transaction indexes.
+            self.restore_transaction_indexes().or_else(|it| it.is_corruption().then_some(()).ok_or(it))?;
+        }
+        self.producers.forget_replicated(self.log_start_offset);
+        Ok(())
     }
 
     /// Closes an unmodified log whose report has [`RecoveryReport::lacks_synced_records`], so that the next
@@ -260,6 +278,7 @@ impl Log {
             hole_from: None,
             gapless_from: None,
             truncation_markers: TruncationMarkers::default(),
+            corrupt: KeptRanges::default(),
             epochs: LeaderEpochs::default(),
             producers: ProducerStates::default(),
             lacks_producers: false,
@@ -359,7 +378,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         report.lacks_oldest_segments = self.lacks_oldest_segments(entries, context);
         while report.lacks_oldest_segments
-            && context.on_corruption == OnCorruption::Truncate
+            && context.on_corruption.is_redundant()
             && let Some(last) = self.segments.pop_back()
         {
             report.files_removed += self.remove_segment_files(last.base_offset)?;

@@ -180,6 +180,10 @@ impl Log {
     ///
     /// Errors: the offset is out of range, or the data cannot be read.
     pub fn read(&mut self, request: &ReadRequest) -> Result<Option<Region>, ReadError> {
+        self.read_region(request).inspect_err(|error| self.on_read_error(error))
+    }
+
+    fn read_region(&mut self, request: &ReadRequest) -> Result<Option<Region>, ReadError> {
         self.check_in_range(request.offset)?;
         let region = match self.find_region(request, Access::Cached) {
             Err(ReadFault::Cold(cold)) => {
@@ -201,6 +205,20 @@ impl Log {
     /// returns an uncached region, which would block the thread that sends it. A corrupt index is still
     /// rebuilt immediately, unless the log is nonblocking.
     pub fn read_cached(&mut self, request: &ReadRequest) -> Result<CachedRead, ReadError> {
+        self.read_cached_region(request).inspect_err(|error| self.on_read_error(error))
+    }
+
+    #[cold]
+    fn on_read_error(&mut self, error: &ReadError) {
+        if let ReadError::Storage(error) = error
+            && error.is_corruption()
+        {
+            self.suspect_segment(&error.path);
+        }
+    }
+
+    #[inline]
+    fn read_cached_region(&mut self, request: &ReadRequest) -> Result<CachedRead, ReadError> {
         self.check_in_range(request.offset)?;
         match self.find_region(request, Access::Cached) {
             Ok(Some(region)) if self.was_just_written(&region) => Ok(CachedRead::Region(self.unpin(region)?)),
@@ -230,12 +248,14 @@ impl Log {
     /// Returns the aborted transactions that overlap the offsets `from..to`, in the order of their markers.
     /// Loads the transaction indexes of the segments that have any.
     ///
+    /// Errors: the disk fails, or the marker of such a transaction may be in a corrupt range.
     /// Source: Kafka `LocalLog.collectAbortedTransactions`, `TransactionIndex.collectAbortedTxns`.
     pub fn aborted_transactions(
         &mut self,
         from: Offset,
         to: Offset,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
+        self.check_decided(from..to)?;
         let mut found = Vec::new();
         let mut next = self.segment_of(from);
         while let Some(index) = self.segments.next_with_aborts(next) {
@@ -303,6 +323,7 @@ impl Log {
         if request.offset >= upper_bound {
             return Ok(None);
         }
+        self.check_readable(request.offset)?;
         let mut index = self.segment_of(request.offset);
         let first = loop {
             if let Some(first) = self.find_batch(index, request.offset, access)? {
@@ -314,7 +335,16 @@ impl Log {
                 return Ok(None);
             }
         };
-        let limit = self.bound_position(index, upper_bound, first, access)?;
+        let corrupt =
+            self.corrupt.of(self.segments[index].base_offset).find(|it| it.start() >= first.position);
+        let (upper_bound, limit) = match corrupt.map(|range| (range.offsets.start, range.start())) {
+            Some((offset, position)) if offset < upper_bound => {
+                // The range may be the first thing after a gap.
+                self.check_readable(if position == first.position { offset } else { request.offset })?;
+                (offset, position)
+            }
+            _ => (upper_bound, self.bound_position(index, upper_bound, first, access)?),
+        };
         if limit <= first.position {
             return Ok(None);
         }

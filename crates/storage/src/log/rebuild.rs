@@ -188,8 +188,8 @@ impl Log {
         Ok(epoch.map(|epoch| EpochEntry { epoch, start_offset: location.base_offset }))
     }
 
-    /// Visits the headers of the batches with offsets in `from..end`. Skips the rest of a segment after an
-    /// invalid header.
+    /// Visits the headers of the batches with offsets in `from..end`. Skips corrupt ranges, and the rest of a
+    /// segment after any other invalid header.
     fn scan_headers(
         &mut self,
         from: Offset,
@@ -215,6 +215,16 @@ impl Log {
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
             let mut position = 0;
             while position < size {
+                if let Some((to, range_end)) = self.corrupt.end_of(base_offset, position) {
+                    if range_end > end {
+                        break;
+                    }
+                    if range_end > from {
+                        self.pass_corrupt_range(base_offset, position)?;
+                    }
+                    position = to;
+                    continue;
+                }
                 let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else { break };
                 if header.last_offset() >= end {
                     break;

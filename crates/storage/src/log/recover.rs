@@ -1,22 +1,33 @@
 //! Log recovery: scans the batches to find the log end offset and to rebuild the derived state.
 
+use std::io::IoSlice;
 use std::sync::Arc;
 
-use ottla_protocol::record::BatchError;
+use ottla_protocol::record::checksum::crc32c;
+use ottla_protocol::record::header::{
+    ATTRIBUTES_OFFSET, LEADER_EPOCH_OFFSET, LENGTH_OFFSET, RECORD_BATCH_OVERHEAD,
+};
 use ottla_protocol::record::legacy::AnyHeader;
+use ottla_protocol::record::{BatchError, BatchHeader};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-use super::Log;
 use super::open::{Extent, OpenContext};
-use crate::batch_scanner::{Access, BatchFault, CHUNK_SIZE, HeaderReader, ReadFault, SCAN_SIZE, check_crc};
+use super::{CorruptRange, Log};
+use crate::batch_scanner::{
+    Access, BatchFault, CHUNK_SIZE, HeaderReader, ReadFault, SCAN_SIZE, check_crc, read_batch,
+};
 use crate::error::StorageError;
 use crate::io::DiskFile;
 use crate::layout::{FileKind, FileName};
+use crate::leader_epochs::LeaderEpochs;
 use crate::recovery::{
     Corruption, NextValidBatch, OnCorruption, OpenError, RecoveryReport, Search, TornTail, is_lost_write,
 };
 use crate::segment::is_in_range;
+
+/// Maximum size in bytes of a log's invalid tail that may be one batch.
+const LAST_BATCH_SIZE_MAX: usize = 128 << 20;
 
 /// The invalid batch at which a scan stopped.
 pub(super) struct BadBatch {
@@ -36,6 +47,7 @@ impl BadBatch {
 }
 
 /// A batch that passed its own checks, but that the next batch may still prove corrupt.
+#[derive(Clone, Copy)]
 pub(super) struct Previous {
     position: u32,
     expected: Offset,
@@ -56,6 +68,18 @@ impl Previous {
     pub fn epoch(&self) -> LeaderEpoch {
         epoch_of(&self.header)
     }
+
+    /// Returns whether the batch has the epoch that `known` has for it, if any.
+    pub fn agrees_with(&self, known: &LeaderEpochs) -> Option<bool> {
+        known.epoch_at(self.header.last_offset()).map(|epoch| epoch == self.epoch())
+    }
+
+    /// Blames this batch, and those up to `bad`, for a raised epoch. `next_epoch` is that of `bad`.
+    pub fn with_raised_epoch(&self, bad: &BadBatch, next_epoch: i32, next: Offset) -> BadBatch {
+        let fault =
+            BatchFault::EpochAhead { got: self.epoch().0, next_epoch, next: next.0, position: bad.position };
+        BadBatch { position: self.position, expected: self.expected, epoch_before: self.epoch_before, fault }
+    }
 }
 
 impl Log {
@@ -68,8 +92,14 @@ impl Log {
         report: &mut RecoveryReport,
     ) -> Result<(), OpenError> {
         let last = self.segments.len() - 1;
+        if let Some(segment) = self.corrupt.first_unreplayed().filter(|_| extent != Extent::Whole) {
+            let synced_to = if extent == Extent::End { segment } else { context.recovery_point.plus(-1) };
+            return self.scan_from(self.segment_of(segment.min(synced_to)), context, report);
+        }
         if extent == Extent::End {
-            if self.find_clean_end(report)? {
+            let is_known =
+                context.on_corruption == OnCorruption::KeepAll && context.recovery_point > Offset::ZERO;
+            if self.find_clean_end(report)? && !(is_known && self.log_end_offset > context.recovery_point) {
                 return Ok(());
             }
             // The last segment is invalid despite the clean shutdown marker.
@@ -213,7 +243,7 @@ impl Log {
         Ok((!time_entry.is_some_and(|entry| is_beyond(entry.relative_offset))).then_some(end))
     }
 
-    /// Scans the segments from `first` on, and truncates the log at the first invalid batch.
+    /// Scans the segments from `first` on, and truncates the log at the first invalid batch that is not kept.
     fn scan_from(
         &mut self,
         first: usize,
@@ -231,15 +261,27 @@ impl Log {
         }
         self.load_producers(start, context.now.wall)?;
         self.log_end_offset = start;
+        self.corrupt.epochs_before_scan = self.epochs.clone();
+        self.corrupt.synced_end =
+            (context.on_corruption == OnCorruption::KeepAll).then_some(context.recovery_point);
         for index in first..self.segments.len() {
             report.segments_scanned += usize::from(self.segments[index].size > 0);
             let base_offset = self.segments[index].base_offset;
             if index > first {
                 self.write_snapshot(base_offset);
             }
-            if let Some(bad) =
-                self.check_gap(index, first, context).map_or_else(|| self.scan(index), |bad| Ok(Some(bad)))?
+            let mut bad = self
+                .check_gap(index, first, context)
+                .map_or_else(|| self.scan(index), |bad| Ok(Some(bad)))?;
+            while let Some(found) = &bad
+                && self.maybe_keep(index, found, context, report)?
             {
+                bad = match found.has_valid_crc() {
+                    true => self.scan_again(index, context)?,
+                    false => self.scan_batches(index, found.position)?,
+                };
+            }
+            if let Some(bad) = bad {
                 self.truncate_at_bad_batch(index, &bad, context, report)?;
                 if bad.has_valid_crc() {
                     // The scan had already applied this batch to the derived state.
@@ -271,23 +313,27 @@ impl Log {
         is_gap.then_some(BadBatch { position: 0, expected, epoch_before: None, fault })
     }
 
-    /// Discards the state derived from the segment at `index`, now the last one, and scans it again.
-    fn scan_again(&mut self, index: usize, context: &OpenContext) -> Result<(), OpenError> {
+    /// Discards the state derived from the segment at `index`, and scans it again.
+    fn scan_again(&mut self, index: usize, context: &OpenContext) -> Result<Option<BadBatch>, StorageError> {
         let base_offset = self.segments[index].base_offset;
         self.load_producers(base_offset, context.now.wall)?;
         self.epochs.truncate_from_end(base_offset);
         self.log_end_offset = base_offset;
-        self.scan(index)?;
-        Ok(())
+        self.scan(index)
     }
 
     /// Verifies every batch of a segment, and rebuilds the derived state.
     fn scan(&mut self, index: usize) -> Result<Option<BadBatch>, StorageError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
-        let index_interval_bytes = self.config.index_interval_bytes;
-        self.segments[index].reset_indexes(&*disk, &dir)?;
+        self.segments[index].reset_indexes(&*self.disk, &self.dir)?;
         // The scan verifies every batch that remains.
         self.segments[index].written_from = 0;
+        self.scan_batches(index, 0)
+    }
+
+    /// Continues the scan of a segment at `position`.
+    fn scan_batches(&mut self, index: usize, mut position: u32) -> Result<Option<BadBatch>, StorageError> {
+        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let index_interval_bytes = self.config.index_interval_bytes;
         let (base_offset, size) = (self.segments[index].base_offset, self.segments[index].size);
         self.log_end_offset = self.log_end_offset.max(base_offset);
         if size == 0 {
@@ -299,8 +345,11 @@ impl Log {
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
         let end = self.segments.get(index + 1).map_or(Offset(i64::MAX), |next| next.base_offset);
         let mut previous: Option<Previous> = None;
-        let mut position = 0;
         while position < size {
+            if let Some(end) = self.pass_corrupt_range(base_offset, position)? {
+                ((position, self.log_end_offset), previous) = (end, None);
+                continue;
+            }
             let expected = self.log_end_offset;
             let epoch = previous.as_ref().map(Previous::epoch);
             let range = BatchBounds { base_offset, expected, end, epoch, checks_crc: true };
@@ -308,9 +357,21 @@ impl Log {
                 Ok(header) => header,
                 Err(fault) => {
                     let bad = BadBatch { position, expected, epoch_before: epoch, fault };
-                    return Ok(Some(locate_corruption(previous.as_ref(), bad)));
+                    return Ok(Some(locate_corruption(
+                        previous.as_ref(),
+                        bad,
+                        &self.corrupt.epochs_before_scan,
+                    )));
                 }
             };
+            // No later batch reveals a raised base offset in the last one, but the recovery point does.
+            if let Some(got) = header.base_offset().filter(|base| *base > expected)
+                && position + header.size_bytes() as u32 == size
+                && self.corrupt.synced_end == Some(expected.plus(header.next_offset().0 - got.0))
+            {
+                let fault = BatchFault::Order { expected: expected.0, got: got.0 };
+                return Ok(Some(BadBatch { position, expected, epoch_before: epoch, fault }));
+            }
             self.apply_scanned_batch(index, position, &header, &file)?;
             self.segments[index].index_batch(position, &header, index_interval_bytes);
             self.segments[index].maybe_spill(&*disk, &dir)?;
@@ -337,8 +398,107 @@ impl Log {
         Ok(())
     }
 
-    /// Classifies an invalid batch as a torn write or as corruption, and truncates the log there if that is
-    /// allowed.
+    /// Returns the first valid batch after an invalid one, or `None` if that is the start of a torn tail.
+    fn find_end_of_corruption(
+        &mut self,
+        index: usize,
+        bad: &BadBatch,
+        context: &OpenContext,
+    ) -> Result<Option<NextValidBatch>, StorageError> {
+        let Some(next_valid) = self.find_next_valid(index, bad)? else { return Ok(None) };
+        let file = self.segments[index].file(&*self.disk, &self.dir)?;
+        let is_in_later = next_valid.position == 0;
+        let end = if is_in_later { self.segments[index].size } else { next_valid.position };
+        let is_short = is_in_later
+            && matches!(
+                bad.fault,
+                BatchFault::Framing(BatchError::Incomplete { .. }) | BatchFault::Gap { .. }
+            );
+        let is_lost = bad.expected >= context.recovery_point
+            && !bad.has_valid_crc()
+            && (is_short || is_lost_write(&file, (bad.position, end), bad.expected)?);
+        Ok((!is_lost).then_some(next_valid))
+    }
+
+    /// Returns the end offset of `bad`, if it is the last batch of a sole replica, was synced, and has all
+    /// its bytes. It is no torn write then.
+    fn end_of_synced_last_batch(
+        &mut self,
+        index: usize,
+        bad: &BadBatch,
+    ) -> Result<Option<Offset>, StorageError> {
+        let Some(synced_end) = self.corrupt.synced_end else { return Ok(None) };
+        let end = self.segments.get(index + 1).map_or(synced_end, |next| next.base_offset);
+        let size = (self.segments[index].size - bad.position) as usize;
+        if bad.expected >= end
+            || end > synced_end
+            || !(RECORD_BATCH_OVERHEAD..=LAST_BATCH_SIZE_MAX).contains(&size)
+        {
+            return Ok(None);
+        }
+        let bytes = read_batch(&self.segments[index].file(&*self.disk, &self.dir)?, bad.position, size)?;
+        let has_length =
+            bytes[LENGTH_OFFSET..LEADER_EPOCH_OFFSET] == ((size - LEADER_EPOCH_OFFSET) as u32).to_be_bytes();
+        let has_crc = bytes[super::patch::CRC] == crc32c(&bytes[ATTRIBUTES_OFFSET..]).to_be_bytes();
+        Ok((has_length || has_crc).then_some(end))
+    }
+
+    /// Keeps the corrupt range that starts with `bad`, or restores it from the journal. Returns `false` if
+    /// `bad` starts a torn tail, or the policy is another.
+    fn maybe_keep(
+        &mut self,
+        index: usize,
+        bad: &BadBatch,
+        context: &OpenContext,
+        report: &mut RecoveryReport,
+    ) -> Result<bool, StorageError> {
+        if !matches!(context.on_corruption, OnCorruption::Keep { .. } | OnCorruption::KeepAll) {
+            return Ok(false);
+        }
+        let next_valid = self.find_end_of_corruption(index, bad, context)?;
+        let (to, end) = match &next_valid {
+            Some(NextValidBatch { position: 0, .. }) => (self.segments[index].size, self.segment_end(index)),
+            Some(next_valid) => (next_valid.position, next_valid.base_offset),
+            None => match self.end_of_synced_last_batch(index, bad)? {
+                Some(end) => (self.segments[index].size, end),
+                None => return Ok(false),
+            },
+        };
+        let file = self.segments[index].file(&*self.disk, &self.dir)?;
+        let journaled = context.journaled.iter().flat_map(|it| it.batches_in(&(bad.expected..end), &[]));
+        let has_epoch = |header: BatchHeader| self.epoch_at(header.base_offset) == Some(header.leader_epoch);
+        let intact: Vec<u8> =
+            journaled.filter(|it| BatchHeader::parse(it).is_ok_and(has_epoch)).flatten().collect();
+        if intact.len() == (to - bad.position) as usize
+            && intact != read_batch(&file, bad.position, intact.len())?
+        {
+            file.write_at(&[IoSlice::new(&intact)], bad.position.into())?;
+            report.bytes_replayed += intact.len() as u64;
+            return Ok(true);
+        }
+        if next_valid.is_none() && !intact.is_empty() {
+            // The replay of the journal appends them after the truncation.
+            return Ok(false);
+        }
+        let (is_epoch_only, next_epoch) = match bad.fault {
+            BatchFault::EpochAhead { next_epoch, .. } => (true, LeaderEpoch(next_epoch)),
+            _ => (false, LeaderEpoch::UNKNOWN),
+        };
+        let range = CorruptRange {
+            path: file.path().to_path_buf(),
+            from: bad.position.into(),
+            to: to.into(),
+            offset: bad.expected,
+            resumes_at: Some(end),
+            epoch: bad.epoch_before.unwrap_or(next_epoch),
+            is_epoch_only,
+            reason: bad.fault.to_string(),
+            intact_batches: Vec::new(),
+        };
+        self.keep_range(index, range, None).map(|()| true)
+    }
+
+    /// Truncates the log at an invalid batch: at a torn write, or at corruption if that is allowed.
     fn truncate_at_bad_batch(
         &mut self,
         index: usize,
@@ -349,35 +509,22 @@ impl Log {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let below_recovery_point = bad.expected < context.recovery_point;
         let path = self.segments[index].path(&dir, FileKind::Log);
-        if let Some(next_valid) = self.find_next_valid(index, bad)? {
-            let file = self.segments[index].file(&*disk, &dir)?;
-            let is_in_later = next_valid.position == 0;
-            let end = if is_in_later { self.segments[index].size } else { next_valid.position };
-            let is_short = is_in_later
-                && matches!(
-                    bad.fault,
-                    BatchFault::Framing(BatchError::Incomplete { .. }) | BatchFault::Gap { .. }
-                );
-            let is_lost = !below_recovery_point
-                && !bad.has_valid_crc()
-                && (is_short || is_lost_write(&file, (bad.position, end), bad.expected)?);
-            if !is_lost {
-                let corruption = Corruption {
-                    path,
-                    position: u64::from(bad.position),
-                    offset: bad.expected,
-                    resumes_at: next_valid.base_offset,
-                    reason: bad.fault.to_string(),
-                };
-                if context.on_corruption == OnCorruption::Fail {
-                    return Err(OpenError::Corrupt(Box::new(corruption)));
-                }
-                report.corruption = Some(corruption);
+        if let Some(next_valid) = self.find_end_of_corruption(index, bad, context)? {
+            let corruption = Corruption {
+                path,
+                position: u64::from(bad.position),
+                offset: bad.expected,
+                resumes_at: next_valid.base_offset,
+                reason: bad.fault.to_string(),
+            };
+            if context.on_corruption != OnCorruption::Truncate {
+                return Err(OpenError::Corrupt(Box::new(corruption)));
             }
+            report.corruption = Some(corruption);
         }
         // The refetched records will be unsynced but below the checkpointed recovery point, as after a
         // truncation.
-        let is_fetched_again = below_recovery_point && context.on_corruption == OnCorruption::Truncate;
+        let is_fetched_again = below_recovery_point && context.on_corruption.is_redundant();
         if is_fetched_again {
             self.truncation_markers.add(&*disk, &dir, bad.expected, context.recovery_point)?;
         }
@@ -426,8 +573,8 @@ impl Log {
         Ok(removed)
     }
 
-    /// Finds the first valid batch after an invalid one: in the same segment, or at position 0 of a later
-    /// one.
+    /// Finds the first valid batch after an invalid one: in the same segment, or in a later one,
+    /// which is returned as position 0.
     fn find_next_valid(
         &mut self,
         index: usize,
@@ -469,7 +616,9 @@ impl Log {
             let expected = bad.expected.max(base_offset);
             let range =
                 BatchBounds { base_offset, expected, end: Offset(i64::MAX), epoch: None, checks_crc: true };
-            if check_batch(&mut reader, 0, &range, &mut bytes)?.is_ok() {
+            let search =
+                Search { file: &file, segment: base_offset, size, from: 0, expected, reaches_beyond: true };
+            if check_batch(&mut reader, 0, &range, &mut bytes)?.is_ok() || search.run()?.is_some() {
                 return Ok(Some(NextValidBatch { position: 0, base_offset }));
             }
         }
@@ -531,29 +680,28 @@ pub(crate) fn epoch_of(header: &AnyHeader) -> LeaderEpoch {
 
 /// Decides which of two adjacent batches is corrupt, since the CRC covers neither the base offset nor the
 /// leader epoch. The previous batch is blamed if it left an offset gap that the current batch fills, or if it
-/// raised the epoch and the current batch continues with the earlier one.
-pub(super) fn locate_corruption(previous: Option<&Previous>, bad: BadBatch) -> BadBatch {
-    let Some(&Previous { position, expected, epoch_before, header }) = previous else { return bad };
-    let fault = match bad.fault {
-        BatchFault::Order { got, .. } => {
-            let left_gap = header.base_offset().is_some_and(|base| base > expected);
-            (left_gap && got >= expected.0)
-                .then_some(BatchFault::Misplaced { next: got, position: bad.position })
-        }
-        BatchFault::Epoch { got, .. } if got >= 0 => {
-            let continues = epoch_before.is_none_or(|before| got >= before.0);
-            let next = header.next_offset().0;
-            continues.then_some(BatchFault::EpochAhead {
-                got: epoch_of(&header).0,
-                next_epoch: got,
-                next,
-                position: bad.position,
-            })
-        }
-        _ => None,
+/// raised the epoch, unknown to `epochs`, and the current batch continues with the earlier one.
+pub(super) fn locate_corruption(
+    previous: Option<&Previous>,
+    bad: BadBatch,
+    epochs: &LeaderEpochs,
+) -> BadBatch {
+    let Some(previous @ &Previous { position, expected, epoch_before, header }) = previous else {
+        return bad;
     };
-    match fault {
-        Some(fault) => BadBatch { position, expected, epoch_before, fault },
-        None => bad,
+    match bad.fault {
+        BatchFault::Order { got, .. }
+            if header.base_offset().is_some_and(|base| base > expected) && got >= expected.0 =>
+        {
+            let fault = BatchFault::Misplaced { next: got, position: bad.position };
+            BadBatch { position, expected, epoch_before, fault }
+        }
+        BatchFault::Epoch { got, .. }
+            if got >= epoch_before.map_or(0, |before| before.0.max(0))
+                && previous.agrees_with(epochs) != Some(true) =>
+        {
+            previous.with_raised_epoch(&bad, got, header.next_offset())
+        }
+        _ => bad,
     }
 }

@@ -128,6 +128,27 @@ impl Log {
         Ok(Retained { dropped, unlink })
     }
 
+    /// Makes the active segment deletable if all its records are deleted, because the disk is full.
+    pub fn release_active_segment(&mut self, now: Timestamp) -> Result<(), StorageError> {
+        if self.log_start_offset == self.log_end_offset { self.roll(now) } else { Ok(()) }
+    }
+
+    /// Deletes the records of the oldest segment if `retention.bytes` is below a hundredth of the log, which
+    /// is an order to empty it. Retention would wait until later segments have that size. Returns `false` if
+    /// it must be tried again, because the segment is not committed yet.
+    pub fn enforce_retention_bytes(&mut self, high_watermark: Offset) -> bool {
+        let limit =
+            self.config.retention_bytes.filter(|_| self.config.cleanup_policy.delete && !self.is_tiered());
+        if limit.is_none_or(|limit| self.size() / 100 <= limit) {
+            return true;
+        }
+        let end = self.segment_end(0);
+        if end <= high_watermark {
+            self.delete_records_before(end);
+        }
+        end <= high_watermark
+    }
+
     /// Returns `true` if a tiered log does not need the local segment at `index`. Its flush has made the
     /// leader epochs and the next producer snapshot durable, which could not be rebuilt without it.
     fn is_replaceable(&self, index: usize, copied_end: Offset) -> bool {
@@ -207,6 +228,7 @@ impl Log {
         for kind in FileKind::OF_SEGMENT {
             self.mark_deleted(segment.base_offset, kind, unlink)?;
         }
+        self.drop_corrupt_ranges(segment.base_offset)?;
         self.drop_snapshot(segment.base_offset, unlink)
     }
 

@@ -2,6 +2,7 @@
 
 mod append;
 mod checkpoints;
+mod corruption;
 mod cost;
 mod flush;
 mod inspect;

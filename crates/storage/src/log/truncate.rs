@@ -96,6 +96,7 @@ impl Log {
         segment.transactions.truncate(&*disk, &path, offset)?;
         segment.file(&*disk, &dir)?.set_len(u64::from(position))?;
         self.sync.set_unsynced_truncation(true);
+        self.corrupt.truncate(segment.base_offset, position);
         segment.size = position;
         segment.written_from = segment.written_from.min(position);
         segment.verified = None;

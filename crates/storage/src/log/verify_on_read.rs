@@ -12,17 +12,19 @@
 //! The kernel occasionally evicts single pages even when memory is plentiful, so only the data near an
 //! evicted page is verified again.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-use super::Log;
 use super::read::{ColdRead, Region};
 use super::recover::{BadBatch, BatchBounds, Previous, check_batch, locate_corruption};
+use super::{KeptRange, Log};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
 use crate::error::StorageError;
 use crate::io::DiskFile;
 use crate::layout::{FileKind, FileName};
+use crate::leader_epochs::LeaderEpochs;
 use crate::segment::Segment;
 
 /// Minimum number of bytes verified at once, so that a sequential reader finds the next batches verified.
@@ -68,11 +70,15 @@ impl VerifiedRange {
 /// The verified ranges of a segment, excluding the tail that this process wrote. Shared with the reads that
 /// extend them.
 #[derive(Debug, Default)]
-pub(crate) struct VerifiedRanges(Mutex<Vec<VerifiedRange>>);
+pub(crate) struct VerifiedRanges {
+    ranges: Mutex<Vec<VerifiedRange>>,
+    /// Set by a job that has found a corrupt batch.
+    has_failed: AtomicBool,
+}
 
 impl VerifiedRanges {
     fn ranges(&self) -> MutexGuard<'_, Vec<VerifiedRange>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ranges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn range_at(&self, position: u32) -> Option<VerifiedRange> {
@@ -120,7 +126,7 @@ pub(super) struct BatchVerification {
     verified: Arc<VerifiedRanges>,
     /// Base offset of the segment.
     base_offset: Offset,
-    /// Size of the segment in bytes.
+    /// Size in bytes of the segment, or of its part before a corrupt range.
     size: u32,
     /// Exclusive upper bound of the segment's offsets.
     end: Offset,
@@ -163,11 +169,13 @@ impl BatchVerification {
                     let bad = locate_corruption(
                         previous.as_ref(),
                         BadBatch { position, expected, epoch_before: epoch, fault },
+                        &LeaderEpochs::default(),
                     );
                     self.verified.add(good_to(bad.position, bad.expected, bad.epoch_before));
                     if bad.position >= self.to {
                         return Ok(());
                     }
+                    self.verified.has_failed.store(true, Ordering::Relaxed);
                     let reason = format!("corrupt at position {}: {}", bad.position, bad.fault);
                     return Err(StorageError::invalid_data(self.file.path(), reason));
                 }
@@ -253,6 +261,18 @@ impl Log {
         let end = self.segment_end(index);
         let segment = &mut self.segments[index];
         let verified = Arc::clone(segment.verified.get_or_insert_default());
+        let base_offset = segment.base_offset;
+        // The header of a known corrupt batch must not put the blame on the batch before it.
+        let size = self
+            .corrupt
+            .of(base_offset)
+            .map(KeptRange::start)
+            .find(|start| *start >= to)
+            .unwrap_or(segment.size);
+        // The caller of an earlier job may have done nothing but retry.
+        if verified.has_failed.swap(false, Ordering::Relaxed) {
+            self.suspect_segment(region.file.path());
+        }
         let known = verified.range_at(from).filter(|known| known.to <= to);
         let (from, expected, epoch) = match known {
             Some(VerifiedRange { to, next: Some(next), .. }) => (to, next.offset, next.epoch),
@@ -261,8 +281,8 @@ impl Log {
         ColdRead::verifying(BatchVerification {
             file: Arc::clone(&region.file),
             verified,
-            base_offset: segment.base_offset,
-            size: segment.size,
+            base_offset,
+            size,
             end,
             from,
             expected,

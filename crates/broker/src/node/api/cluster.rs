@@ -3,11 +3,14 @@
 //!
 //! Source: Kafka `ControllerApis`.
 
+use std::time::Duration;
+
 use ottla_metadata::controller::{Controller, Outcome, RequestContext};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
+use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_protocol::wire::Reader;
 
@@ -24,8 +27,9 @@ impl Node {
         // In single-node mode the local broker sends no heartbeats, and is alive as long as this process.
         let local_broker = self.controller_channel.is_none().then_some(self.identity.node_id);
         let failure_detector = std::mem::take(&mut self.failure_detector);
-        let changed =
-            self.decide_mut(request, |controller, next_offset, body: &BrokerRegistrationRequest, context| {
+        let changed = self.decide_mut(
+            request,
+            |controller, next_offset, body: &BrokerRegistrationRequest, context| {
                 let id = BrokerId(body.broker_id);
                 cluster_id = Some(body.cluster_id.clone());
                 if local_broker == Some(id) {
@@ -42,7 +46,9 @@ impl Node {
                 duplicate =
                     (code == ErrorCode::DUPLICATE_BROKER_REGISTRATION).then_some((id, body.incarnation_id));
                 outcome
-            });
+            },
+            |_, _, _| {},
+        );
         self.failure_detector = failure_detector;
         changed?;
         self.control().metadata_log.mismatches.check_request(&origin, cluster_id.as_deref(), now);
@@ -60,30 +66,49 @@ impl Node {
 
     pub(super) fn broker_heartbeat(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
         let connection = request.request.connection;
-        let (mut sender, mut duplicates) = (None, std::mem::take(&mut self.duplicate_nodes));
-        let decided = self.decide_mut(request, |controller, _, body: &BrokerHeartbeatRequest, context| {
-            let mut outcome = controller.broker_heartbeat(body, context);
-            sender = (outcome.response.error_code == 0).then_some(BrokerId(body.broker_id));
-            if let Some(address) = sender.and_then(|id| duplicates.take_unreported(id)) {
-                outcome.response.ottla_duplicate_address = address.to_string();
-            }
-            outcome
-        });
-        self.duplicate_nodes = duplicates;
-        decided?;
-        if let Some(broker) = sender {
-            self.on_heartbeat(broker, connection);
-            self.duplicate_nodes.on_heartbeat(broker, self.now.mono);
+        self.decide_mut(
+            request,
+            |controller, _, body: &BrokerHeartbeatRequest, context| {
+                controller.broker_heartbeat(body, context)
+            },
+            |node, body, response| {
+                let broker = BrokerId(body.broker_id);
+                if response.error_code != 0 {
+                    return;
+                }
+                if let Some(address) = node.duplicate_nodes.take_unreported(broker) {
+                    response.ottla_duplicate_address = address.to_string();
+                }
+                if let Some(lease) = node.grant_lease(body) {
+                    response.ottla_lease_ms = i32::try_from(lease.as_millis()).unwrap_or(i32::MAX);
+                }
+                node.on_heartbeat(broker, connection);
+                node.duplicate_nodes.on_heartbeat(broker, node.now.mono);
+            },
+        )
+    }
+
+    /// Returns the lease for the sender of an accepted heartbeat, or `None` if it may rely on its session.
+    fn grant_lease(&mut self, request: &BrokerHeartbeatRequest) -> Option<Duration> {
+        let (control, now) = (self.control.as_ref()?, self.now.mono);
+        let broker = control.controller.image().cluster.broker(BrokerId(request.broker_id))?;
+        let quorum = control.metadata_log.quorum();
+        let lease =
+            self.silence_detector.on_heartbeat(broker, request.ottla_quorum_epoch == quorum.epoch().0, now);
+        if broker.id != self.identity.node_id {
+            return lease;
         }
-        Ok(())
+        Some(self.silence_detector.own_lease(quorum.confirmed_at(now).unwrap_or(Monotonic(0)), now))
     }
 
     /// Decides a request that also changes the controller's unlogged state, such as broker sessions. The
-    /// response waits until every record that the decision may have seen is committed.
+    /// response waits until every record that the decision may have seen is committed. `amend` runs once the
+    /// records are appended.
     fn decide_mut<R: Request>(
         &mut self,
         request: NodeRequest,
         decide: impl FnOnce(&mut Controller, Offset, &R, &mut RequestContext<'_>) -> Outcome<R::Response>,
+        amend: impl FnOnce(&mut Self, &R, &mut R::Response),
     ) -> Result<(), NodeFailure> {
         let version = request.context.api_version;
         let Ok(body) = R::decode(&mut Reader::new(&request.body), version) else {
@@ -96,11 +121,12 @@ impl Node {
         let controller = &mut control.controller;
         let outcome =
             with_context(now, seed, version, |context| decide(controller, next_offset, &body, context));
-        let Some((response, end_offset)) = self.append(outcome) else {
+        let Some((mut response, end_offset)) = self.append(outcome) else {
             let frame = error_frame(&request, ErrorCode::UNKNOWN_SERVER_ERROR);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         };
+        amend(self, &body, &mut response);
         let Some(frame) = response_frame(&request, &response) else {
             self.effects.push_back(respond(&request, None));
             return Ok(());

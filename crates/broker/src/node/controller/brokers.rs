@@ -4,12 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_metadata::image::BrokerRegistration;
+use ottla_metadata::delta::MetadataChanges;
+use ottla_metadata::image::{BrokerRegistration, MetadataImage};
 use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::BrokerId;
 
 use crate::node::controller::failure_detector::{FailureDetector, ProbeResult};
+use crate::node::controller::silence_detector::Action;
 use crate::node::{Node, NodeEffect, Phase};
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerError, PeerRequest, PeerResponse};
 use crate::request::ConnectionId;
@@ -21,6 +23,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const FAILURE_PROBE_ID_BASE: u64 = 1 << 32;
 /// Amount added to a probe's request id for each endpoint index.
 const ENDPOINT_ID_STEP: u64 = 1 << 33;
+/// First request id of the probes of silent brokers.
+const SILENCE_PROBE_ID_BASE: u64 = 1 << 61;
 /// First request id of reachability probes, which go to live brokers.
 const REACHABILITY_PROBE_ID_BASE: u64 = 1 << 62;
 
@@ -36,6 +40,7 @@ impl Node {
             // In single-node mode the local broker sends no heartbeats, so its session is renewed here.
             self.control().controller.broker_registered(id, now);
         }
+        self.fence_silent_brokers();
         let time = self.now;
         let swept = self.control().controller.sweep_delegation_tokens(time);
         self.append(swept);
@@ -61,7 +66,38 @@ impl Node {
         } else {
             control.controller.partition_tasks_deadline()
         };
-        of_brokers.min(self.failure_detector.poll_deadline()).min(control.controller.token_sweep_deadline())
+        let detectors = self.failure_detector.poll_deadline().min(self.silence_detector.poll_deadline());
+        of_brokers.min(detectors).min(control.controller.token_sweep_deadline())
+    }
+
+    fn fence_silent_brokers(&mut self) {
+        while let Some(control) = &self.control
+            && let Some(action) =
+                self.silence_detector.poll(&control.controller.image().cluster, self.now.mono)
+        {
+            match action {
+                Action::Probe(id) => {
+                    if let Some(endpoint) = self.reachable_brokers.reached_endpoint(id) {
+                        self.send_probe(id, endpoint, SILENCE_PROBE_ID_BASE);
+                    }
+                }
+                Action::Fence(id) => {
+                    tracing::warn!(broker = %id, "broker is not responding; fencing it before its session expires");
+                    let outcome = control.controller.fence_broker(id);
+                    self.append(outcome);
+                }
+            }
+        }
+    }
+
+    /// Reports the brokers that `image` is the first to show as fenced to the silence detector.
+    pub(in crate::node) fn track_fences(&mut self, image: &MetadataImage, changes: &MetadataChanges) {
+        let changed = changes.brokers.iter().filter_map(|id| image.cluster.broker(*id));
+        for broker in changed.filter(|broker| broker.fenced) {
+            if self.published.cluster.broker(broker.id).is_some_and(|before| !before.fenced) {
+                self.silence_detector.on_fenced(broker, self.now.mono);
+            }
+        }
     }
 
     /// Handles the closing of a connection that carried a broker's heartbeats.
@@ -76,7 +112,11 @@ impl Node {
         // Connections recorded in an earlier epoch are out of date.
         self.failure_detector = FailureDetector::default();
         let (own, now) = (self.identity.node_id, self.now.mono);
-        let brokers = self.control().controller.image().cluster.unfenced_brokers().map(|broker| broker.id);
+        let control = self.control.as_ref().expect("the metadata log is open");
+        let cluster = &control.controller.image().cluster;
+        let predecessor = control.metadata_log.quorum().predecessor().and_then(|id| cluster.broker(id));
+        self.silence_detector.activate(predecessor.map(|broker| &**broker), now);
+        let brokers = cluster.unfenced_brokers().map(|broker| broker.id);
         for id in brokers.filter(|id| *id != own).collect::<Vec<_>>() {
             self.failure_detector.suspect(id, now);
         }
@@ -150,6 +190,12 @@ impl Node {
     /// Handles the result of a probe, and fences the broker if its process is gone.
     pub(in crate::node) fn on_probe_response(&mut self, response: &PeerResponse) {
         let Ok(id) = i32::try_from(response.id % FAILURE_PROBE_ID_BASE).map(BrokerId) else { return };
+        if (SILENCE_PROBE_ID_BASE..REACHABILITY_PROBE_ID_BASE).contains(&response.id) {
+            if response.result.is_ok() {
+                self.silence_detector.on_probe_response(id, self.now.mono);
+            }
+            return;
+        }
         let (is_reachability_probe, endpoint) = (
             response.id >= REACHABILITY_PROBE_ID_BASE,
             response.id % REACHABILITY_PROBE_ID_BASE / ENDPOINT_ID_STEP,
@@ -162,7 +208,7 @@ impl Node {
             Err(PeerError::Refused) => true,
             Err(PeerError::Unreachable | PeerError::Overloaded) => false,
             _ => {
-                self.reachable_brokers.mark_reached(id);
+                self.reachable_brokers.mark_reached(id, endpoint);
                 false
             }
         };
@@ -173,7 +219,7 @@ impl Node {
             // Some endpoints are meant for clients on other networks, and do not lead to the broker from
             // here. Try the next one.
             true if self.probe(id, endpoint + 1) => return,
-            true if self.reachable_brokers.has_reached(id) => ProbeResult::Refused,
+            true if self.reachable_brokers.reached_endpoint(id).is_some() => ProbeResult::Refused,
             _ => ProbeResult::Inconclusive,
         };
         if !self.failure_detector.on_probe_result(id, result, self.now.mono) {

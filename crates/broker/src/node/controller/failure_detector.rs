@@ -2,7 +2,7 @@
 //!
 //! When a broker's heartbeat connection closes, the active controller probes the broker's listener.
 //! "Connection refused" means that the process is gone, and the broker is fenced at once. Any other result is
-//! inconclusive, and the session timeout applies. Apache Kafka always waits for the session timeout.
+//! inconclusive, and is left to the `silence_detector`. Apache Kafka always waits for the session timeout.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,7 +41,8 @@ pub struct ReachableBrokers(BTreeMap<BrokerId, Reachability>);
 #[derive(Debug)]
 struct Reachability {
     broker_epoch: i64,
-    is_reached: bool,
+    /// Index of the endpoint that a probe has reached.
+    endpoint: Option<u64>,
     /// Number of retries so far.
     retries: u32,
 }
@@ -55,7 +56,7 @@ impl ReachableBrokers {
     pub fn track(&mut self, broker: BrokerId, broker_epoch: i64) -> bool {
         let is_new = self.0.get(&broker).is_none_or(|known| known.broker_epoch != broker_epoch);
         if is_new {
-            self.0.insert(broker, Reachability { broker_epoch, is_reached: false, retries: 0 });
+            self.0.insert(broker, Reachability { broker_epoch, endpoint: None, retries: 0 });
         }
         is_new
     }
@@ -63,24 +64,25 @@ impl ReachableBrokers {
     /// Called on a heartbeat. Returns `true`, and counts the retry, if the broker is unreached and has
     /// retries left.
     pub fn should_retry(&mut self, broker: BrokerId) -> bool {
-        let known = self.0.get_mut(&broker).filter(|known| !known.is_reached && known.retries < RETRIES_MAX);
+        let known =
+            self.0.get_mut(&broker).filter(|known| known.endpoint.is_none() && known.retries < RETRIES_MAX);
         known.is_some_and(|known| {
             known.retries += 1;
             true
         })
     }
 
-    /// Records that a probe has reached the broker's advertised address.
-    pub fn mark_reached(&mut self, broker: BrokerId) {
+    /// Records that a probe has reached the broker's endpoint with this index.
+    pub fn mark_reached(&mut self, broker: BrokerId, endpoint: u64) {
         if let Some(known) = self.0.get_mut(&broker) {
-            known.is_reached = true;
+            known.endpoint = Some(endpoint);
         }
     }
 
-    /// Returns `true` if a probe has reached the broker in its current epoch.
+    /// Returns the index of the endpoint at which a probe has reached the broker in its current epoch.
     #[must_use]
-    pub fn has_reached(&self, broker: BrokerId) -> bool {
-        self.0.get(&broker).is_some_and(|known| known.is_reached)
+    pub fn reached_endpoint(&self, broker: BrokerId) -> Option<u64> {
+        self.0.get(&broker)?.endpoint
     }
 }
 

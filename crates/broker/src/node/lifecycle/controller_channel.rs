@@ -47,9 +47,8 @@ use crate::security::Principal;
 const REGISTRATION_BACKOFF: Duration = Duration::from_millis(100);
 /// Minimum time between deadlines while no active controller is known or heartbeats are suppressed.
 const LEADERLESS_INTERVAL: Duration = Duration::from_millis(50);
-/// Request ids on the lifecycle channel.
-const BROKER_REQUEST_ID: u64 = 0;
-const CONTROLLER_REGISTRATION_ID: u64 = 1;
+/// Request id of the controller's registration. The broker's requests have the ids up to `u32::MAX`.
+const CONTROLLER_REGISTRATION_ID: u64 = 0;
 /// Pseudo shard id of the requests that the control plane itself sends to the active controller.
 pub(in crate::node) const OWN: ShardId = ShardId(u16::MAX);
 /// Maximum time that a broker stays fenced only because its node is not a voter yet.
@@ -60,6 +59,8 @@ const VOTER_WAIT_MAX: Duration = Duration::from_secs(10);
 pub(in crate::node) struct ControllerChannel {
     /// `None` without the broker role.
     pub(in crate::node) broker: Option<Lifecycle>,
+    /// The request id of the broker. It changes when a heartbeat is abandoned.
+    broker_request_id: u32,
     /// `None` without the controller role.
     pub(in crate::node) controller: Option<ControllerRegistrationState>,
     /// Timeout of registrations and heartbeats: at most half a session, so that a heartbeat to an
@@ -112,6 +113,7 @@ impl RegistrationInfo {
         let Self { lifecycle, broker, controller } = self;
         Box::new(ControllerChannel {
             broker: broker.map(|registration| Lifecycle::new(lifecycle, registration, now, seed)),
+            broker_request_id: 1,
             controller: controller.map(|registration| ControllerRegistrationState {
                 registration,
                 was_registered: false,
@@ -170,8 +172,7 @@ impl Node {
             registration_info.into_controller_channel(None, self.now.mono, self.random.next_u64());
         if self.phase == Phase::Running {
             channel.broker = channel.broker.map(|broker| broker.of_serving_broker(self.broker_epoch));
-            let expires_at = channel.broker.as_ref().map(Lifecycle::session_expires_at);
-            self.effects.extend(expires_at.map(NodeEffect::SessionExpiresAt));
+            self.effects.extend(channel.broker.as_ref().map(|broker| NodeEffect::Session(broker.session())));
         }
         self.controller_channel = Some(channel);
     }
@@ -185,24 +186,13 @@ impl Node {
             return self.fail(failure);
         }
         self.maybe_unfence();
+        self.track_active_controller();
         if self.suppresses_heartbeats() {
             return;
         }
         let Some(control) = &self.control else { return };
         let Some(channel) = &mut self.controller_channel else { return };
         let now = self.now.mono;
-        let (active, epoch) =
-            (control.metadata_log.active_controller(), control.metadata_log.quorum().epoch());
-        // The same node in a new epoch counts as a new controller: it has lost its pending requests and
-        // broker sessions.
-        if channel.active != active || (active.is_some() && channel.active_epoch != epoch) {
-            (channel.active, channel.active_epoch) = (active, epoch);
-            channel.active_since = now;
-            channel.forwarder.controller_changed();
-            if let Some(broker) = &mut channel.broker {
-                broker.controller_changed(now);
-            }
-        }
         let Some((_, to)) = channel.active.clone() else { return };
         let mut metadata_offset = self.published.provenance.last_contained_offset;
         // Metadata of another history may reach the offset of this process's registration without having it.
@@ -225,7 +215,7 @@ impl Node {
             };
             self.effects.push_back(send(
                 PeerChannel::Lifecycle,
-                BROKER_REQUEST_ID,
+                channel.broker_request_id.into(),
                 body,
                 channel.lifecycle_timeout,
             ));
@@ -251,6 +241,27 @@ impl Node {
                 _ => PeerChannel::Controller,
             };
             self.effects.push_back(send(peer_channel, outgoing.id, body, timeout));
+        }
+    }
+
+    /// Handles a change of the active controller. The same node in a new epoch counts as a new controller: it
+    /// has lost its pending requests and broker sessions.
+    pub(in crate::node) fn track_active_controller(&mut self) {
+        let (Some(control), Some(channel)) = (&self.control, &mut self.controller_channel) else { return };
+        let (active, epoch) =
+            (control.metadata_log.active_controller(), control.metadata_log.quorum().epoch());
+        if channel.active == active && (active.is_none() || channel.active_epoch == epoch) {
+            return;
+        }
+        (channel.active, channel.active_epoch) = (active, epoch);
+        channel.active_since = self.now.mono;
+        channel.forwarder.controller_changed();
+        if let Some(broker) = channel.broker.as_mut().filter(|_| channel.active.is_some()) {
+            let before = broker.session();
+            if broker.controller_changed(epoch, self.now.mono) {
+                channel.broker_request_id = channel.broker_request_id % u32::MAX + 1;
+            }
+            self.effects.extend(Some(broker.session()).filter(|it| *it != before).map(NodeEffect::Session));
         }
     }
 
@@ -305,10 +316,10 @@ impl Node {
         let now = self.now.mono;
         let Some(channel) = &mut self.controller_channel else { return Ok(()) };
         match (response.channel, response.id) {
-            (PeerChannel::Lifecycle, BROKER_REQUEST_ID) => {
+            (PeerChannel::Lifecycle, id) if id == u64::from(channel.broker_request_id) => {
                 let Some(broker) = &mut channel.broker else { return Ok(()) };
                 let reply = response.result.as_ref().ok().and_then(lifecycle_response);
-                let previous_expiry = broker.session_expires_at();
+                let before = broker.session();
                 let event = match reply {
                     Some(reply) => broker.on_response(&reply, now),
                     None => {
@@ -316,14 +327,16 @@ impl Node {
                         None
                     }
                 };
-                if broker.session_expires_at() != previous_expiry {
-                    self.effects.push_back(NodeEffect::SessionExpiresAt(broker.session_expires_at()));
-                }
+                self.effects
+                    .extend(Some(broker.session()).filter(|it| *it != before).map(NodeEffect::Session));
                 self.maybe_register_again();
                 event.map_or(Ok(()), |event| self.lifecycle_event(event))
             }
-            (PeerChannel::Lifecycle, _) => {
-                if let Some(controller) = &mut channel.controller {
+            (PeerChannel::Lifecycle, id) => {
+                // Any other id is that of an abandoned heartbeat.
+                if let Some(controller) =
+                    channel.controller.as_mut().filter(|_| id == CONTROLLER_REGISTRATION_ID)
+                {
                     // The response is ignored: the metadata log shows whether the registration succeeded.
                     controller.is_in_flight = false;
                     controller.next_at = now + REGISTRATION_BACKOFF;
@@ -368,7 +381,7 @@ impl Node {
                 Ok(())
             }
             LifecycleEvent::Fenced => {
-                tracing::warn!("broker fenced by the controller: its session expired");
+                tracing::warn!("broker fenced by the controller: its heartbeats were missing");
                 Ok(())
             }
             LifecycleEvent::ShutDown => {

@@ -1,7 +1,9 @@
 //! Registration requests of brokers and controllers.
 
+use std::time::Duration;
+
 use ottla_metadata::config::{BrokerConfig, Listener};
-use ottla_metadata::features::{VersionRange, supported_features};
+use ottla_metadata::features::{FAILURE_DETECTION, OTTLA_VERSION, VersionRange, supported_features};
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use ottla_protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use ottla_protocol::messages::{broker_registration_request, controller_registration_request};
@@ -30,7 +32,7 @@ pub(in crate::node) fn of_controller(
         incarnation_id: identity.incarnation_id,
         zk_migration_ready: false,
         listeners: setup.controller_listeners.iter().map(listener).collect(),
-        features: supported_features().into_iter().map(feature).collect(),
+        features: features(None).map(feature).collect(),
     }
 }
 
@@ -48,7 +50,7 @@ pub(in crate::node) fn of_broker(
         cluster_id: identity.cluster_id.clone(),
         incarnation_id: identity.incarnation_id,
         listeners: setup.advertised_listeners.iter().map(listener).collect(),
-        features: supported_features().into_iter().map(feature).collect(),
+        features: features(config.node.failure_detection).map(feature).collect(),
         rack: config.node.rack.clone(),
         is_migrating_zk_broker: false,
         log_dirs: log_dirs.into_iter().map(|id| id.0).collect(),
@@ -79,11 +81,19 @@ pub fn claim(node: &JoiningNode<'_>) -> BrokerRegistrationRequest {
         cluster_id: node.cluster_id.to_owned(),
         incarnation_id: node.incarnation,
         listeners: node.listeners.iter().map(listener).collect(),
-        features: supported_features().into_iter().map(feature).collect(),
+        features: features(None).map(feature).collect(),
         log_dirs: node.directories.iter().map(|id| id.0).collect(),
         previous_broker_epoch: -1,
         ..BrokerRegistrationRequest::default()
     }
+}
+
+/// Returns Kafka's features, and those that only registrations have.
+fn features(failure_detection: Option<Duration>) -> impl Iterator<Item = (&'static str, VersionRange)> {
+    let up_to = |max| VersionRange { min: 0, max };
+    let millis = failure_detection.map(|time| i16::try_from(time.as_millis()).unwrap_or(i16::MAX));
+    let own = [Some((OTTLA_VERSION, up_to(1))), millis.map(|millis| (FAILURE_DETECTION, up_to(millis)))];
+    supported_features().into_iter().chain(own.into_iter().flatten())
 }
 
 fn listener(listener: &Listener) -> broker_registration_request::Listener {

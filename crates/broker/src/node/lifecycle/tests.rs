@@ -17,6 +17,7 @@ use crate::node::controller::with_context;
 const CONFIG: LifecycleConfig = LifecycleConfig {
     heartbeat_interval: Duration::from_secs(2),
     session_timeout: Duration::from_secs(9),
+    failure_detection: None,
     registration_timeout: Duration::from_secs(60),
     request_timeout: Duration::from_secs(30),
     is_controlled_shutdown_enabled: true,
@@ -400,7 +401,7 @@ fn directory_failure_times_out_unless_acknowledged() {
 #[test]
 fn session_expires_one_timeout_after_last_successful_heartbeat() {
     let mut cluster = Cluster::new(1);
-    let expires_at = |cluster: &Cluster| cluster.brokers[0].as_ref().unwrap().session_expires_at();
+    let expires_at = |cluster: &Cluster| cluster.brokers[0].as_ref().unwrap().session().expires_at;
     cluster.run(Duration::from_secs(30));
     let last = expires_at(&cluster);
     let left = last.since(cluster.now);

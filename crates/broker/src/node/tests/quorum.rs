@@ -1,6 +1,7 @@
 //! Tests of several control planes in one cluster, on simulated disks and a lossless network.
 
 mod authorization;
+mod hangs;
 mod voters;
 
 use std::collections::BTreeMap;
@@ -203,7 +204,10 @@ fn killed_active_controller_is_replaced_within_one_second() {
 
 #[test]
 fn unresponsive_active_controller_is_fenced_within_its_session() {
-    let mut cluster = three_node_cluster();
+    let mut cluster = start(&[1, 2, 3], |id| {
+        node_setup(id, "broker,controller", &format!("{STATIC_VOTERS}ottla.failure.detection.ms=0\n"))
+    });
+    cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     let unresponsive = cluster.leader().unwrap();
     cluster.nodes.remove(&unresponsive);
     cluster.pause(unresponsive);

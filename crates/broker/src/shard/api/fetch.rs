@@ -7,11 +7,14 @@
 
 use std::time::Duration;
 
+use inter_shard::{ShardPart, read_again};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_view::FetchView;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::PartitionId;
 use ottla_storage::log::ColdRead;
+use read::{Access, Read, Reader, failed, read_one};
+use remote::{RemoteReads, RemoteResult};
 
 use super::delayed::DelayedOperation;
 use super::fetch_session::{FINAL_EPOCH, FetchContext, INITIAL_EPOCH, entry_bytes};
@@ -23,11 +26,8 @@ use crate::shard::job::Job;
 use crate::shard::job::remote::{PermittedRead, RemoteReader};
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
-use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, ReaderKind};
+use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, REPAIR_REPLICA_ID, ReaderKind};
 use crate::shard::rpc::{InterShardMessage, ShardEffect};
-use inter_shard::{ShardPart, read_again};
-use read::{Access, Read, Reader, failed, read_one};
-use remote::{RemoteReads, RemoteResult};
 
 mod authorization;
 mod inter_shard;
@@ -139,7 +139,9 @@ pub(crate) fn handle(
         params.rack = None;
     }
     // A session stores no denied partition. The client then lists all its partitions in every request.
-    let (is_consumer, is_full) = (params.reader() == ReaderKind::Consumer, session.epoch == INITIAL_EPOCH);
+    let is_consumer = params.reader() == ReaderKind::Consumer
+        && !(params.replica_id == REPAIR_REPLICA_ID && authorization::is_broker(apis.cx, &origin.context));
+    let is_full = session.epoch == INITIAL_EPOCH;
     if is_consumer && is_full && authorization::mark_denied(apis.cx, &origin.context, &mut session.targets) {
         session.epoch = FINAL_EPOCH;
     }

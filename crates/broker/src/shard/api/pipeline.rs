@@ -126,7 +126,10 @@ fn run_stages(
     }
 
     match head.api_key {
-        ApiKey::ApiVersions => connection.record_software(head.api_version, body.bytes),
+        ApiKey::ApiVersions => {
+            connection.record_software(head.api_version, body.bytes);
+            apis.state.refresh_hints.register(connection);
+        }
         ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry => {
             apis.state.telemetry.register(connection)
         }

@@ -133,6 +133,7 @@ pub(crate) fn handle(
         acks: request.acks,
         record_errors_max: RECORD_ERRORS_MAX.div_ceil(partitions.len().max(1)),
         inline_work_left: validation::INLINE_WORK_MAX,
+        hinted_partition: None,
     };
     for (request_index, (topic, partition)) in partitions.into_iter().enumerate() {
         let found = &topics[topic];
@@ -140,6 +141,9 @@ pub(crate) fn handle(
         let id = PartitionId { topic_id, partition: partition.index };
         let records = partition.records.unwrap_or_default();
         let allowed = may_append(apis.cx, apis.replicas, &origin, &request, found, id);
+        if allowed.is_ok() && apis.state.refresh_hints.rejects(apis.cx, &params, id, records, now.mono) {
+            params.hinted_partition = Some(id);
+        }
         let (response, pending) = match allowed {
             Err(error) => (Rejection::Code(error).response(apis.cx, apis.replicas, id), Pending::Nothing),
             Ok(()) if !apis.cx.is_owner(id) => {

@@ -15,8 +15,9 @@
 //!       └── arrives during a round: waits for the next
 //! ```
 //!
-//! Heartbeats use the same rounds, but never depend on them: a heartbeat waits [`HEARTBEAT_WAIT_MAX`] at
-//! most, and an unresponsive follower does not make it fail.
+//! Heartbeats use the same rounds. While the broker has its lease, a heartbeat waits [`HEARTBEAT_WAIT_MAX`]
+//! at most, and an unresponsive follower does not make it fail. Without the lease, it needs the response of
+//! any one replica.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -42,7 +43,7 @@ use crate::shard::rpc::outbound::OutboundRequestKind;
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after the start of a round during which heartbeats need no other.
 const CONFIRMATION_TTL: Duration = Duration::from_secs(1);
-/// Maximum time that a heartbeat waits for a round.
+/// Maximum time that a heartbeat waits for all replicas.
 const HEARTBEAT_WAIT_MAX: Duration = Duration::from_millis(250);
 /// Minimum replication factor at which the loss of all in-sync followers means more than one failure.
 const ISOLATION_REPLICAS_MIN: usize = 3;
@@ -52,6 +53,13 @@ type Held = CoordinatorRequestPart<GroupCoordinator>;
 
 /// The electable replicas other than this broker, each with `true` if it may be in sync.
 type ElectableReplicas = BTreeMap<BrokerId, bool>;
+
+/// A heartbeat that waits for a round.
+struct HeldHeartbeat {
+    partition: PartitionId,
+    arrived_at: Monotonic,
+    request: Held,
+}
 
 /// A round in flight.
 struct Round {
@@ -83,6 +91,8 @@ struct EpochState {
     confirmed: Option<Monotonic>,
     /// Start of the first round after `confirmed`.
     unconfirmed_since: Option<Monotonic>,
+    /// Start of the last round in which any replica responded.
+    responded: Option<Monotonic>,
     /// No replica responded in the last round.
     is_unreachable: bool,
     /// End and replicas of the last round, if it failed slowly.
@@ -95,7 +105,7 @@ pub(super) struct Confirmations {
     rounds: BTreeMap<PartitionId, Round>,
     epochs: BTreeMap<PartitionId, EpochState>,
     /// Heartbeats that wait for a round, in order of their deadline.
-    heartbeats: VecDeque<(Monotonic, PartitionId, Held)>,
+    heartbeats: VecDeque<(Monotonic, HeldHeartbeat)>,
 }
 
 impl Confirmations {
@@ -110,6 +120,7 @@ impl Confirmations {
             is_replaced: false,
             confirmed: None,
             unconfirmed_since: None,
+            responded: None,
             is_unreachable: false,
             timed_out: None,
         };
@@ -139,7 +150,7 @@ impl CoordinatorRuntime {
         if electable.is_empty() {
             return Some(part);
         }
-        let (epoch, has_session) = (Self::leader_epoch_of(replicas, id), !cx.is_session_expired(now));
+        let (epoch, has_lease) = (Self::leader_epoch_of(replicas, id), cx.has_lease(now));
         let confirmations = &mut self.confirmations;
         let has_round = confirmations.rounds.contains_key(&id);
         let state = confirmations.epoch_state(id, epoch);
@@ -148,7 +159,7 @@ impl CoordinatorRuntime {
             return None;
         }
         let is_confirmed = state.confirmed.is_some_and(|began| now.mono.since(began) <= CONFIRMATION_TTL);
-        if is_heartbeat && is_confirmed && (has_session || !state.is_unreachable) {
+        if is_heartbeat && is_confirmed && has_lease {
             return Some(part);
         }
         let expects_timeout = state.timed_out.as_ref().is_some_and(|(ended, earlier_electable)| {
@@ -159,7 +170,8 @@ impl CoordinatorRuntime {
         }
         let confirmations = &mut self.confirmations;
         if is_heartbeat {
-            confirmations.heartbeats.push_back((now.mono + HEARTBEAT_WAIT_MAX, id, part));
+            let held = HeldHeartbeat { partition: id, arrived_at: now.mono, request: part };
+            confirmations.heartbeats.push_back((now.mono + HEARTBEAT_WAIT_MAX, held));
         } else if expects_timeout {
             // Waiting again would only block the client's connection, and with it the client's heartbeats.
             self.release(cx, replicas, part, Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS), now);
@@ -249,6 +261,9 @@ impl CoordinatorRuntime {
         }
         let state = self.confirmations.epoch_state(id, epoch);
         state.is_replaced |= round.is_replaced && round.epoch == epoch;
+        if round.has_response && round.epoch == epoch {
+            (state.responded, state.is_unreachable) = (Some(round.began), false);
+        }
         if round.missing > 0 {
             self.confirmations.rounds.insert(id, round);
             return;
@@ -295,15 +310,15 @@ impl CoordinatorRuntime {
         let electable = Self::electable_replicas(cx, replicas, id);
         let Confirmations { rounds, heartbeats, .. } = &mut self.confirmations;
         if is_outdated && !electable.is_empty() {
-            if !rounds.contains_key(&id) && heartbeats.iter().any(|(_, partition, _)| *partition == id) {
+            if !rounds.contains_key(&id) && heartbeats.iter().any(|(_, held)| held.partition == id) {
                 self.confirm_leadership(cx, replicas, id, electable, now);
             }
             return;
         }
         let (released, waiting): (VecDeque<_>, _) =
-            heartbeats.drain(..).partition(|(_, partition, _)| *partition == id);
+            heartbeats.drain(..).partition(|(_, held)| held.partition == id);
         *heartbeats = waiting;
-        released.into_iter().for_each(|(_, _, held)| self.release_heartbeat(cx, replicas, id, held, now));
+        released.into_iter().for_each(|(_, held)| self.release_heartbeat(cx, replicas, held, now));
     }
 
     /// Passes on the heartbeats that have waited for [`HEARTBEAT_WAIT_MAX`].
@@ -314,31 +329,41 @@ impl CoordinatorRuntime {
         now: Now,
     ) {
         while self.confirmations.deadline() <= now.mono
-            && let Some((_, id, held)) = self.confirmations.heartbeats.pop_front()
+            && let Some((_, held)) = self.confirmations.heartbeats.pop_front()
         {
-            self.release_heartbeat(cx, replicas, id, held, now);
+            self.release_heartbeat(cx, replicas, held, now);
         }
     }
 
-    /// Passes a heartbeat to the coordinator, unless this broker has been replaced, or has been isolated for
-    /// so long that it probably was.
+    /// Passes a heartbeat to the coordinator, unless this broker has been replaced, or is isolated and
+    /// probably was. Holds it again while that is unknown.
     fn release_heartbeat(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        id: PartitionId,
-        held: Held,
+        held: HeldHeartbeat,
         now: Now,
     ) {
+        let id = held.partition;
+        let electable = Self::electable_replicas(cx, replicas, id);
         let session = Duration::from_millis(cx.config.node.session_timeout_ms.max(0).unsigned_abs().into());
         let replica_count = cx.image.topics.partition(id).map_or(0, |partition| partition.replicas.len());
-        let may_be_isolated = replica_count >= ISOLATION_REPLICAS_MIN
-            && Self::electable_replicas(cx, replicas, id).values().any(|is_in_sync| *is_in_sync);
+        let may_be_isolated =
+            replica_count >= ISOLATION_REPLICAS_MIN && electable.values().any(|is_in_sync| *is_in_sync);
         // Without an in-sync follower, silence is normal. But the controller may then elect a replica from
         // the ELR.
-        let may_be_fenced = replica_count >= ISOLATION_REPLICAS_MIN && cx.is_session_expired(now);
+        let may_be_fenced = replica_count >= ISOLATION_REPLICAS_MIN && !cx.has_lease(now);
         let epoch = Self::leader_epoch_of(replicas, id);
         let state = self.confirmations.epoch_state(id, epoch);
+        let is_unknown =
+            !state.is_replaced && !state.is_unreachable && state.responded < Some(held.arrived_at);
+        // A successor's session timers may be running, so that the member would rely on a longer session.
+        if may_be_fenced && is_unknown && !electable.is_empty() {
+            if !self.confirmations.rounds.contains_key(&id) {
+                self.confirm_leadership(cx, replicas, id, electable, now);
+            }
+            return self.confirmations.heartbeats.push_back((now.mono + HEARTBEAT_WAIT_MAX, held));
+        }
         let error = if state.is_replaced {
             Some(ErrorCode::NOT_COORDINATOR)
         } else {
@@ -349,7 +374,7 @@ impl CoordinatorRuntime {
             (is_isolated || (may_be_fenced && state.is_unreachable))
                 .then_some(ErrorCode::COORDINATOR_NOT_AVAILABLE)
         };
-        self.release(cx, replicas, held, error, now);
+        self.release(cx, replicas, held.request, error, now);
     }
 
     /// Responds to a held request with `error`, or else passes it to the coordinator.

@@ -1,5 +1,5 @@
-//! The job that has a whole log, for work that syncs or scans it: opening, truncation, and the work that a
-//! nonblocking log has deferred (docs/decisions/0052).
+//! The job that has a whole log, for work that syncs or scans it: opening, truncation, patching, and the work
+//! that a nonblocking log has deferred (docs/decisions/0052).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{Offset, Uuid};
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::{Disk, StorageError};
-use ottla_storage::log::{LocalStart, Log, LogFence, OpenContext, Unlink};
+use ottla_storage::log::{LocalStart, Log, LogFence, OpenContext, Patch, Unlink};
 use ottla_storage::recovery::{OpenError, RecoveryReport};
 
 use crate::log_event::LogEvent;
@@ -30,6 +30,8 @@ pub(crate) enum LogTask {
     Open(OpenTask),
     Truncate(Box<Log>, Truncation),
     RunDeferredWork(Box<Log>),
+    /// Closes the log, replaces corrupt ranges, and opens it again.
+    Patch(Box<Log>, Vec<Patch>, OpenTask),
 }
 
 /// The arguments for opening and recovering a log.
@@ -84,7 +86,7 @@ impl LogJob {
     /// Returns the partition directory.
     pub(crate) fn path(&self) -> &Path {
         match &self.task {
-            LogTask::Open(task) => &task.partition_dir,
+            LogTask::Open(task) | LogTask::Patch(.., task) => &task.partition_dir,
             LogTask::Truncate(log, _) | LogTask::RunDeferredWork(log) => log.dir(),
         }
     }
@@ -93,11 +95,22 @@ impl LogJob {
     pub(crate) fn run(self) -> LogJobDone {
         let Self { fence, task, syncs_truncation, now } = self;
         let finish = |log: &mut Log| if syncs_truncation { log.sync_truncation() } else { Ok(()) };
+        let open = |task: OpenTask| {
+            let mut opened = task.run(fence.disk())?;
+            opened.log.as_deref_mut().map_or(Ok(()), finish)?;
+            Ok(opened)
+        };
         let outcome = match task {
-            LogTask::Open(task) => LogOutcome::Opened(task.run(fence.disk()).and_then(|mut opened| {
-                opened.log.as_deref_mut().map_or(Ok(()), finish)?;
-                Ok(opened)
-            })),
+            LogTask::Open(task) => LogOutcome::Opened(open(task)),
+            LogTask::Patch(log, patches, mut task) => {
+                let context = &mut task.context;
+                (context.recovery_point, context.log_start_offset) =
+                    (log.log_end_offset(), log.log_start_offset());
+                context.had_clean_shutdown = true;
+                LogOutcome::Opened(
+                    log.close_and_patch(patches).map_err(OpenError::from).and_then(|()| open(task)),
+                )
+            }
             LogTask::Truncate(mut log, truncation) => {
                 log.set_nonblocking(false);
                 let truncated = match truncation {

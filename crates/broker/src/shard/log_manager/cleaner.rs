@@ -105,6 +105,11 @@ impl LogCleaner {
         }
     }
 
+    /// Lets the cleaner try a log again that has been repaired.
+    pub(crate) fn retry(&mut self, id: PartitionId) {
+        self.uncleanable.remove(&id);
+    }
+
     /// Returns `true` if a compaction job is in flight.
     pub(crate) fn is_running(&self) -> bool {
         self.rounds.values().any(|round| matches!(round, Round::Running { .. }))
@@ -454,9 +459,10 @@ impl LogManager {
             CleanError::Storage(error) if is_failed_sync(&error) => {
                 return self.events.push_back(LogEvent::Failed { id, error });
             }
-            CleanError::Storage(_) | CleanError::Corrupt { .. } | CleanError::TooLarge { .. } => {}
+            CleanError::Corrupt { ref path, .. } => log.suspect_segment(path),
+            CleanError::Storage(_) | CleanError::TooLarge { .. } => {}
         }
-        tracing::error!(partition, %error, "compaction failed; the log is uncleanable until the broker restarts");
+        tracing::error!(partition, %error, "compaction failed; the log is uncleanable until it is repaired, or the broker restarts");
         self.cleaner.uncleanable.insert(id);
     }
 

@@ -29,6 +29,8 @@ pub struct LogDirState {
     pub is_stalled: bool,
     /// Whether it gets no new replicas (`cordoned.log.dirs`).
     pub is_cordoned: bool,
+    /// Whether its disk was above 85 % at the last measurement.
+    pub is_nearly_full: bool,
     /// Whether the broker stopped cleanly before this start.
     pub clean_shutdown: bool,
     /// The journal that all shards share; `None` if the directory was offline at startup.
@@ -97,6 +99,7 @@ impl LogDirs {
                 is_offline: dir.is_offline,
                 is_stalled: false,
                 is_cordoned: false,
+                is_nearly_full: false,
                 clean_shutdown: dir.clean_shutdown,
                 journal: dir.journal.clone(),
                 replica_count: 0,
@@ -200,8 +203,9 @@ impl LogDirs {
             (dir_index + self.dirs.len() - usize::from(shard.0) % self.dirs.len()) % self.dirs.len()
         };
         let open = online().filter(|(_, dir)| !dir.is_cordoned);
-        let best =
-            open.min_by_key(|(dir_index, dir)| (dir.is_stalled, dir.replica_count, distance(*dir_index)));
+        let best = open.min_by_key(|(dir_index, dir)| {
+            (dir.is_stalled, dir.is_nearly_full, dir.replica_count, distance(*dir_index))
+        });
         Placement::Online(best.or_else(|| online().next()).map_or(0, |(dir_index, _)| dir_index))
     }
 
@@ -242,6 +246,11 @@ impl LogDirs {
     /// Marks a directory as stalled, or as responding again.
     pub fn set_stalled(&mut self, dir_index: usize, is_stalled: bool) {
         self.dirs[dir_index].is_stalled = is_stalled;
+    }
+
+    /// Records a measurement of a directory's disk.
+    pub fn set_space(&mut self, dir_index: usize, space: DiskSpace) {
+        self.dirs[dir_index].is_nearly_full = space.usable < space.total / 100 * 15;
     }
 
     /// Returns the partition directory of a replica.

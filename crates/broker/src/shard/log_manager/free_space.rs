@@ -27,6 +27,8 @@ pub(super) struct FreeSpace {
     due: Monotonic,
     /// `true` if produced records are rejected.
     is_full: bool,
+    /// The size in bytes of the write for which the space was measured.
+    size: u64,
 }
 
 impl LogManager {
@@ -53,11 +55,22 @@ impl LogManager {
             self.free_space.resize(dir_index + 1, FreeSpace::default());
         }
         self.free_space[dir_index] = FreeSpace { left, ..current };
+        if current.is_full && !cached.is_full {
+            self.next_reclaim = now;
+        }
         !current.is_full
     }
 
+    /// Returns `true` if the log directory at `dir_index` works, and rejects produced records.
+    pub(super) fn is_full(&mut self, cx: &ShardContext, dir_index: usize, now: Monotonic) -> bool {
+        let dir = self.log_dirs.get(dir_index);
+        // The producer of a rejected batch tries it again.
+        let size = self.free_space.get(dir_index).filter(|it| it.is_full).map_or(0, |it| it.size as usize);
+        !dir.is_offline && !dir.is_stalled && !self.has_free_space(cx, dir_index, size, now)
+    }
+
     fn measure_free_space(
-        &self,
+        &mut self,
         cx: &ShardContext,
         dir_index: usize,
         before: FreeSpace,
@@ -67,6 +80,7 @@ impl LogManager {
         // If the free space is unknown, attempt the write, which fails on a full disk.
         let unknown = DiskSpace { total: 0, usable: u64::MAX };
         let space = self.log_dirs.space(&cx.disk, dir_index).unwrap_or(unknown);
+        self.log_dirs.set_space(dir_index, space);
         let reserve = cx.config.log_manager.disk_reserve_bytes.min(space.total / RESERVE_DIVISOR);
         // Hysteresis: a little more than the reserve must be free again, so that the state does not flap with
         // every file.
@@ -82,6 +96,6 @@ impl LogManager {
         }
         // Every shard, and other processes, may write this much before the next measurement.
         let left = space.usable.saturating_sub(reserve) / 2 / u64::from(cx.shard_count);
-        FreeSpace { left: if is_full { 0 } else { left }, due: now + CACHE_TTL, is_full }
+        FreeSpace { left: if is_full { 0 } else { left }, due: now + CACHE_TTL, is_full, size }
     }
 }

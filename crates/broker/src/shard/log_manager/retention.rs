@@ -1,7 +1,11 @@
 //! Retention, and the delayed removal of files that no log uses any more.
+//!
+//! While a log directory is full, retention runs every second, an active segment without live records is
+//! deleted too, and files are removed at once.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
@@ -12,6 +16,9 @@ use super::{LogEvent, LogManager, Logs, ManagedLog};
 use crate::shard::context::{ShardContext, millis};
 use crate::shard::job::Job;
 use crate::shard::rpc::ShardEffect;
+
+/// Interval of retention in a full log directory.
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Files to remove at a given time.
 pub(crate) struct Removal {
@@ -54,6 +61,7 @@ impl LogManager {
         if let Some(jump_ms) = jump_ms {
             tracing::warn!(jump_ms, "wall clock jumped; skipping retention until the next check");
         }
+        self.has_clock_jumped = jump_ms.is_some();
         jump_ms.is_none()
     }
 
@@ -61,6 +69,62 @@ impl LogManager {
     pub(crate) fn retain(&mut self, logs: &mut Logs<impl ManagedLog>, now: Now) {
         let ids: Vec<PartitionId> = logs.keys().copied().collect();
         for id in ids {
+            self.retain_log(logs, id, now);
+        }
+    }
+
+    /// Frees what can be freed in the log directories that are full, if that is due or `is_forced`.
+    pub(crate) fn reclaim_space(
+        &mut self,
+        cx: &mut ShardContext,
+        logs: &mut Logs<impl ManagedLog>,
+        is_forced: bool,
+        now: Now,
+    ) {
+        if self.next_reclaim > now.mono && !is_forced {
+            return;
+        }
+        let is_full: Vec<_> =
+            (0..self.log_dirs.iter().count()).map(|it| self.is_full(cx, it, now.mono)).collect();
+        let is_needed = is_full.contains(&true) && !cx.is_stopping;
+        self.next_reclaim = if is_needed { now.mono + RECLAIM_INTERVAL } else { Monotonic::NEVER };
+        let mut ids = Vec::new();
+        for (id, partition) in logs.iter_mut() {
+            match is_needed && is_full[partition.log_dir()] {
+                true => ids.push(*id),
+                false => *partition.has_lowered_retention() = false,
+            }
+        }
+        // The wall clock may have jumped since the last regular check.
+        let mut clock = self.retention_clock;
+        if clock.jump_ms(now).is_none() && !self.has_clock_jumped {
+            ids.into_iter().for_each(|id| self.reclaim_log(logs, id, now));
+        }
+        let full: Vec<_> =
+            self.log_dirs.iter().zip(is_full).filter(|(_, it)| *it).map(|(it, _)| &it.path).collect();
+        if !full.is_empty() {
+            for removal in &mut self.removals.0 {
+                if removal.unlink.path().is_some_and(|path| full.iter().any(|dir| path.starts_with(dir))) {
+                    removal.due_at = removal.due_at.min(now.mono);
+                }
+            }
+            self.removals.0.make_contiguous().sort_by_key(|removal| removal.due_at);
+        }
+    }
+
+    fn reclaim_log(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, now: Now) {
+        self.retain_log(logs, id, now);
+        let Some(partition) = logs.get_mut(&id).filter(|_| !self.cleaner.is_cleaning(id)) else { return };
+        let (high_watermark, is_lowered) = (partition.high_watermark(), *partition.has_lowered_retention());
+        let Some(log) = partition.log_if_open() else { return };
+        let before = (log.log_start_offset(), log.segment_count());
+        let is_pending = is_lowered && !log.enforce_retention_bytes(high_watermark);
+        if let Err(error) = log.release_active_segment(now.wall) {
+            self.events.push_back(LogEvent::Failed { id, error });
+        }
+        let is_changed = before != (log.log_start_offset(), log.segment_count());
+        *partition.has_lowered_retention() = is_pending;
+        if is_changed {
             self.retain_log(logs, id, now);
         }
     }

@@ -147,7 +147,7 @@ impl RemoteLogManager {
             // This process may have been replaced.
             _ if cx.is_session_expired(now) => return,
             State::Overtaken { session_expires_at: at }
-                if at == cx.session_expires_at && at != Monotonic::NEVER =>
+                if at == cx.session.expires_at && at != Monotonic::NEVER =>
             {
                 return;
             }
@@ -189,7 +189,7 @@ impl RemoteLogManager {
                 return;
             }
             (Ok(Renewal::Overtaken), _) => {
-                claim.state = State::Overtaken { session_expires_at: cx.session_expires_at };
+                claim.state = State::Overtaken { session_expires_at: cx.session.expires_at };
                 claim.next_run = now.mono;
                 return;
             }
@@ -237,7 +237,7 @@ impl RemoteLogManager {
     /// Returns the owner with which to change the store, unless this broker may have been replaced.
     pub(super) fn owner(&self, cx: &ShardContext, now: Now) -> Option<Owner> {
         let is_held = matches!(self.claim.state, State::Held { .. });
-        self.claim.owner.clone().filter(|_| is_held && !cx.is_session_expired(now) && !cx.is_stopping)
+        self.claim.owner.clone().filter(|_| is_held && cx.has_lease(now) && !cx.is_stopping)
     }
 
     /// Returns the time from which objects may be deleted.

@@ -236,6 +236,9 @@ impl RemoteLogManager {
                 Err(error) => {
                     match (&error, replicas.partition_mut(id).and_then(Partition::log_if_open)) {
                         (UploadError::Snapshot, Some(log)) => log.discard_snapshot(end_offset),
+                        (UploadError::Local(error), Some(log)) if error.is_corruption() => {
+                            log.suspect_segment(&error.path)
+                        }
                         (UploadError::Remote(error), _) => self.on_write_failed("copy a segment", error, now),
                         _ => {}
                     }

@@ -88,12 +88,8 @@ fn checkpoint(log_dirs: &dirs::LogDirs, partition: &Partition) -> Option<Partiti
     let (recovery_point, log_start_offset) = match partition.log_state() {
         LogState::Open(log) => (log.recovery_point_checkpoint(), log.log_start_checkpoint()),
         LogState::Closed { open, is_new: false, .. } => (open.recovery_point, open.log_start_offset),
-        LogState::Closed { .. } => return None,
+        LogState::Closed { .. } | LogState::Offline => return None,
         LogState::Busy { recovery_point, log_start_offset, .. } => (*recovery_point, *log_start_offset),
-        // The checkpoints of a corrupt log stay valid for its repair.
-        LogState::Offline => {
-            partition.corrupt_log().map(|open| (open.recovery_point, open.log_start_offset))?
-        }
     };
     Some(PartitionCheckpoint {
         log_dir: log_dirs.get(partition.log_dir()).index,

@@ -55,6 +55,7 @@ impl ReplicaManager {
             [
                 config.replication.throttled_bytes_in_max,
                 config.replication.throttled_bytes_out_max,
+                config.balancer.bytes_per_second_max,
                 config.log_manager.cleaner_bytes_per_second_max as i64,
                 config.log_manager.move_bytes_per_second_max,
                 config.remote_storage.copy_bytes_per_second_max,
@@ -65,6 +66,7 @@ impl ReplicaManager {
         let quotas = [
             &budgets.replication.follower,
             &budgets.replication.leader,
+            &budgets.replication.balancer,
             &budgets.cleaner_io,
             &budgets.move_io,
             &budgets.remote_copy_io,

@@ -23,6 +23,7 @@ use super::fetcher::{Fetcher, Identity, Next, Position, Readiness};
 use super::tiered::PausedFollower;
 use super::{ReplicaEvent, ReplicaManager};
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
+use crate::quota::replication::ReplicationQuota;
 use crate::shard::context::ShardContext;
 use crate::shard::job::log::Truncation;
 use crate::shard::rpc::outbound::{BoundsRequest, OutboundRequestKind};
@@ -110,8 +111,11 @@ impl ReplicaManager {
         if self.is_fetch_paused(cx, id, now) {
             return Readiness::Unusable;
         }
-        match cx.budgets.replication.follower.exceeded_until(now.mono) {
-            Some(until) if self.is_throttled(cx, id) => Readiness::Throttled(until),
+        let quotas = &cx.budgets.replication;
+        let exceeded =
+            quotas.follower.exceeded_until(now.mono).or_else(|| quotas.balancer.exceeded_until(now.mono));
+        match exceeded.and_then(|_| self.throttle(cx, id)?.0.exceeded_until(now.mono)) {
+            Some(until) => Readiness::Throttled(until),
             _ if self.awaits_background_open(id) => Readiness::InJob,
             _ => match self.fetch_position(cx, id, now) {
                 Some(position) => self.flush_before_fetch(cx, id, position),
@@ -147,14 +151,23 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns `true` if the local replica is throttled as a follower: it is configured so, and not in sync.
-    /// Source: Kafka `ReplicaFetcherThread.shouldFollowerThrottle`.
-    fn is_throttled(&self, cx: &ShardContext, id: PartitionId) -> bool {
-        let node_id = cx.identity.node_id;
-        let throttled = self.partitions.get(&id).map(|partition| &partition.topic_config().topic);
-        throttled.is_some_and(|topic| {
-            topic.follower_replication_throttled_replicas.contains(id.partition, node_id)
-        }) && !cx.is_in_sync(id, node_id)
+    /// Returns the quota and its rate, if the local replica is not in sync, and is configured as throttled or
+    /// is being added for the balancer. Source: Kafka `ReplicaFetcherThread.shouldFollowerThrottle`.
+    fn throttle<'a>(&self, cx: &'a ShardContext, id: PartitionId) -> Option<(&'a ReplicationQuota, i64)> {
+        let (node_id, quotas, config) = (cx.identity.node_id, &cx.budgets.replication, &cx.config);
+        let partition = self.partitions.get(&id)?;
+        let topic = &partition.topic_config().topic;
+        let throttle = if topic.follower_replication_throttled_replicas.contains(id.partition, node_id) {
+            (&quotas.follower, config.replication.throttled_bytes_in_max)
+        } else if config.balancer.is_enabled
+            && cx.image.topics.partition(id)?.adding_replicas.contains(&node_id)
+            && !topic.pinned_partitions.contains(id.partition)
+        {
+            (&quotas.balancer, config.balancer.bytes_per_second_max)
+        } else {
+            return None;
+        };
+        (!cx.is_in_sync(id, node_id)).then_some(throttle)
     }
 
     /// Returns `true` if replication to `follower` is throttled. Source: Kafka
@@ -203,15 +216,16 @@ impl ReplicaManager {
         let Some(fetcher) = self.fetchers.get_mut(&leader) else { return };
         let fetched = fetcher.on_response(request, response, &config.replication, now.mono);
         // Larger responses would only make a throttled replica's traffic come in larger bursts.
-        let unthrottled = fetched.iter().filter(|(id, ..)| !self.is_throttled(cx, *id));
+        let unthrottled = fetched.iter().filter(|(id, ..)| self.throttle(cx, *id).is_none());
         let records_size = unthrottled.filter_map(|(.., data)| Some(data.records.as_ref()?.len())).max();
         if let Some(fetcher) = self.fetchers.get_mut(&leader) {
             fetcher.adapt_size(records_size.unwrap_or(0), &config.replication, now.mono);
         }
         for (id, position, data) in fetched {
-            if let Some(records) = data.records.as_ref().filter(|_| self.is_throttled(cx, id)) {
-                let (bytes, rate) = (records.len() as u64, config.replication.throttled_bytes_in_max);
-                cx.budgets.replication.follower.record(bytes, rate, now.mono);
+            if let Some(records) = &data.records
+                && let Some((quota, rate)) = self.throttle(cx, id)
+            {
+                quota.record(records.len() as u64, rate, now.mono);
             }
             let next = self.apply_fetched(cx, id, position, &data, now);
             if let Some(fetcher) = self.fetchers.get_mut(&leader) {

@@ -3,7 +3,6 @@
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::io::{Operation, StorageError};
-use ottla_storage::recovery::OpenError;
 
 use super::partition::{LogState, Partition};
 use super::{ReplicaEvent, ReplicaManager};
@@ -41,6 +40,7 @@ impl ReplicaManager {
             self.events.push_back(ReplicaEvent::LogJobEnded(id));
             self.fetchers.values_mut().for_each(|fetcher| fetcher.on_flushed(id));
             self.continue_move(cx, id, now);
+            self.track_corruption(id, now.mono);
         }
         self.maybe_report_recovered(cx);
         self.maybe_close_logs(cx);
@@ -50,7 +50,7 @@ impl ReplicaManager {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let result = match outcome {
             LogOutcome::Opened(result) => {
-                let has_failed = !matches!(result, Ok(_) | Err(OpenError::Corrupt(_)));
+                let has_failed = result.is_err();
                 partition.on_opened(&cx.disk, result, now);
                 if has_failed {
                     partition.back_off_log_jobs(now.mono);
@@ -102,8 +102,8 @@ impl ReplicaManager {
     }
 }
 
-/// Returns `true` if a job has left the log closed for a reason that ended while the job ran: the log could
-/// not be truncated at a corrupt batch, or had to be quarantined.
+/// Returns `true` if a job has left the log closed for a reason that ended while the job ran: the log had to
+/// be quarantined.
 fn must_reopen(partition: &Partition) -> bool {
     matches!(partition.log_state(), LogState::Closed { .. }) && !partition.is_quarantined()
 }

@@ -151,11 +151,10 @@ impl ReplicaManager {
         let was_quarantined = partition.is_quarantined();
         partition.update_log_check(registration, cx.identity.node_id);
         let is_flush_needed = partition.flush_if_exposed();
-        let may_truncate =
-            !leads && registration.has_leader() && !may_lead(registration, cx.identity.node_id);
-        if partition.set_may_truncate_corrupt_log(may_truncate)
-            || (was_quarantined && (leads || !partition.is_quarantined()))
-        {
+        partition.set_redundant(
+            !leads && registration.has_leader() && !may_lead(registration, cx.identity.node_id),
+        );
+        if was_quarantined && (leads || !partition.is_quarantined()) {
             self.unopened.push_back(id);
         }
         if leads && is_new_epoch {
@@ -224,7 +223,7 @@ impl ReplicaManager {
             log_start_offset: found.as_ref().map_or(first_offset, |found| found.log_start_offset),
             was_compacted: found.as_ref().is_some_and(|found| found.cleaned_up_to.is_some()),
             had_clean_shutdown: self.logs.dirs().get(log_dir).clean_shutdown,
-            on_corruption: OnCorruption::Fail,
+            on_corruption: OnCorruption::Keep { is_redundant: false },
             journaled: found.as_ref().and_then(|_| {
                 self.logs.journaled_batches(id, log_dir, format!("{}-{}", topic.name, id.partition))
             }),

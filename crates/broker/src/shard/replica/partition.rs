@@ -35,6 +35,9 @@ pub(crate) use log_check::LogCheck;
 pub(crate) use replicas::Replicas;
 pub(crate) use waiters::PartitionWaiters;
 
+/// Time for which the readers of a corrupt range get a retriable error, if another replica may provide it.
+pub(super) const REPAIR_TIME: Duration = Duration::from_secs(30);
+
 /// The state of a partition's log.
 pub(crate) enum LogState {
     /// Not opened yet. A job may be opening it.
@@ -114,12 +117,14 @@ pub(crate) struct Partition {
     disk_failure: Option<StorageError>,
     /// `true` if another broker leads and this replica is not electable, so that it holds no record's only
     /// copy.
-    may_truncate_corrupt_log: bool,
+    is_redundant: bool,
     /// `true` while the log is closed because its oldest segments were removed. As a leader it would make the
     /// other replicas delete theirs, so it waits until it can be fetched again, or is elected nevertheless.
     lacks_oldest_segments: bool,
-    /// The directory and open options of a log that is offline only because it is corrupt.
-    corrupt: Option<Box<(PathBuf, OpenContext)>>,
+    /// The time at which the log was found to be corrupt, until it is repaired.
+    corrupt_since: Option<Monotonic>,
+    /// `true` if `retention.bytes` was lowered since the free space was last checked.
+    has_lowered_retention: bool,
     /// `true` if the replica has led since startup, or a leader has found no divergence in its log.
     is_log_validated: bool,
     /// `true` if the replica started with an empty log because its former log directory is gone.
@@ -171,9 +176,10 @@ impl Partition {
             fetch_waiters: Vec::new(),
             last_used: Monotonic(0),
             disk_failure: None,
-            may_truncate_corrupt_log: false,
+            is_redundant: false,
             lacks_oldest_segments: false,
-            corrupt: None,
+            corrupt_since: None,
+            has_lowered_retention: false,
             is_log_validated: false,
             has_lost_log: false,
             verifications: Verifications::default(),
@@ -262,6 +268,8 @@ impl Partition {
         broker: &BrokerConfig,
         now: Monotonic,
     ) {
+        let limit = |config: &EffectiveTopicConfig| config.log.retention_bytes.unwrap_or(u64::MAX);
+        self.has_lowered_retention |= limit(topic_config) < limit(&self.topic_config);
         self.topic_config = Arc::clone(topic_config);
         self.update_tiering();
         if let Some(log) = self.log_if_open() {
@@ -341,7 +349,7 @@ impl Partition {
     /// Returns `true` if the log lacks records and stays closed until the controller no longer relies on it.
     pub fn is_quarantined(&self) -> bool {
         self.log_check.is_some_and(LogCheck::is_quarantined)
-            || (self.lacks_oldest_segments && !self.may_truncate_corrupt_log && !self.is_leader)
+            || (self.lacks_oldest_segments && !self.is_redundant && !self.is_leader)
     }
 
     /// Returns the log if it is open.
@@ -405,15 +413,18 @@ impl Partition {
         }
         self.log = LogState::Offline;
         self.log_job = None;
-        self.corrupt = None;
     }
 
     /// Logs a failed read of the local log, and returns the error for the reader.
-    pub fn on_read_failed(&mut self, error: StorageError) -> ErrorCode {
+    pub fn on_read_failed(&mut self, error: StorageError, now: Monotonic) -> ErrorCode {
         if error.is_would_block() {
             return ErrorCode::KAFKA_STORAGE_ERROR;
         }
         let is_corrupt = error.is_corruption();
+        if is_corrupt && self.log_if_open().is_some_and(|log| log.tracks_corruption(&error)) {
+            let is_retriable = self.corrupt_for(now) < REPAIR_TIME && self.replicas.is_some();
+            return if is_retriable { ErrorCode::KAFKA_STORAGE_ERROR } else { ErrorCode::CORRUPT_MESSAGE };
+        }
         let event = is_corrupt.then(|| LogEvent::CorruptLog(self.failed_read(None, &error)));
         let event = event.as_ref().map(LogEvent::as_field);
         tracing::error!(event, partition = self.name(), %error, is_corrupt, "read failed");
@@ -429,26 +440,26 @@ impl Partition {
         ErrorCode::KAFKA_STORAGE_ERROR
     }
 
-    fn failed_read(&self, offset: Option<Offset>, cause: &dyn Display) -> FailedRead {
+    /// Returns the event data of a log line about records that cannot be read.
+    pub fn failed_read(&self, offset: Option<Offset>, cause: &dyn Display) -> FailedRead {
         let topic = self.topic.to_string();
         FailedRead { topic, partition: self.id.partition, offset, cause: cause.to_string() }
     }
 
-    /// Returns the checkpoints of a log that is offline because it is corrupt.
-    pub fn corrupt_log(&self) -> Option<&OpenContext> {
-        self.corrupt.as_ref().map(|corrupt| &corrupt.1)
+    /// Records that the log is corrupt, and returns the time since that was first found.
+    pub fn corrupt_for(&mut self, now: Monotonic) -> Duration {
+        now.since(*self.corrupt_since.get_or_insert(now))
     }
 
-    /// Sets whether other replicas hold every committed record. If they do, a corrupt log can be truncated at
-    /// the first corrupt batch and fetched again from the leader.
-    ///
-    /// Returns `true` if the log was offline because of corruption and must now be reopened.
-    pub fn set_may_truncate_corrupt_log(&mut self, may_truncate_corrupt_log: bool) -> bool {
-        self.may_truncate_corrupt_log = may_truncate_corrupt_log;
-        let corrupt = if may_truncate_corrupt_log { self.corrupt.take() } else { None };
-        let Some((partition_dir, open)) = corrupt.map(|corrupt| *corrupt) else { return false };
-        self.log = LogState::Closed { partition_dir, open, is_new: false };
-        true
+    /// Records that the log has no corrupt range.
+    pub fn mark_intact(&mut self) {
+        self.corrupt_since = None;
+    }
+
+    /// Sets whether other replicas hold every committed record. If they do, a log that lacks some is fetched
+    /// again from the leader.
+    pub fn set_redundant(&mut self, is_redundant: bool) {
+        self.is_redundant = is_redundant;
     }
 
     /// Makes the replica the leader in `epoch`. Without other replicas, every written record is committed.
@@ -616,8 +627,9 @@ impl Partition {
             LogState::Open(log) if self.waits_for_flush() && !has_bug(Bug::AcknowledgeUnsynced) => {
                 self.high_watermark.min(log.recovery_point())
             }
-            LogState::Open(_) | LogState::Closed { .. } => self.high_watermark,
-            LogState::Busy { .. } | LogState::Offline => Offset::ZERO,
+            LogState::Open(_) => self.high_watermark,
+            // The log may have been closed for a repair, with unsynced records.
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => Offset::ZERO,
         })
     }
 
@@ -808,6 +820,10 @@ impl ManagedLog for Partition {
         self.log_if_open()
     }
 
+    fn has_lowered_retention(&mut self) -> &mut bool {
+        &mut self.has_lowered_retention
+    }
+
     fn has_log_job(&self) -> bool {
         self.has_log_job()
     }
@@ -834,12 +850,8 @@ mod tests {
 
     use ottla_metadata::config::{BrokerConfig, ConfigLayers, StaticConfig};
     use ottla_metadata::image::MetadataImage;
-    use ottla_protocol::record::{BatchBuilder, BatchOptions};
-    use ottla_protocol::time::{Monotonic, Now, Timestamp};
+    use ottla_protocol::time::{Monotonic, Timestamp};
     use ottla_protocol::types::TopicId;
-    use ottla_storage::append::{AppendContext, AppendOrigin, LeaderBatch};
-    use ottla_storage::io::simulated::SimulatedDisk;
-    use ottla_storage::recovery::OnCorruption;
 
     use super::*;
     use crate::shard::purgatory::Purgatory;
@@ -857,51 +869,6 @@ mod tests {
         let topic_config = Arc::new(EffectiveTopicConfig::of_topic("t", &MetadataImage::default(), &config));
         let id = PartitionId { topic_id: TopicId::ZERO, partition: 0 };
         Partition::new(id, "t".into(), 0, topic_config, LogState::Offline, Offset::ZERO)
-    }
-
-    #[test]
-    fn corrupt_log_is_truncated_once_other_replicas_have_all_records() {
-        let (disk, partition_dir, now) = (SimulatedDisk::new(0), PathBuf::from("/t-0"), Now::default());
-        let config = Arc::clone(&partition().topic_config.log);
-        let mut log = Log::create(disk.shared(), &partition_dir, config, None, Offset::ZERO, now, 0).unwrap();
-        let context = AppendContext {
-            origin: AppendOrigin::Client,
-            leader_epoch: LeaderEpoch(0),
-            transaction_version: 0,
-            now,
-        };
-        for _ in 0..3 {
-            let mut batch = BatchBuilder::new(BatchOptions::default());
-            batch.append(Timestamp(0), None, Some(&[7; 600]), &[]).unwrap();
-            let bytes = batch.build();
-            log.append_as_leader(&mut [LeaderBatch::new(&bytes).unwrap()], &context).unwrap();
-        }
-        drop(log);
-        disk.corrupt(&partition_dir.join("00000000000000000000.log"), |bytes| {
-            let middle = bytes.len() / 2;
-            bytes[middle] ^= 1;
-        });
-        let open = OpenContext {
-            topic_id: None,
-            recovery_point: Offset(3),
-            log_start_offset: Offset::ZERO,
-            was_compacted: false,
-            had_clean_shutdown: false,
-            on_corruption: OnCorruption::Fail,
-            journaled: None,
-            now,
-            seed: 0,
-        };
-        let log = LogState::Closed { partition_dir, open, is_new: false };
-        let mut partition = Partition { log, ..partition() };
-        assert!(partition.open_log_at_start(&disk.shared(), now).is_none());
-        assert!(
-            !partition.is_online() && !partition.set_may_truncate_corrupt_log(false),
-            "it may be the only copy"
-        );
-        assert!(partition.set_may_truncate_corrupt_log(true));
-        assert_eq!(partition.open_log_at_start(&disk.shared(), now).unwrap().log_end_offset(), Offset(1));
-        assert!(!partition.set_may_truncate_corrupt_log(true), "there is nothing to repair");
     }
 
     /// Between two leaderships a producer may have written, and ended its transaction, on another broker.

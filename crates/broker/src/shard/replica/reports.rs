@@ -85,29 +85,11 @@ impl ReplicaManager {
         }
     }
 
-    /// Reports corrupt logs of replicas that are in the ELR and not in the ISR. Once the controller knows
-    /// that they are lost, they can be truncated and fetched again.
-    pub(super) fn report_corrupt_replicas(&mut self, cx: &mut ShardContext) {
-        // The first report of a quarantined log may not have arrived.
+    /// Repeats the reports of all quarantined logs, because the first may not have arrived.
+    pub(super) fn repeat_quarantine_reports(&mut self, cx: &mut ShardContext) {
         let quarantined = self.partitions.values().filter(|partition| partition.is_quarantined());
         let quarantined: Vec<_> = quarantined.map(|partition| partition.id()).collect();
         self.report_quarantined_replicas(cx, &quarantined);
-        let local = cx.identity.node_id;
-        let corrupt = self.partitions.values().filter(|partition| partition.corrupt_log().is_some());
-        let eligible = corrupt.filter(|partition| {
-            let registration = cx.image.topics.partition(partition.id());
-            registration.is_some_and(|registration| {
-                let is_known = registration.directory(local) == Some(DirectoryId::LOST);
-                registration.has_leader()
-                    && !registration.isr.contains(&local)
-                    && registration.elr.contains(&local)
-                    && !is_known
-            })
-        });
-        let replicas: Vec<_> = eligible.map(|partition| (partition.id(), DirectoryId::LOST)).collect();
-        if !replicas.is_empty() {
-            cx.rpc.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
-        }
     }
 
     /// Reports those of the partitions whose logs are quarantined, unless the controller knows of them.

@@ -56,7 +56,7 @@ impl ReplicaManager {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             tracing::warn!(
                 partition = partition.name(),
-                "leader resigns: its log directory is full or stalled"
+                "leader resigns: its log directory is full or stalled, or its log is corrupt"
             );
             partition.pause_fetching_until(now + millis(cx.config.replication.lag_ms_max));
             changes.push((id, change));

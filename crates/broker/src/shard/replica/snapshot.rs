@@ -5,9 +5,13 @@ use std::path::PathBuf;
 
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{Offset, PartitionId, ProducerId};
+use ottla_storage::log::KeptRange;
 
 use super::ReplicaManager;
 use super::partition::LogState;
+
+/// Maximum number of corrupt ranges in the snapshot of a log.
+const CORRUPT_RANGES_MAX: usize = 100;
 
 /// The state of one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +51,8 @@ pub struct LogSnapshot {
     pub follower_lag: u64,
     /// The open transaction with the lowest first offset. It is boxed because most logs have none.
     pub oldest_transaction: Option<Box<OpenTransaction>>,
+    /// The first corrupt ranges.
+    pub corrupt_ranges: Box<[KeptRange]>,
     /// The state of a tiered log.
     pub tiering: Option<Box<TieringSnapshot>>,
 }
@@ -142,6 +148,7 @@ impl ReplicaManager {
         });
         ReplicaSnapshot::Open(LogSnapshot {
             tiering,
+            corrupt_ranges: log.corrupt_ranges().iter().take(CORRUPT_RANGES_MAX).cloned().collect(),
             is_leader: partition.is_leader(),
             is_uncleanable: self.logs.is_uncleanable(id),
             log_dir: narrow(partition.log_dir()),

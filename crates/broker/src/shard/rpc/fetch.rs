@@ -108,6 +108,10 @@ impl FetchParams {
     }
 }
 
+/// The replica id of a broker that reads committed batches from any replica, to repair its own. Source: Kafka
+/// `FetchRequest.DEBUGGING_CONSUMER_ID`.
+pub(crate) const REPAIR_REPLICA_ID: i32 = -2;
+
 /// Partitions of another shard to read.
 pub(crate) struct ShardRead {
     pub waiter: DelayedOperationId,

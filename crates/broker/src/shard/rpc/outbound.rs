@@ -31,6 +31,8 @@ pub(crate) enum OutboundRequestKind {
     Interrupt,
     /// ListOffsets: the start or end of a leader's log.
     Bounds(BoundsRequest),
+    /// Fetch: the batches of a corrupt range, from another replica.
+    Repair(PartitionId),
     /// AlterPartition: ISR changes of this shard's leaders.
     AlterPartition,
     /// CreateTopics: automatic creation of a topic.

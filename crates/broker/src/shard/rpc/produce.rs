@@ -21,6 +21,8 @@ pub(crate) struct AppendParams {
     pub record_errors_max: usize,
     /// Validation work that the shard may still do itself, in compressed bytes.
     pub inline_work_left: usize,
+    /// The partition whose batch is rejected to make the client refresh its metadata.
+    pub hinted_partition: Option<PartitionId>,
 }
 
 /// Batches for partitions of another shard.

@@ -192,7 +192,7 @@ impl Cluster {
     /// Expires a broker's session with the controller.
     pub fn expire_session(&mut self, id: i32) {
         let now = self.now.mono;
-        self.broker(id).handle_all(|| ShardInput::SessionExpiresAt(now));
+        self.broker(id).handle_all(|| ShardInput::Session(crate::message::Session::until(now)));
     }
 
     /// Returns the number of connections that one broker has opened to another.

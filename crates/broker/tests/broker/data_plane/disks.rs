@@ -289,25 +289,41 @@ fn failure_to_close_log_makes_stop_unclean() {
 }
 
 #[test]
-fn corrupt_log_is_offline_and_makes_stop_unclean() {
+fn corrupt_batch_of_only_replica_leaves_the_rest_usable() {
     let mut host = setup::broker();
-    for _ in 0..3 {
-        host.send(9, &produce(-1, batch(host.now, &["a"]))).pending();
-        host.run_jobs();
-    }
-    host.advance(std::time::Duration::from_secs(60));
-    host.crash(CrashMode::ProcessKill);
-    assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["b"])))), (0, 3));
-    host.send(9, &produce(-1, batch(host.now, &["a"]))).pending();
-    host.run_jobs();
-    host.advance(std::time::Duration::from_secs(60));
+    (0..3).for_each(|_| _ = host.call(&produce(1, batch(host.now, &["a"]))));
     host.disk.corrupt(Path::new("/data/orders-0/00000000000000000000.log"), |bytes| bytes[80] ^= 0xff);
-    host.disk.corrupt(Path::new("/data/orders-0/partition.metadata"), Vec::clear);
     host.crash(CrashMode::ProcessKill);
-    let rejected = produced(&host.call(&produce(1, batch(host.now, &["c"])))).0;
-    assert_eq!(rejected, STORAGE_ERROR);
-    assert_eq!(produced(&host.call(&produce_to(ORDERS, 1, 1, batch(host.now, &["c"])))).0, 0);
-    assert!(!host.stop(), "a clean start would not look at the log again");
+    for end in [3, 4] {
+        assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["b"])))), (0, end));
+        let errors = [0, 1, 2].map(|offset| fetched(&host.call(&fetch(offset, 0, 1))).error_code);
+        assert_eq!(errors, [0, ErrorCode::CORRUPT_MESSAGE.0, 0]);
+        host.restart();
+    }
+}
+
+#[test]
+fn full_disk_is_freed_at_once_when_retention_is_lowered() {
+    for (key, value) in [("retention.ms", "1"), ("retention.bytes", "10000")] {
+        let mut host = with_reserve("50000");
+        host.disk.set_capacity(1_500_000);
+        let value_of_record = "x".repeat(10_000);
+        let error =
+            |host: &mut BrokerHost| produced(&host.call(&produce(1, batch(host.now, &[&value_of_record])))).0;
+        while error(&mut host) == 0 {}
+        host.publish(&[metadata::topic_config("orders", "retention.bytes", Some("400000"))]);
+        for _ in 0..3 {
+            host.advance(std::time::Duration::from_secs(3));
+            host.run_until_idle();
+        }
+        assert_eq!(error(&mut host), STORAGE_ERROR, "the only segment has records that must stay");
+        host.publish(&[metadata::topic_config("orders", key, Some(value))]);
+        for _ in 0..3 {
+            host.advance(std::time::Duration::from_secs(1));
+            host.run_until_idle();
+        }
+        assert_eq!(error(&mut host), 0, "{key}");
+    }
 }
 
 /// An operator's usual remedy is to delete the topic and create it again.
@@ -325,7 +341,6 @@ fn topic_with_corrupt_log_can_be_recreated() {
     host.call(&produce(1, batch(host.now, &["b"])));
     host.disk.corrupt(Path::new("/data/orders-0/00000000000000000000.log"), |bytes| bytes[80] ^= 0xff);
     host.crash(CrashMode::ProcessKill);
-    assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["b"])))).0, STORAGE_ERROR);
     host.publish(&[metadata::delete(ORDERS)]);
     let id = ottla_protocol::types::TopicId(ottla_protocol::types::Uuid::from_u128(77));
     let again = metadata::Topic { id, ..ORDERS };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ottla_broker::message::Session;
 use ottla_broker::shard::ShardInput;
 use ottla_broker::testkit::BrokerHost;
 use ottla_broker::testkit::requests::{
@@ -23,7 +24,9 @@ const OUT_OF_RANGE: i16 = ErrorCode::OFFSET_OUT_OF_RANGE.0;
 
 fn renew_session(host: &mut BrokerHost) {
     let expires_at = host.now.mono + SESSION;
-    host.handle_all(|| ShardInput::SessionExpiresAt(expires_at));
+    host.handle_all(|| {
+        ShardInput::Session(Session { expires_at: expires_at + SESSION, lease_expires_at: expires_at })
+    });
 }
 
 /// A leader in epoch 0 with two records and a new session.

@@ -123,7 +123,8 @@ fn leader_syncs_when_isr_falls_below_minimum() {
 #[test]
 fn only_remaining_replica_has_synced_when_its_reassignment_completes() {
     on_two_replicas(&[TWO_IN_SYNC], |cluster| {
-        let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(vec![3]) }];
+        let partitions =
+            vec![ReassignablePartition { partition_index: 0, replicas: Some(vec![3]), ..Default::default() }];
         let topics = vec![ReassignableTopic { name: TOPIC.into(), partitions }];
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
         cluster.partition(1, 3);

@@ -109,6 +109,24 @@ fn replaced_coordinator_stops_serving_heartbeats() {
     });
 }
 
+#[test]
+fn coordinator_without_lease_needs_the_response_of_one_replica() {
+    on_three_brokers(&[], |cluster| {
+        with_offsets(cluster);
+        assert_eq!(heartbeat(cluster, 1), ErrorCode::UNKNOWN_MEMBER_ID);
+        cluster.expire_session(1);
+        let request = HeartbeatRequest {
+            group_id: GROUP.to_owned(),
+            member_id: "unknown".to_owned(),
+            ..Default::default()
+        };
+        cluster.pause(2);
+        assert_eq!(call(cluster, 4, &request, millis(300)).error_code, ErrorCode::UNKNOWN_MEMBER_ID.0);
+        cluster.pause(3);
+        assert_eq!(call(cluster, 4, &request, seconds(5)).error_code, ErrorCode::COORDINATOR_NOT_AVAILABLE.0);
+    });
+}
+
 /// Sends a request to broker 1, which must respond within `time`.
 fn call<R: ottla_protocol::message::Request>(
     cluster: &mut Cluster,

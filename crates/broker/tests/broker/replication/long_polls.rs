@@ -28,7 +28,11 @@ fn with_long_polls(scenario: impl Fn(&mut Cluster)) {
 }
 
 fn reassign(cluster: &mut Cluster, replicas: &[i32]) {
-    let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(replicas.to_vec()) }];
+    let partitions = vec![ReassignablePartition {
+        partition_index: 0,
+        replicas: Some(replicas.to_vec()),
+        ..Default::default()
+    }];
     let topics = vec![ReassignableTopic { name: TOPIC.into(), partitions }];
     let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
     cluster.controller().run(|controller, _| controller.alter_partition_reassignments(&request));

@@ -1,13 +1,14 @@
 //! Resolution of config layers into a typed [`BrokerConfig`], and the conversions that span several keys.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ottla_protocol::types::BrokerId;
 
 use super::{
-    AuthorizerConfig, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelegationTokenConfig,
-    GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MonitorConfig,
-    NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig,
+    AuthorizerConfig, BalancerConfig, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig,
+    DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig,
+    MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig,
     RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig,
     ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
@@ -46,6 +47,7 @@ impl BrokerConfig {
             remote_storage: RemoteStorageConfig::read(layers)?,
             metadata_log: MetadataLogConfig::read(layers)?,
             replication: ReplicationConfig::read(layers)?,
+            balancer: BalancerConfig::read(layers)?,
             groups: GroupCoordinatorConfig::read(layers)?,
             consumer_groups: ConsumerGroupConfig::read(layers)?,
             streams_groups: StreamsGroupConfig::read(layers)?,
@@ -134,6 +136,19 @@ pub(super) fn node_id(node_id: Option<i32>, broker_id: i32) -> Result<BrokerId, 
         }
         None if broker_id >= 0 => Ok(BrokerId(broker_id)),
         None => Err(StaticConfigError::Missing("node.id")),
+    }
+}
+
+pub(super) fn failure_detection(keys: &Keys<'_>, ms: i32) -> Result<Option<Duration>, StaticConfigError> {
+    const KEY: &str = "ottla.failure.detection.ms";
+    match ms {
+        // An operator who has chosen a session timeout has chosen when brokers are fenced.
+        _ if keys.is_set("broker.session.timeout.ms") && !keys.is_set(KEY) => Ok(None),
+        0 => Ok(None),
+        1000.. => Ok(Some(Duration::from_millis(ms.unsigned_abs().into()))),
+        _ => Err(StaticConfigError::InvalidValue(format!(
+            "Invalid value {ms} for configuration {KEY}: expected at least 1000, or 0 to turn it off"
+        ))),
     }
 }
 
@@ -442,11 +457,13 @@ mod tests {
                 log_dirs: vec!["/a".into(), "/b".into()],
                 cordoned_log_dirs: vec![],
                 partitions_with_skipped_records: Vec::new(),
+                skipped_corrupt_ranges: Vec::new(),
                 lost_log_dir_ids: vec![],
                 metadata_log_dir: "/a".into(),
                 shard_count: None,
                 heartbeat_interval_ms: 2000,
                 session_timeout_ms: 9000,
+                failure_detection: Some(Duration::from_secs(1)),
                 registration_timeout_ms: 60_000,
                 is_controlled_shutdown_enabled: true,
                 log_dir_failure_timeout_ms: 30_000,

@@ -107,6 +107,9 @@ impl Plan {
             "this cluster was taken over from ZooKeeper, and is not finalized\n  `ottla migrate rollback` \
              returns it to Kafka with ZooKeeper. For Kafka with KRaft, run `ottla migrate finalize` first."
         );
+        if let Some(reason) = way_back.corruption() {
+            bail!(reason);
+        }
         for node in survey.nodes.values() {
             let Some(program @ Program::Kafka(_)) = &node.program else { continue };
             let is_supported = |name: &String, level: &i16| {

@@ -129,7 +129,7 @@ fn unreachable_controller_is_rolled_once_in_each_run() {
 #[test]
 fn target_must_support_the_origin_and_the_feature_levels() {
     let check = |target, survey: &Survey, is_zookeeper_rollback_enabled| {
-        let way_back = WayBack { is_zookeeper_rollback_enabled, warnings: Vec::new() };
+        let way_back = WayBack { is_zookeeper_rollback_enabled, ..WayBack::default() };
         refusal(plan(target, &[]).check_cluster(survey, &way_back))
     };
     let mut survey = cluster("ook");

@@ -4,6 +4,8 @@ use anyhow::{anyhow, bail};
 use ottla_client::{
     Address, Admin, AutoCreate, BrokerDescription, ConfigEntry, ConfigResource, ConfigSource, Error, LogDir,
 };
+use ottla_metadata::config::NumberSet;
+use ottla_metadata::image::MAINTENANCE_BROKERS;
 use ottla_monitor::health;
 use ottla_monitor::report::DiskReport;
 use ottla_protocol::types::BrokerId;
@@ -163,10 +165,22 @@ impl BrokerStatus {
         health::Broker {
             state,
             is_cordoned: self.state() == BrokerState::Cordoned,
+            is_in_maintenance: self.is_in_maintenance(),
             rack: self.rack.clone(),
             disks: self.dirs.iter().flatten().map(disk).collect(),
             configs: health::CONFIG_KEYS.into_iter().filter_map(config).collect(),
         }
+    }
+
+    /// Returns `true` if the broker has reported that it is in maintenance.
+    pub fn is_in_maintenance(&self) -> bool {
+        let list = self.value::<String>(MAINTENANCE_BROKERS).unwrap_or_default();
+        NumberSet::parse(list.split(',')).contains(self.id.0)
+    }
+
+    /// Returns the state for tables.
+    pub fn state_label(&self) -> String {
+        format!("{}{}", self.state().name(), if self.is_in_maintenance() { ", maintenance" } else { "" })
     }
 
     /// Checks that the broker runs and has responded.
@@ -219,6 +233,7 @@ impl BrokerStatus {
             "port": self.address.port,
             "rack": self.rack,
             "state": self.state().name(),
+            "is_in_maintenance": self.is_in_maintenance(),
             "size_bytes": self.size(),
             "usable_bytes": self.usable_bytes_min(),
         })

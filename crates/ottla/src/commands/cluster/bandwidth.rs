@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_balancer::planner::Move;
 use ottla_client::{Admin, ConfigChange, ConfigResource, ConfigSource, Error};
-use ottla_operations::planner::Move;
 use ottla_protocol::error::ErrorCode;
 
 /// The broker configs for the throttle rates. The topic configs below select the throttled replicas.

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::bail;
+use ottla_balancer::planner::Move;
 use ottla_client::{Admin, ElectionType, Topic, TopicPartition};
 use ottla_monitor::format::{ids, plural};
-use ottla_operations::planner::{self, Move};
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
 
@@ -26,9 +26,15 @@ impl ClusterAdmin {
         let selected = self.selected_partitions(&options.topic).await?;
         let topics = self.admin.list_topics().await?;
         let election_type = if options.unclean { ElectionType::Unclean } else { ElectionType::Preferred };
-        let mut plan: Vec<Move> = topics.iter().flat_map(|topic| planner::unchanged(topic)).collect();
+        let mut plan: Vec<Move> = topics.iter().flat_map(|topic| unchanged(topic)).collect();
         plan.retain(|step| selected.is_empty() || selected.contains(&step.partition));
         plan.retain(|step| !is_elected(election_type, step.leader, &step.to));
+        if !options.unclean && !plan.is_empty() {
+            for broker in status::of_cluster(&self.admin).await?.iter().filter(|it| it.is_in_maintenance()) {
+                eprintln!("note: broker {} is in maintenance, and gets no leaderships", broker.id);
+                plan.retain(|step| step.to.first() != Some(&broker.id));
+            }
+        }
         if options.unclean {
             if !plan.is_empty() {
                 print_candidates(&plan, &topics, &status::of_cluster(&self.admin).await?);
@@ -78,9 +84,15 @@ impl ClusterAdmin {
     }
 }
 
+/// Returns a move without any change for each partition of `topic`.
+pub fn unchanged(topic: &Topic) -> impl Iterator<Item = Move> {
+    let name = |index| TopicPartition::new(topic.name.clone(), index);
+    topic.partitions.iter().map(move |it| Move::unchanged(name(it.index), it.leader, &it.isr, &it.replicas))
+}
+
 /// Returns the partitions that another replica than the preferred one leads.
 pub fn not_preferred(topics: &[Arc<Topic>]) -> impl Iterator<Item = Move> {
-    let all = topics.iter().flat_map(|topic| planner::unchanged(topic));
+    let all = topics.iter().flat_map(|topic| unchanged(topic));
     all.filter(|step| step.leader.zip(step.to.first()).is_some_and(|(leader, first)| leader != *first))
 }
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_balancer::planner::Move;
 use ottla_client::{Admin, ElectionType, Reassignment, Topic, TopicPartition};
 use ottla_monitor::format::counted;
-use ottla_operations::planner::Move;
 use ottla_protocol::types::BrokerId;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -206,7 +206,11 @@ async fn execute<'a>(
 /// Starts reassignments, and returns those that the controller has accepted.
 async fn start<'a>(admin: &Admin, steps: &[&'a Move]) -> anyhow::Result<Vec<&'a Move>> {
     let targets: Vec<_> = steps.iter().map(|step| (step.partition.clone(), Some(step.to.clone()))).collect();
-    let results = if steps.is_empty() { Vec::new() } else { admin.reassign_partitions(&targets).await? };
+    let results = match steps {
+        [] => Vec::new(),
+        _ if steps.iter().all(|step| step.is_pinned) => admin.reassign_partitions(&targets).await?,
+        _ => admin.reassign_planned_partitions(&targets).await?,
+    };
     let mut started = Vec::new();
     for (partition, result) in results {
         match result {

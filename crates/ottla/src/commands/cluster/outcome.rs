@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_operations::planner::Move;
+use ottla_balancer::planner::Move;
 use serde_json::{Value, json};
 
 use super::raw_ids;

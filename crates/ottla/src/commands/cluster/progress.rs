@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use ottla_balancer::planner::Move;
 use ottla_client::{Admin, TopicPartition};
 use ottla_monitor::format::list_partitions;
-use ottla_operations::planner::Move;
 use ottla_protocol::types::BrokerId;
 
 use crate::commands::output::bytes;

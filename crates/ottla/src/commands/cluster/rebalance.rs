@@ -1,14 +1,15 @@
 //! `ottla cluster rebalance` and `drain`, and changes of a replication factor: each checks a plan against the
 //! cluster, and prints or executes it.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
+use ottla_balancer::planner::{self, BrokerInfo, Disk, Move, Tolerance, TooFewBrokers};
 use ottla_client::Topic;
 use ottla_monitor::format::{ids, list_partitions, plural};
 use ottla_monitor::health::MIN_ISR;
-use ottla_operations::planner::{self, BrokerInfo, Move, TooFewBrokers};
 use ottla_protocol::types::BrokerId;
 
 use super::outcome::Outcome;
@@ -27,7 +28,21 @@ impl ClusterAdmin {
         moves::wait_for_existing(&self.admin, options, None).await?;
         let (brokers, topics) = (self.brokers().await?, self.admin.list_topics().await?);
         let replicas = usize::from(replicas.unwrap_or(0));
-        let mut plan = planner::rebalance(&infos(&brokers), topics.iter().map(Arc::as_ref), replicas)
+        let mut partitions = loaded(&brokers, &topics);
+        let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
+        let pinned = self.pinned_partitions(&names).await?;
+        for step in &mut partitions {
+            step.is_pinned =
+                pinned.get(&*step.partition.topic).is_some_and(|it| it.contains(step.partition.partition));
+        }
+        let pinned_count = partitions.iter().filter(|step| step.is_pinned).count();
+        if pinned_count > 0 {
+            let count = plural(pinned_count, "pinned partition");
+            self.print_message(&format!(
+                "{count} left out; `ottla cluster release` includes a partition again"
+            ))?;
+        }
+        let mut plan = planner::rebalance(&infos(&brokers), partitions, replicas, Tolerance::None)
             .map_err(|error| too_few_brokers(&error, &brokers, None, "lower --replicas"))?;
         // Even preferred leaders are not enough: after a restart, other replicas still lead.
         let reassigned: Vec<_> = plan.iter().map(|step| step.partition.clone()).collect();
@@ -76,8 +91,8 @@ impl ClusterAdmin {
             );
         } else if closed.is_empty() && (is_uneven(&replicas) || is_uneven(&leaders)) {
             self.print_message(
-                "the racks or the replication factors prevent an even spread: use racks of equal size, and \
-                 `ottla cluster rebalance --replicas 3`",
+                "the racks, the replication factors or the partitions' sizes prevent even counts: use racks of \
+                 equal size, and `ottla cluster rebalance --replicas 3`",
             )?;
         }
         Ok(waiting.is_empty())
@@ -130,8 +145,8 @@ impl ClusterAdmin {
         replicas: Option<usize>,
     ) -> anyhow::Result<Vec<Move>> {
         let topics = self.admin.list_topics().await?;
-        let plan = planner::drain(node, &infos(brokers), topics.iter().map(Arc::as_ref), replicas).map_err(
-            |error| {
+        let plan =
+            planner::drain(node, &infos(brokers), loaded(brokers, &topics), replicas).map_err(|error| {
                 let other = match error.possible {
                     0 => format!("delete the topic with `ottla topic delete {}`", error.partition.topic),
                     count => {
@@ -139,8 +154,7 @@ impl ClusterAdmin {
                     }
                 };
                 too_few_brokers(&error, brokers, Some(node), &other)
-            },
-        )?;
+            })?;
         self.check_min_isr(&plan, &topics).await?;
         check_shrinks(&plan)?;
         Ok(plan)
@@ -178,16 +192,15 @@ impl ClusterAdmin {
     ) -> anyhow::Result<Outcome> {
         moves::wait_for_existing(&self.admin, options, None).await?;
         let (brokers, topics) = (self.brokers().await?, self.admin.list_topics().await?);
-        let plan = planner::resize(topic, factor, &infos(&brokers), topics.iter().map(Arc::as_ref)).map_err(
-            |error| {
+        let plan =
+            planner::resize(topic, factor, &infos(&brokers), loaded(&brokers, &topics)).map_err(|error| {
                 too_few_brokers(
                     &error,
                     &brokers,
                     None,
                     &format!("use --replication-factor {}", error.possible),
                 )
-            },
-        )?;
+            })?;
         check_shrinks(&plan)?;
         self.apply_plan(plan, options).await
     }
@@ -208,7 +221,7 @@ impl ClusterAdmin {
 
     /// Executes `plan`, or prints it in a dry run. Skips offline partitions, which have no leader to copy
     /// from.
-    async fn apply_plan(&self, plan: Vec<Move>, options: MoveOptions) -> anyhow::Result<Outcome> {
+    pub(super) async fn apply_plan(&self, plan: Vec<Move>, options: MoveOptions) -> anyhow::Result<Outcome> {
         let (offline, plan): (Vec<_>, Vec<_>) = plan.into_iter().partition(|step| step.leader.is_none());
         if !offline.is_empty() {
             let names: Vec<String> = offline.iter().map(|step| step.partition.to_string()).collect();
@@ -248,7 +261,7 @@ impl ClusterAdmin {
         self.print_message(&format!("\nwould copy {copies}, delete {deletions}, and move {elections}"))
     }
 
-    fn finish(&self, outcome: &Outcome, options: MoveOptions) -> anyhow::Result<ExitCode> {
+    pub(super) fn finish(&self, outcome: &Outcome, options: MoveOptions) -> anyhow::Result<ExitCode> {
         if self.is_json {
             print_json(&outcome.to_json())?;
         }
@@ -272,11 +285,25 @@ fn check_shrinks(plan: &[Move]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns all partitions for the planner, each with the size of its largest replica.
+fn loaded(brokers: &[BrokerStatus], topics: &[Arc<Topic>]) -> Vec<Move> {
+    let mut sizes = BTreeMap::new();
+    for replica in brokers.iter().flat_map(|it| it.dirs.iter().flatten()).flat_map(|dir| &dir.replicas) {
+        let size = sizes.entry(&replica.partition).or_insert(0);
+        *size = replica.size_bytes.max(0).unsigned_abs().max(*size);
+    }
+    let all = topics.iter().flat_map(|topic| elections::unchanged(topic));
+    all.map(|step| Move { size: sizes.get(&step.partition).copied().unwrap_or(0), ..step }).collect()
+}
+
 fn infos(brokers: &[BrokerStatus]) -> Vec<BrokerInfo> {
     let info = |broker: &BrokerStatus| BrokerInfo {
         id: broker.id,
         rack: broker.rack.clone(),
         accepts_replicas: broker.state() == BrokerState::Up,
+        disk: (broker.dirs.iter().flatten())
+            .map(|dir| Disk::described(dir.total_bytes.unwrap_or(-1), dir.usable_bytes.unwrap_or(-1)))
+            .sum(),
     };
     brokers.iter().map(info).collect()
 }

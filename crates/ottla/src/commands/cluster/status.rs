@@ -9,9 +9,10 @@ use anyhow::bail;
 use ottla_client::{
     Error, FeatureDescription, QuorumDescription, QuorumReplica, RequestError, Topic, TopicPartition,
 };
-use ottla_monitor::format::{ids, list_partitions};
+use ottla_monitor::Cluster;
+use ottla_monitor::format::{bytes, ids, list_partitions};
 use ottla_monitor::health::{self, FETCH_TIMEOUT, Quorum, QuorumStatus, Snapshot};
-use ottla_monitor::report::Finding;
+use ottla_monitor::report::{BalancerReport, Finding};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
@@ -22,6 +23,9 @@ use crate::commands::broker::status::BrokerStatus;
 use crate::commands::broker::{self, optional_bytes};
 use crate::commands::output::{align_right, print_json, print_table, table};
 use crate::commands::{diagnose, terminal};
+
+/// Maximum number of the balancer's moves that are listed.
+const MOVES_MAX: usize = 10;
 
 /// The state of a cluster, as far as the client may describe it.
 pub struct Status {
@@ -39,6 +43,8 @@ pub struct Status {
     pub min_isrs: BTreeMap<String, usize>,
     /// The features, if a broker has reported them.
     pub features: Option<Vec<FeatureDescription>>,
+    /// The balancer, if it runs on a broker's node.
+    pub balancer: Option<BalancerReport>,
 }
 
 /// The leader and replica counts of one broker.
@@ -74,16 +80,27 @@ impl ClusterAdmin {
         // The requests run concurrently, so that unresponsive nodes cost only one timeout in total. Those
         // that need no controller use other connections.
         let local = Self { admin: self.admin.client().with_own_connections().admin(), is_json: self.is_json };
-        let (quorum, moves, brokers, min_isrs, features) = tokio::join!(
+        let monitors = Cluster::new(self.admin.client().with_own_connections());
+        let (quorum, moves, brokers, min_isrs, features, balancer) = tokio::join!(
             self.admin.describe_quorum(),
             self.admin.list_reassignments(),
             broker::status::of_brokers(&self.admin, cluster.brokers),
             local.min_isrs(&topics),
             local.admin.describe_features(),
+            monitors.balancer(),
         );
         let adding = moves.into_iter().flatten().map(|it| (it.partition, it.adding)).collect();
         let (min_isrs, features) = (min_isrs.unwrap_or_default(), features.ok());
-        Ok(Status { cluster_id: cluster.cluster_id, brokers, topics, quorum, adding, min_isrs, features })
+        Ok(Status {
+            cluster_id: cluster.cluster_id,
+            brokers,
+            topics,
+            quorum,
+            adding,
+            min_isrs,
+            features,
+            balancer,
+        })
     }
 }
 
@@ -169,7 +186,7 @@ impl Status {
                 broker.id.to_string(),
                 broker.address.to_string(),
                 broker.rack.clone().unwrap_or_default(),
-                broker.state().name().to_owned(),
+                broker.state_label(),
                 load.leaders.to_string(),
                 load.replicas.to_string(),
                 load.out_of_sync.to_string(),
@@ -189,6 +206,16 @@ impl Status {
                 "partitions being reassigned: {} (`ottla cluster reassignments`)",
                 self.adding.len()
             )?;
+        }
+        if let Some(report) = &self.balancer {
+            writeln!(out, "balancer: {}", report.summary())?;
+            for it in report.moves.iter().take(MOVES_MAX) {
+                let [from, to] =
+                    [&it.from, &it.to].map(|list| ids(&Vec::from_iter(list.iter().copied().map(BrokerId))));
+                let from = if it.from.is_empty() { String::new() } else { format!(" from {from}") };
+                let (copied, size) = (bytes(it.copied_bytes), bytes(it.size_bytes));
+                writeln!(out, "  {}-{}{from} to {to}: {copied} of {size}", it.topic, it.partition)?;
+            }
         }
         writeln!(out)?;
         diagnose::write_findings(&mut out, findings)
@@ -223,6 +250,7 @@ impl Status {
             "under_replicated": under_replicated,
             "not_led_by_preferred": not_preferred,
             "moving": self.adding.len(),
+            "balancer": self.balancer,
             "problems": findings,
         })
     }

@@ -88,9 +88,10 @@ fn to_json(survey: &Survey, way_back: &WayBack) -> Value {
             "brokers_not_started": raw_ids(&not_started(survey, way_back)),
         },
         "back_to_kraft": {
-            "is_possible": !survey.is_zookeeper_mode && !way_back.is_zookeeper_rollback_enabled,
+            "is_possible": !survey.is_zookeeper_mode && !way_back.is_zookeeper_rollback_enabled && way_back.corrupt_ranges.is_empty(),
             "oldest_release": oldest_release(&survey.features).map(|release| release.to_string()),
             "warnings": way_back.warnings,
+            "corrupt_ranges": way_back.corrupt_ranges,
         },
         "next_step": next_step(survey, way_back),
     })
@@ -115,6 +116,7 @@ fn summary(survey: &Survey, way_back: &WayBack) -> Vec<String> {
             true => ("possible, with `ottla migrate rollback`", "only after `ottla migrate finalize`".into()),
             false => ("not possible", format!("possible, to {release}")),
         };
+        let kraft = way_back.corruption().map_or(kraft, |reason| format!("blocked: {reason}"));
         lines.push(format!("back to Kafka with ZooKeeper: {zookeeper}"));
         lines.push(format!("back to Kafka with KRaft: {kraft}"));
         lines.extend(way_back.warnings.iter().map(|warning| format!("  {warning}")));
@@ -178,7 +180,7 @@ mod tests {
     #[test]
     fn next_step_follows_the_programs_and_the_origin() {
         let (kraft, zookeeper) =
-            (WayBack::default(), WayBack { is_zookeeper_rollback_enabled: true, warnings: Vec::new() });
+            (WayBack::default(), WayBack { is_zookeeper_rollback_enabled: true, ..WayBack::default() });
         assert!(next_step(&cluster("kkk"), &kraft).contains("migrate check"));
         assert!(next_step(&cluster("okk"), &kraft).starts_with("continue"));
         assert!(next_step(&cluster("ooo"), &kraft).contains("migrate finalize"));

@@ -419,7 +419,9 @@ impl State {
     }
 
     pub(super) fn used(&self) -> u64 {
-        self.files.values().map(|file| file.current.len() as u64).sum()
+        let linked =
+            self.current.values().flat_map(Directory::values).filter_map(|inode| self.files.get(inode));
+        linked.map(|file| file.current.len() as u64).sum()
     }
 
     fn new_inode(&mut self) -> InodeId {

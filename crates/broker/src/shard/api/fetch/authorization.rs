@@ -34,6 +34,11 @@ pub(super) fn mark_denied(cx: &ShardContext, context: &RequestContext, targets: 
     has_marked
 }
 
+/// Returns `true` if the client may read every partition, as a follower may.
+pub(super) fn is_broker(cx: &ShardContext, context: &RequestContext) -> bool {
+    cx.access(context).allows_on_cluster(ClusterAction)
+}
+
 /// Completes a delayed fetch whose client has lost a permission that it needs. The client chooses how long
 /// its fetch waits, and would otherwise get records that were produced long after the revocation.
 pub(crate) fn end_if_revoked(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) {
@@ -41,7 +46,7 @@ pub(crate) fn end_if_revoked(apis: &mut Apis<'_>, waiter: DelayedOperationId, no
     let Requester::Client(origin, _) = &delayed.requester else { return };
     let is_revoked = match delayed.params.reader() {
         ReaderKind::Consumer => mark_denied(apis.cx, &origin.context, &mut delayed.targets),
-        ReaderKind::Follower => !apis.cx.access(&origin.context).allows_on_cluster(ClusterAction),
+        ReaderKind::Follower => !is_broker(apis.cx, &origin.context),
     };
     if is_revoked {
         force_complete(apis, waiter, now);

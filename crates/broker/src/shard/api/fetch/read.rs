@@ -9,6 +9,7 @@ use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId};
 use ottla_replication::partition::leader::FollowerFetch;
+use ottla_storage::StorageError;
 use ottla_storage::log::{CachedRead, ColdRead, Log, ReadError, ReadRequest, Region};
 
 use super::remote::RemoteResult;
@@ -245,10 +246,15 @@ fn read_local(
         Ok(CachedRead::Cold(_)) if cx.disk.files().is_exhausted() => {}
         Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
         Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
-        Err(ReadError::Storage(error)) => return Err(partition.on_read_failed(error)),
+        Err(ReadError::Storage(error)) => {
+            let code = partition.on_read_failed(error, reader.now.mono);
+            partition.maybe_run_deferred_work(cx, reader.now);
+            return Err(code);
+        }
     }
     fetched.partition.aborted_transactions =
-        aborted(log, reader.params.isolation, fetch_offset, fetched.region.as_ref())?;
+        aborted(log, reader.params.isolation, fetch_offset, fetched.region.as_ref())
+            .map_err(|error| partition.on_read_failed(error, reader.now.mono))?;
     Ok(Read::Done(fetched))
 }
 
@@ -359,19 +365,14 @@ fn aborted(
     isolation: Isolation,
     from: Offset,
     region: Option<&Region>,
-) -> Result<Option<Vec<AbortedTransaction>>, ErrorCode> {
+) -> Result<Option<Vec<AbortedTransaction>>, StorageError> {
     let region = match (isolation, region) {
         (Isolation::ReadUncommitted, _) => return Ok(None),
         (Isolation::ReadCommitted, _) if has_bug(Bug::HideAborted) => return Ok(Some(Vec::new())),
         (Isolation::ReadCommitted, None) => return Ok(Some(Vec::new())),
         (Isolation::ReadCommitted, Some(region)) => region,
     };
-    let aborted = log.aborted_transactions(from, region.end_offset).map_err(|error| {
-        if !error.is_would_block() {
-            tracing::error!(%error, "failed to read the transaction index");
-        }
-        ErrorCode::KAFKA_STORAGE_ERROR
-    })?;
+    let aborted = log.aborted_transactions(from, region.end_offset)?;
     let aborted = aborted.into_iter().map(|transaction| AbortedTransaction {
         producer_id: transaction.producer_id.0,
         first_offset: transaction.first_offset.0,

@@ -16,7 +16,7 @@ use ottla_storage::validation::{BatchRejection, RejectedRecord};
 use super::Pending;
 use crate::shard::api::Apis;
 use crate::shard::api::verification::{self, Operation, VerificationResult};
-use crate::shard::context::ShardContext;
+use crate::shard::context::{ShardContext, millis};
 use crate::shard::job::validation::Validation;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;
@@ -61,6 +61,8 @@ pub(super) enum Rejection {
     Unverified(ErrorCode, Operation),
     Batch(BatchRejection),
     Append(AppendError),
+    /// The client must refresh its metadata, and then send the batch again (see `refresh_hints`).
+    RefreshHint,
 }
 
 fn append_to(
@@ -80,7 +82,7 @@ fn append_to(
     let verifies = apis.cx.config.transactions.is_partition_verification_enabled;
     let missing = apis.cx.missing_partition_error(id);
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
-    if !partition.is_leader() || apis.cx.may_be_replaced(now) {
+    if !partition.is_leader() || apis.cx.may_be_replaced(now) || is_isolated(apis.cx, partition, now) {
         return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
     let (topic_config, log_dir) = (Arc::clone(partition.topic_config()), partition.log_dir());
@@ -118,6 +120,12 @@ fn append_to(
     }
     let topic = Arc::clone(partition.topic());
     let log = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
+    // The log checks the sequence of a producer that it knows, so no later batch can overtake this one.
+    if params.hinted_partition == Some(id)
+        && log.producer_epoch(header.producer_id) == Some(header.producer_epoch)
+    {
+        return Err(Rejection::RefreshHint);
+    }
     let is_empty = log.log_end_offset().0 == 0;
     let is_new_producer = header.has_producer_id() && log.producer_epoch(header.producer_id).is_none();
     // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the
@@ -164,6 +172,17 @@ fn append_to(
     Ok((response, pending))
 }
 
+/// Returns `true` if this leader has lost both the controller and its in-sync followers. One of them has
+/// probably replaced it, and would discard the records that it acknowledges with `acks=1`.
+fn is_isolated(cx: &ShardContext, partition: &Partition, now: Now) -> bool {
+    !cx.has_lease(now)
+        && cx.config.node.failure_detection.is_some_and(|time| {
+            let time = time.max(2 * millis(cx.config.replication.fetch_wait_ms_max.into()));
+            let leader = partition.replicas().and_then(|replicas| replicas.leading());
+            leader.is_some_and(|leader| leader.is_isolated_for(time, now.mono))
+        })
+}
+
 /// Checks that the first batch of a transaction still has a valid verification guard, and that it does not
 /// overtake an earlier batch that waited for verification.
 fn check_verified(
@@ -207,7 +226,9 @@ impl Rejection {
     fn count(&self, cx: &mut ShardContext, id: PartitionId, size: usize) {
         match self {
             // Kafka rejects these batches before it tries to append them.
-            Self::Unverified(..) | Self::Code(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE) => return,
+            Self::Unverified(..)
+            | Self::Code(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE)
+            | Self::RefreshHint => return,
             Self::Batch(BatchRejection::Batch(ValidationError::Crc(_))) => {
                 cx.metrics.invalid_crc_batches += 1
             }
@@ -227,6 +248,7 @@ impl Rejection {
             },
             Self::Batch(error) => error.into(),
             Self::Append(error) => error.into(),
+            Self::RefreshHint => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         }
     }
 
@@ -268,7 +290,7 @@ impl Rejection {
                 });
             }
             // The error code is enough: the client has its own message for it.
-            Self::Code(_) | Self::Batch(_) | Self::Append(_) => {}
+            Self::Code(_) | Self::Batch(_) | Self::Append(_) | Self::RefreshHint => {}
         }
         response
     }

@@ -69,9 +69,10 @@ impl LogCheck {
         // A follower learns the high watermark late, so it may have stopped with committed records above its
         // own.
         let is_shortened = open.had_clean_shutdown && log_end < self.recovery_point;
+        let is_incomplete = report.lacks_oldest_segments || report.corrupt_range_count > 0;
         if report.lacks_synced_records {
             self.with_loss(Loss::Certain)
-        } else if log_end < high_watermark || may_be_emptied || is_shortened || report.lacks_oldest_segments {
+        } else if log_end < high_watermark || may_be_emptied || is_shortened || is_incomplete {
             self.with_loss(Loss::Possible)
         } else {
             None

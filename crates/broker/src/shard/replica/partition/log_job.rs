@@ -7,6 +7,8 @@
 //!      └────── open, in a job ───────┘ ▲                                    │
 //!                                      └──────────── the job ends ──────────┘
 //! ```
+//!
+//! The job that patches corrupt ranges closes the log, and ends like one that opens it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::TopicId;
 use ottla_storage::io::Disk;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
-use ottla_storage::log::{Log, LogFence, OpenContext};
+use ottla_storage::log::{Log, LogFence, OpenContext, Patch};
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
 use super::{LogState, Partition};
@@ -85,6 +87,44 @@ impl Partition {
         self.hand_over_log(cx, |log| LogTask::Truncate(log, truncation), now);
     }
 
+    /// Hands the log to a job that applies `patches`. Returns them if the log is not open, or is being
+    /// flushed, or no job may start.
+    pub fn begin_patching(
+        &mut self,
+        cx: &mut ShardContext,
+        patches: Vec<Patch>,
+        now: Now,
+    ) -> Result<(), Vec<Patch>> {
+        let may_start = self.may_start_log_job(cx, now) && !self.is_flushing();
+        let on_corruption = self.on_corruption();
+        let Some(log) = self.log_if_open().filter(|_| may_start) else { return Err(patches) };
+        // If the job fails, the log is recovered as after a crash.
+        let open = OpenContext {
+            topic_id: log.topic_id(),
+            recovery_point: log.recovery_point_checkpoint(),
+            log_start_offset: log.log_start_checkpoint(),
+            was_compacted: log.cleaned_up_to().is_some(),
+            had_clean_shutdown: false,
+            on_corruption,
+            journaled: None,
+            now,
+            seed: cx.random.next_u64(),
+        };
+        let (partition_dir, config) = (log.dir().to_path_buf(), Arc::clone(log.config()));
+        self.cleaned_up_to = log.cleaner_checkpoint();
+        let task = OpenTask {
+            partition_dir: partition_dir.clone(),
+            config,
+            context: open.clone(),
+            closes_incomplete: false,
+        };
+        let closed = LogState::Closed { partition_dir, open, is_new: false };
+        if let LogState::Open(log) = std::mem::replace(&mut self.log, closed) {
+            self.start_log_job(cx, log.fence(), LogTask::Patch(log, patches, task), now);
+        }
+        Ok(())
+    }
+
     /// Records the end of the job with this fence. Returns `false` if the job belongs to a log that has been
     /// deleted or taken offline since.
     pub fn end_log_job(&mut self, fence: &LogFence) -> bool {
@@ -115,7 +155,7 @@ impl Partition {
     /// Handles the result of opening the log. Too many open files or a full disk leave it closed, and any
     /// other failure takes it offline.
     pub fn on_opened(&mut self, disk: &Arc<dyn Disk>, result: Result<Opened, OpenError>, now: Now) {
-        let LogState::Closed { partition_dir, open, is_new } = &self.log else { return };
+        let LogState::Closed { open, is_new, .. } = &self.log else { return };
         let error = match result {
             Ok(opened) => return self.accept_log(&open.clone(), opened, now.mono),
             Err(OpenError::InconsistentTopicId { found, .. }) if *is_new => {
@@ -127,16 +167,20 @@ impl Partition {
             Err(error) => error,
         };
         tracing::error!(partition = self.name(), %error, "failed to open log; the partition is offline");
-        match error {
-            OpenError::Storage(error) if !error.is_corruption() && !error.is_name_too_long() => {
-                self.disk_failure = Some(error)
-            }
-            OpenError::Corrupt(_) => self.corrupt = Some(Box::new((partition_dir.clone(), open.clone()))),
-            OpenError::Storage(_) | OpenError::InconsistentTopicId { .. } => {}
+        if let OpenError::Storage(error) = error
+            && !error.is_corruption()
+            && !error.is_name_too_long()
+        {
+            self.disk_failure = Some(error);
         }
         self.log = LogState::Offline;
-        // The other replicas may have come to hold all records while the job ran.
-        self.set_may_truncate_corrupt_log(self.may_truncate_corrupt_log);
+    }
+
+    const fn on_corruption(&self) -> OnCorruption {
+        match self.replicas {
+            Some(_) => OnCorruption::Keep { is_redundant: self.is_redundant },
+            None => OnCorruption::KeepAll,
+        }
     }
 
     /// Returns the arguments for opening the log, or `None` if it must not be opened.
@@ -145,8 +189,7 @@ impl Partition {
         if self.lacks_remote_storage() || self.is_quarantined() || self.has_log_job() {
             return None;
         }
-        let on_corruption =
-            if self.may_truncate_corrupt_log { OnCorruption::Truncate } else { open.on_corruption };
+        let on_corruption = self.on_corruption();
         Some(OpenTask {
             partition_dir: partition_dir.clone(),
             config: Arc::clone(&self.topic_config.log),

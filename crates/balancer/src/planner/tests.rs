@@ -1,8 +1,5 @@
 //! Tests of the planner: examples, and properties of random clusters.
 
-use ottla_client::Partition;
-use ottla_protocol::types::{LeaderEpoch, TopicId};
-
 use super::*;
 
 /// Parses brokers such as `1 2@rack !3`, where `!` marks a cordoned broker.
@@ -10,34 +7,39 @@ fn brokers(text: &str) -> Vec<BrokerInfo> {
     let info = |item: &str| {
         let (is_cordoned, item) = (item.starts_with('!'), item.trim_start_matches('!'));
         let (id, rack) = item.split_once('@').map_or((item, None), |(id, rack)| (id, Some(rack.into())));
-        BrokerInfo { id: BrokerId(id.parse().unwrap()), rack, accepts_replicas: !is_cordoned }
+        BrokerInfo {
+            id: BrokerId(id.parse().unwrap()),
+            rack,
+            accepts_replicas: !is_cordoned,
+            disk: Disk::default(),
+        }
     };
     text.split_whitespace().map(info).collect()
 }
 
 /// Parses the replicas of each partition, such as `1,2 2,3`.
-fn topic(text: &str) -> Topic {
-    let partition = |(index, replicas): (usize, &str)| {
-        let replicas: Vec<_> = replicas.split(',').map(|id| BrokerId(id.parse().unwrap())).collect();
-        Partition {
-            index: i32::try_from(index).unwrap(),
-            leader: replicas.first().copied(),
-            leader_epoch: LeaderEpoch(0),
-            isr: replicas.clone(),
-            offline_replicas: Vec::new(),
-            replicas,
-        }
-    };
-    Topic {
-        name: "a".into(),
-        id: TopicId::default(),
-        is_internal: false,
-        partitions: text.split_whitespace().enumerate().map(partition).collect(),
-    }
+fn topic(text: &str) -> Vec<Move> {
+    named_topic("a", text)
 }
 
-fn after(topic: &Topic, moves: &[Move]) -> Vec<Vec<i32>> {
-    let mut replicas: Vec<Vec<BrokerId>> = topic.partitions.iter().map(|p| p.replicas.clone()).collect();
+fn named_topic(name: &str, text: &str) -> Vec<Move> {
+    let partition = |(index, replicas): (i32, &str)| {
+        let replicas: Vec<_> = replicas.split(',').map(|id| BrokerId(id.parse().unwrap())).collect();
+        Move::unchanged(TopicPartition::new(name, index), replicas.first().copied(), &replicas, &replicas)
+    };
+    (0..).zip(text.split_whitespace()).map(partition).collect()
+}
+
+fn rebalance(
+    brokers: &[BrokerInfo],
+    partitions: Vec<Move>,
+    replicas: usize,
+) -> Result<Vec<Move>, TooFewBrokers> {
+    super::rebalance(brokers, partitions, replicas, Tolerance::None)
+}
+
+fn after(topic: &[Move], moves: &[Move]) -> Vec<Vec<i32>> {
+    let mut replicas: Vec<Vec<BrokerId>> = topic.iter().map(|p| p.from.clone()).collect();
     for step in moves {
         replicas[usize::try_from(step.partition.partition).unwrap()] = step.to.clone();
     }
@@ -57,7 +59,7 @@ fn counts(replicas: &[Vec<i32>]) -> (BTreeMap<i32, usize>, BTreeMap<i32, usize>)
 #[test]
 fn new_broker_gets_its_share_with_minimal_moves() {
     let topic = topic("1,2 2,1 1,2 2,1 1,2 2,1");
-    let moves = rebalance(&brokers("1 2 3"), [&topic], 0).unwrap();
+    let moves = rebalance(&brokers("1 2 3"), topic.clone(), 0).unwrap();
     let (all, first) = counts(&after(&topic, &moves));
     assert_eq!(all, BTreeMap::from([(1, 4), (2, 4), (3, 4)]));
     assert_eq!(first, BTreeMap::from([(1, 2), (2, 2), (3, 2)]));
@@ -66,25 +68,25 @@ fn new_broker_gets_its_share_with_minimal_moves() {
 
 #[test]
 fn balanced_cluster_needs_no_moves() {
-    assert_eq!(rebalance(&brokers("1 2 3"), [&topic("1,2 2,3 3,1")], 2).unwrap(), []);
-    assert_eq!(rebalance(&brokers(""), [&topic("1,2")], 0).unwrap(), []);
+    assert_eq!(rebalance(&brokers("1 2 3"), topic("1,2 2,3 3,1"), 2).unwrap(), []);
+    assert_eq!(rebalance(&brokers(""), topic("1,2"), 0).unwrap(), []);
 }
 
 #[test]
 fn replication_factor_is_raised_to_target() {
     let topic = topic("1 1 1,2 1");
-    let moves = rebalance(&brokers("1@a 2@b 3@b"), [&topic], 2).unwrap();
+    let moves = rebalance(&brokers("1@a 2@b 3@b"), topic.clone(), 2).unwrap();
     let replicas = after(&topic, &moves);
     assert!(replicas.iter().all(|list| list.len() == 2 && list.contains(&1)), "{replicas:?}");
     assert_eq!(counts(&replicas).0, BTreeMap::from([(1, 4), (2, 2), (3, 2)]));
-    assert!(rebalance(&brokers("1 2"), [&topic], 3).is_err());
+    assert!(rebalance(&brokers("1 2"), topic.clone(), 3).is_err());
 }
 
 #[test]
 fn rebalance_preserves_rack_count() {
     let topic = topic("1,3 1,3 1,3 1,3");
     let brokers = brokers("1@a 2@a 3@b 4@b");
-    let replicas = after(&topic, &rebalance(&brokers, [&topic], 0).unwrap());
+    let replicas = after(&topic, &rebalance(&brokers, topic.clone(), 0).unwrap());
     assert!(replicas.iter().all(|list| list.iter().filter(|id| **id <= 2).count() == 1), "{replicas:?}");
     assert_eq!(counts(&replicas).0, BTreeMap::from([(1, 2), (2, 2), (3, 2), (4, 2)]));
 }
@@ -92,7 +94,7 @@ fn rebalance_preserves_rack_count() {
 #[test]
 fn drained_broker_has_no_replicas() {
     let topic = topic("1,2 2,3 3,1 4,3");
-    let moves = drain(BrokerId(3), &brokers("1 2 3 4"), [&topic], None).unwrap();
+    let moves = drain(BrokerId(3), &brokers("1 2 3 4"), topic.clone(), None).unwrap();
     assert_eq!(moves.len(), 3);
     let (all, _) = counts(&after(&topic, &moves));
     assert_eq!(all.get(&3), None);
@@ -102,30 +104,30 @@ fn drained_broker_has_no_replicas() {
 #[test]
 fn cordoned_broker_gets_no_replicas() {
     let topic = topic("1,2 2,1 1,2 2,1");
-    assert_eq!(rebalance(&brokers("1 2 !3"), [&topic], 0).unwrap(), []);
-    assert!(rebalance(&brokers("1 2 !3"), [&topic], 3).is_err());
-    let moves = drain(BrokerId(2), &brokers("1 2 !3 4"), [&topic], None).unwrap();
+    assert_eq!(rebalance(&brokers("1 2 !3"), topic.clone(), 0).unwrap(), []);
+    assert!(rebalance(&brokers("1 2 !3"), topic.clone(), 3).is_err());
+    let moves = drain(BrokerId(2), &brokers("1 2 !3 4"), topic.clone(), None).unwrap();
     assert_eq!(counts(&after(&topic, &moves)).0, BTreeMap::from([(1, 4), (4, 4)]));
-    assert!(drain(BrokerId(2), &brokers("1 2 !3"), [&topic], None).is_err());
+    assert!(drain(BrokerId(2), &brokers("1 2 !3"), topic.clone(), None).is_err());
 }
 
 #[test]
 fn rack_of_cordoned_broker_counts() {
-    let moves = rebalance(&brokers("1@a 2@b !3@a"), [&topic("2,3 2,3")], 0).unwrap();
+    let moves = rebalance(&brokers("1@a 2@b !3@a"), topic("2,3 2,3"), 0).unwrap();
     assert_eq!(moves, []);
 }
 
 #[test]
 fn drain_fails_without_enough_brokers() {
-    let error = drain(BrokerId(1), &brokers("1 2"), [&topic("1,2")], None).unwrap_err();
+    let error = drain(BrokerId(1), &brokers("1 2"), topic("1,2"), None).unwrap_err();
     assert_eq!(error.to_string(), "a-0 needs 2 replicas, and only 1 broker can hold one");
 }
 
 #[test]
 fn drain_deletes_replica_only_if_allowed_and_no_broker_can_take_it() {
     let (brokers, topic) = (brokers("1 2 3"), topic("3,1,2 3,1"));
-    assert!(drain(BrokerId(3), &brokers, [&topic], Some(3)).is_err());
-    let moves = drain(BrokerId(3), &brokers, [&topic], Some(2)).unwrap();
+    assert!(drain(BrokerId(3), &brokers, topic.clone(), Some(3)).is_err());
+    let moves = drain(BrokerId(3), &brokers, topic.clone(), Some(2)).unwrap();
     assert_eq!(after(&topic, &moves), [[1, 2], [2, 1]]);
 }
 
@@ -133,23 +135,23 @@ fn drain_deletes_replica_only_if_allowed_and_no_broker_can_take_it() {
 fn leaderships_pass_through_broker_in_between() {
     // Brokers 1 and 3 share no partition, and broker 2 differs from each by one.
     let (brokers, topic) = (brokers("1 2 3"), topic("1,2 1,2 1 2,3 2,3 3"));
-    let moves = rebalance(&brokers, [&topic], 0).unwrap();
+    let moves = rebalance(&brokers, topic.clone(), 0).unwrap();
     assert_eq!(counts(&after(&topic, &moves)).1, BTreeMap::from([(1, 2), (2, 2), (3, 2)]));
     assert_eq!(moves.iter().map(Move::copies).sum::<usize>(), 0);
 }
 
 #[test]
 fn new_broker_gets_share_of_every_topic() {
-    let (first, second) = (topic(&"1 ".repeat(20)), Topic { name: "b".into(), ..topic("1 1 1 1") });
-    let moves = rebalance(&brokers("1 2"), [&first, &second], 0).unwrap();
+    let (first, second) = (topic(&"1 ".repeat(20)), named_topic("b", "1 1 1 1"));
+    let moves = rebalance(&brokers("1 2"), [first, second].concat(), 0).unwrap();
     assert_eq!((moves.len(), moves.iter().filter(|it| &*it.partition.topic == "b").count()), (12, 2));
 }
 
 #[test]
 fn lower_factor_keeps_in_sync_replicas_then_racks_then_leader() {
     let mut topic = topic("1,2,3 2,1,3 1,2,3");
-    topic.partitions[2].isr.pop();
-    let moves = resize("a", 2, &brokers("1@a 2@a 3@b"), [&topic]).unwrap();
+    topic[2].isr.pop();
+    let moves = resize("a", 2, &brokers("1@a 2@a 3@b"), topic.clone()).unwrap();
     assert_eq!(after(&topic, &moves), [[1, 3], [2, 3], [1, 2]]);
 }
 
@@ -164,13 +166,14 @@ impl Random {
 }
 
 /// Returns up to 6 brokers in up to 3 racks, and up to 24 partitions that favor the brokers with low ids.
-fn random_cluster(seed: u64) -> (Vec<BrokerInfo>, Topic) {
+fn random_cluster(seed: u64) -> (Vec<BrokerInfo>, Vec<Move>) {
     let mut random = Random(seed);
     let (count, racks) = (2 + random.below(5), random.below(4));
     let mut broker = |id| BrokerInfo {
         id: BrokerId(id),
         rack: (racks > 0).then(|| random.below(racks).to_string()),
         accepts_replicas: id == 1 || random.below(5) > 0,
+        disk: Disk::default(),
     };
     let brokers: Vec<BrokerInfo> = (1..).take(count).map(&mut broker).collect();
     let mut partitions = Vec::new();
@@ -183,7 +186,7 @@ fn random_cluster(seed: u64) -> (Vec<BrokerInfo>, Topic) {
     (brokers, topic(&partitions.join(" ")))
 }
 
-fn applied(before: &Topic, moves: &[Move]) -> Topic {
+fn applied(before: &[Move], moves: &[Move]) -> Vec<Move> {
     let list = |ids: &Vec<i32>| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     topic(&after(before, moves).iter().map(list).collect::<Vec<_>>().join(" "))
 }
@@ -207,10 +210,10 @@ fn check_moves(brokers: &[BrokerInfo], moves: &[Move], racks_lost_max: usize, se
 fn rebalance_of_random_cluster_is_safe_even_and_final() {
     for seed in 0..1_000 {
         let (brokers, topic) = random_cluster(seed);
-        let moves = rebalance(&brokers, [&topic], 0).unwrap();
+        let moves = rebalance(&brokers, topic.clone(), 0).unwrap();
         check_moves(&brokers, &moves, 0, seed);
         assert!(moves.iter().all(|step| step.from.len() == step.to.len()), "seed {seed}");
-        assert_eq!(rebalance(&brokers, [&applied(&topic, &moves)], 0).unwrap(), [], "seed {seed}");
+        assert_eq!(rebalance(&brokers, applied(&topic, &moves), 0).unwrap(), [], "seed {seed}");
 
         let replicas = after(&topic, &moves);
         let (all, first) = counts(&replicas);
@@ -239,13 +242,98 @@ fn resize_and_drain_of_random_cluster_reach_their_goal() {
     for seed in 0..1_000 {
         let (brokers, topic) = random_cluster(seed);
         let factor = 1 + seed as usize % brokers.iter().filter(|it| it.accepts_replicas).count();
-        let moves = resize("a", factor, &brokers, [&topic]).unwrap();
+        let moves = resize("a", factor, &brokers, topic.clone()).unwrap();
         check_moves(&brokers, &moves, 0, seed);
         assert!(after(&topic, &moves).iter().all(|ids| ids.len() == factor), "seed {seed}");
         assert!(moves.iter().all(|it| it.copies() == factor.saturating_sub(it.from.len())), "seed {seed}");
 
-        let moves = drain(BrokerId(2), &brokers, [&topic], Some(1)).unwrap();
+        let moves = drain(BrokerId(2), &brokers, topic.clone(), Some(1)).unwrap();
         check_moves(&brokers, &moves, 1, seed);
         assert_eq!(counts(&after(&topic, &moves)).0.get(&2), None, "seed {seed}");
     }
+}
+
+const MIB: u64 = 1 << 20;
+
+/// Returns `partitions` after `moves`, with their loads.
+fn moved(partitions: &[Move], moves: &[Move]) -> Vec<Move> {
+    let target =
+        |step: &Move| moves.iter().find(|it| it.partition == step.partition).unwrap_or(step).to.clone();
+    partitions.iter().map(|step| Move { from: target(step), to: target(step), ..step.clone() }).collect()
+}
+
+/// Returns the largest distance of a broker from the mean of `load`, as a part of that mean.
+fn deviation(brokers: &[BrokerInfo], partitions: &[Move], role: Role, load: fn(&Move) -> u64) -> f64 {
+    let of = |id| partitions.iter().filter(|it| role.holders(it).contains(&id)).map(load).sum::<u64>() as f64;
+    let mean = brokers.iter().map(|it| of(it.id)).sum::<f64>() / brokers.len() as f64;
+    brokers.iter().map(|it| (of(it.id) / mean - 1.0).abs()).fold(0.0, f64::max)
+}
+
+#[test]
+fn new_broker_gets_its_share_of_bytes_traffic_and_counts_and_the_plan_is_final() {
+    for seed in 0..200 {
+        let (mut random, brokers) = (Random(seed), brokers("1 2 3 4"));
+        let mut busy = topic(&"1,2,3 2,3,1 3,1,2 ".repeat(8 + random.below(8)));
+        for step in &mut busy {
+            step.size = (20 + random.below(60) as u64) * MIB;
+            step.traffic = step.size / 100 + random.below(100_000) as u64;
+        }
+        let before = [named_topic("__idle", &"1,2,3 ".repeat(50)), busy].concat();
+        let moves = super::rebalance(&brokers, before.clone(), 0, Tolerance::Steady).unwrap();
+        let after = moved(&before, &moves);
+        for role in [Role::Replica, Role::Leader] {
+            let loads: [fn(&Move) -> u64; 3] = [|it| it.size, |it| it.traffic, |_| 1];
+            let deviations = loads.map(|load| deviation(&brokers, &after, role, load));
+            assert!(deviations.iter().all(|it| *it < 0.15), "seed {seed}, {role:?}: {deviations:?}");
+        }
+        let copied: u64 = moves.iter().map(|it| it.size * it.copies() as u64).sum();
+        assert!(copied < before.iter().map(|it| it.size).sum::<u64>() * 85 / 100, "seed {seed}");
+
+        let noisy = |step: &Move| Move {
+            traffic: step.traffic * (90 + random.below(20) as u64) / 100,
+            ..step.clone()
+        };
+        let later = after.iter().map(noisy).collect();
+        assert_eq!(super::rebalance(&brokers, later, 0, Tolerance::Steady).unwrap(), [], "seed {seed}");
+    }
+}
+
+#[test]
+fn equal_counts_with_unequal_bytes_are_evened_out() {
+    let (mut topic, brokers) = (topic("1 1 1 1 2 2 2 2"), brokers("1 2"));
+    topic[..4].iter_mut().for_each(|step| step.size = 100 * MIB);
+    let after = moved(&topic, &rebalance(&brokers, topic.clone(), 0).unwrap());
+    assert_eq!(deviation(&brokers, &after, Role::Replica, |it| it.size), 0.0);
+    assert_eq!(deviation(&brokers, &after, Role::Replica, |_| 1), 0.0);
+}
+
+#[test]
+fn pinned_and_recently_moved_replicas_stay() {
+    let mut topic = topic("1,2 1,2 1,2 1,2");
+    topic[..2].iter_mut().for_each(|step| step.is_pinned = true);
+    topic[2..].iter_mut().for_each(|step| step.left = vec![BrokerId(2), BrokerId(3)]);
+    assert_eq!(rebalance(&brokers("1 2 3"), topic, 0).unwrap(), []);
+}
+
+#[test]
+fn rebuild_replaces_only_dead_replicas_of_partitions_with_a_leader() {
+    let mut topic = topic("1,2,3 3,1 3 3,2 1,2");
+    topic.iter_mut().for_each(|step| step.isr.retain(|id| step.from.len() == 1 || id.0 != 3));
+    (topic[2].leader, topic[3].is_pinned) = (None, true);
+    let moves = rebuild(&[BrokerId(3)].into(), &brokers("1 2 !3 4"), topic.clone());
+    assert_eq!(after(&topic, &moves), [vec![1, 2, 4], vec![4, 1], vec![3], vec![3, 2], vec![1, 2]]);
+}
+
+#[test]
+fn full_disk_sheds_what_is_needed_and_does_not_get_it_back() {
+    let (mut topic, mut brokers) = (topic("1 1 1 1"), brokers("1 2 3"));
+    topic.iter_mut().zip([70, 9, 8, 3]).for_each(|(step, size)| step.size = size * MIB);
+    for (broker, (total, used)) in brokers.iter_mut().zip([(100, 90), (100, 79), (1000, 0)]) {
+        broker.disk = Disk { total: total * MIB, used: used * MIB };
+    }
+    let moves = shed(BrokerId(1), 10 * MIB, |_| true, &brokers, topic.clone());
+    assert_eq!(after(&topic, &moves), [[1], [3], [1], [3]]);
+    (brokers[0].disk.used, brokers[2].disk.used) = (78 * MIB, 12 * MIB);
+    let back = rebalance(&brokers, moved(&topic, &moves), 0).unwrap();
+    assert!(back.iter().all(|step| step.added().all(|id| id.0 != 1)), "{back:?}");
 }

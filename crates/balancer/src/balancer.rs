@@ -1,0 +1,511 @@
+//! The state machine that decides when to plan, and executes a plan a few moves at a time.
+//!
+//! ```text
+//! at most one broker or rack down for long ──► rebuild
+//! all brokers up, a disk above 85 %        ──► shed
+//! all replicas in sync                     ──► balance, and elect the preferred leaders
+//! ```
+//!
+//! It has no durable state. The metadata has the reassignments in progress, and a successor plans again once
+//! they are complete.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_metadata::config::{BalancerConfig, NumberSet};
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::{BrokerId, TopicPartition};
+
+use crate::planner::{self, BrokerInfo, DISK_FULL_RATIO, DISK_SHED_RATIO, Disk, Move, Tolerance};
+use crate::survey::{Survey, find};
+use crate::usage::Usage;
+use crate::{Obstacle, Progress, Reason, Requests, Status};
+
+/// Time between two steps while a plan is executed.
+const STEP_INTERVAL: Duration = Duration::from_millis(250);
+/// Number of partitions for each of which the intervals pass once more.
+const PARTITIONS_PER_INTERVAL: usize = 5000;
+/// Maximum number of leaderships that move in one step.
+const ELECTIONS_MAX: usize = 100;
+/// Time for which a replica or a leadership does not return to a broker that it has left.
+const HISTORY_TIME: Duration = Duration::from_secs(3600);
+/// Time for which the destination of a move is down before the move is canceled. It may only be restarting.
+const CANCEL_DELAY: Duration = Duration::from_secs(60);
+/// Time without progress after which a move is canceled. Its source may be corrupt.
+const STALL_TIME_MAX: Duration = Duration::from_secs(900);
+/// Time after shedding in which the brokers delete the files, so that the disk still appears full.
+const SHED_DELAY: Duration = Duration::from_secs(120);
+
+/// The moves of one plan that have not started, or whose start the metadata does not show yet.
+#[derive(Debug)]
+struct Plan {
+    reason: Reason,
+    queue: Vec<Move>,
+    /// The partitions for which a reassignment was requested.
+    started: BTreeSet<TopicPartition>,
+    /// The start, and the bytes that remained then.
+    began: (Monotonic, u64),
+}
+
+/// The balancer of one controller epoch.
+#[derive(Debug)]
+pub struct Balancer {
+    /// `auto.leader.rebalance.enable`. Without it, only the leaders of moved partitions are elected.
+    elects_all: bool,
+    usage: Usage,
+    /// The brokers that accepted replicas at the last step.
+    accepting: BTreeSet<BrokerId>,
+    down_since: BTreeMap<BrokerId, Monotonic>,
+    plan: Option<Plan>,
+    /// The goal of the last planning, unless the brokers have changed since.
+    planned_for: Option<Reason>,
+    /// The brokers that each partition has left, and when.
+    history: BTreeMap<TopicPartition, Vec<(BrokerId, Monotonic)>>,
+    /// The smallest rest of each reassignment in progress, and its time.
+    least_remaining: BTreeMap<TopicPartition, (u64, Monotonic)>,
+    next_measurement: Monotonic,
+    next_plan: Monotonic,
+    next_shed: Monotonic,
+    next_step: Monotonic,
+    status: Status,
+}
+
+/// The inputs of one step.
+struct Step<'a> {
+    image: &'a MetadataImage,
+    config: &'a BalancerConfig,
+    survey: Survey<'a>,
+    interval: Duration,
+    now: Monotonic,
+}
+
+impl Balancer {
+    /// Creates a balancer that knows nothing. `elects_all` is `auto.leader.rebalance.enable`.
+    #[must_use]
+    pub fn new(elects_all: bool) -> Self {
+        Self {
+            elects_all,
+            usage: Usage::default(),
+            accepting: BTreeSet::new(),
+            down_since: BTreeMap::new(),
+            plan: None,
+            planned_for: None,
+            history: BTreeMap::new(),
+            least_remaining: BTreeMap::new(),
+            next_measurement: Monotonic(0),
+            next_plan: Monotonic(0),
+            next_shed: Monotonic(0),
+            next_step: Monotonic(0),
+            status: Status::default(),
+        }
+    }
+
+    /// Returns the result of the last step.
+    #[must_use]
+    pub const fn status(&self) -> &Status {
+        &self.status
+    }
+
+    /// Returns the time of the next call of [`Self::step`].
+    #[must_use]
+    pub const fn poll_deadline(&self) -> Monotonic {
+        self.next_step
+    }
+
+    /// Handles the DescribeLogDirs response of a broker, for all its replicas.
+    pub fn on_log_dirs(
+        &mut self,
+        image: &MetadataImage,
+        broker: BrokerId,
+        response: &DescribeLogDirsResponse,
+        now: Monotonic,
+    ) {
+        if response.error_code == 0 {
+            self.usage.record(
+                broker,
+                response,
+                |it| find(image, it).is_some_and(|it| it.leader == broker),
+                now,
+            );
+        }
+    }
+
+    /// Decides what to do about the committed metadata `image`. O(partitions), and more when it plans.
+    pub fn step(&mut self, image: &MetadataImage, config: &BalancerConfig, now: Monotonic) -> Requests {
+        let survey = Survey::new(image);
+        let scale = u32::try_from(survey.partition_count / PARTITIONS_PER_INTERVAL + 1).unwrap_or(u32::MAX);
+        let step =
+            Step { image, config, survey, interval: millis(config.interval_ms).saturating_mul(scale), now };
+        let mut requests = Requests::default();
+        self.track_brokers(&step, &mut requests);
+        self.cancel_stuck_moves(&step, &mut requests);
+        self.prune_plan(&step);
+        self.status.obstacle = match self.goal(&step) {
+            Ok(reason) => self.pursue(&reason, &step, &mut requests),
+            Err(obstacle) => {
+                self.next_plan = self.next_plan.max(now + step.interval);
+                Some(obstacle)
+            }
+        };
+        self.update_status(&step);
+        let is_busy = self.plan.is_some() || requests.elect.is_some();
+        let wait = if is_busy { STEP_INTERVAL.saturating_mul(scale) } else { step.interval / 5 };
+        self.next_step = now + wait.min(step.interval);
+        requests
+    }
+
+    fn track_brokers(&mut self, step: &Step<'_>, requests: &mut Requests) {
+        let (cluster, now) = (&step.image.cluster, step.now);
+        self.down_since.retain(|id, _| {
+            !cluster.is_active(*id) && (cluster.broker(*id).is_some() || step.survey.down.contains_key(id))
+        });
+        for id in step.survey.down.keys() {
+            self.down_since.entry(*id).or_insert(now);
+        }
+        self.usage.brokers.retain(|id, _| cluster.is_active(*id));
+        let open =
+            cluster.brokers.values().filter(|broker| broker.is_active() && broker.has_uncordoned_dir());
+        let accepting: BTreeSet<_> = open.map(|broker| broker.id).collect();
+        if accepting != self.accepting {
+            // The plan and the history were for another cluster.
+            (self.accepting, self.plan, self.next_plan) = (accepting, None, now + step.interval);
+            self.history.clear();
+            self.planned_for = None;
+        }
+        if self.next_measurement > now {
+            return;
+        }
+        self.next_measurement = now + step.interval;
+        requests.measure = cluster.brokers.keys().copied().filter(|id| cluster.is_active(*id)).collect();
+        self.usage.retain(|partition| find(step.image, partition).is_some());
+        self.history.retain(|_, left| {
+            left.retain(|(_, at)| now.since(*at) < HISTORY_TIME);
+            !left.is_empty()
+        });
+        let listed = NumberSet::parse(&step.config.full_brokers);
+        let is_full = |id: &&BrokerId| match self.usage.brokers.get(id) {
+            None => listed.contains(id.0),
+            Some(usage) => {
+                let limit = if listed.contains(id.0) { DISK_SHED_RATIO } else { DISK_FULL_RATIO };
+                !usage.disks.is_empty() && usage.disks.iter().all(|disk| disk.ratio(0) > limit)
+            }
+        };
+        let full = NumberSet::default().with(cluster.brokers.keys().filter(is_full).map(|id| id.0..=id.0));
+        if full != listed {
+            requests.set_full_brokers(&full);
+        }
+    }
+
+    /// Cancels the moves that make no progress, or go to brokers that stay down, unless an operator has
+    /// placed them.
+    fn cancel_stuck_moves(&mut self, step: &Step<'_>, requests: &mut Requests) {
+        let delay = replace_after(step.config).map_or(CANCEL_DELAY, |it| it.min(CANCEL_DELAY));
+        for (partition, state) in &step.survey.reassigning {
+            let is_lost =
+                |id: &BrokerId| self.down_since.get(id).is_some_and(|at| step.now.since(*at) >= delay);
+            // Without an original replica in the ISR, a cancellation could elect uncleanly.
+            let is_safe =
+                state.has_leader() && state.isr.iter().any(|id| !state.adding_replicas.contains(id));
+            let is_stalled = self
+                .least_remaining
+                .get(partition)
+                .is_some_and(|(_, since)| step.now.since(*since) >= STALL_TIME_MAX);
+            let is_stuck = is_stalled || state.adding_replicas.iter().any(is_lost);
+            if is_stuck && is_safe && !is_pinned(step.image, partition) {
+                // The next plan must not repeat the move.
+                let left = state.adding_replicas.iter().map(|id| (*id, step.now));
+                self.history.entry(partition.clone()).or_default().extend(left.filter(|_| is_stalled));
+                requests.reassign(partition, state.partition_epoch, None);
+            }
+        }
+    }
+
+    /// Removes the moves that have started or no longer apply, and ends a plan that is complete.
+    fn prune_plan(&mut self, step: &Step<'_>) {
+        let Some(plan) = &mut self.plan else { return };
+        plan.queue.retain(|planned| {
+            let state = find(step.image, &planned.partition);
+            state.is_some_and(|it| it.replicas == planned.from && !it.is_reassigning() && it.has_leader())
+                && !is_pinned(step.image, &planned.partition)
+        });
+        self.next_plan = step.now + step.interval;
+        if matches!(plan.reason, Reason::FullDisk(_)) {
+            self.next_shed = step.now + SHED_DELAY;
+        }
+        let is_own = |(partition, _): &(TopicPartition, _)| plan.started.contains(partition);
+        let is_complete = plan.queue.is_empty() && !step.survey.reassigning.iter().any(is_own);
+        // The reassignments of an operator change the loads that the plan was for.
+        let is_overtaken = plan.reason == Reason::Uneven && !step.survey.reassigning.iter().all(is_own);
+        if is_complete || is_overtaken {
+            self.plan = None;
+        }
+    }
+
+    /// Returns the most urgent reason to move replicas that the cluster's state allows.
+    fn goal(&self, step: &Step<'_>) -> Result<Reason, Obstacle> {
+        let (cluster, survey) = (&step.image.cluster, &step.survey);
+        if let Some(broker) = cluster.unfenced_brokers().find(|broker| !broker.is_ottla()) {
+            return Err(Obstacle::Kafka(broker.id));
+        }
+        let maintenance = NumberSet::parse(&step.config.maintenance_brokers);
+        let dead = self.dead_brokers(step, &maintenance)?;
+        if dead.is_empty()
+            && let Some(id) = cluster.brokers.keys().find(|id| maintenance.contains(id.0))
+        {
+            return Err(Obstacle::Maintenance(*id));
+        }
+        let is_measured = |id: &BrokerId| {
+            let usage = self.usage.brokers.get(id);
+            usage.is_some_and(|usage| usage.has_traffic && step.now.since(usage.at) <= 5 * step.interval)
+        };
+        if !cluster.brokers.keys().filter(|id| cluster.is_active(**id)).all(is_measured) {
+            return Err(Obstacle::Measuring);
+        }
+        if !dead.is_empty() {
+            return Ok(Reason::Dead(dead));
+        }
+        let is_shedding = self.plan.as_ref().and_then(|plan| match plan.reason {
+            Reason::FullDisk(id) => Some(id),
+            _ => None,
+        });
+        let full = is_shedding
+            .or_else(|| self.full_disks().next().filter(|_| self.next_shed <= step.now).map(|it| it.0));
+        // A broker cannot catch up on a full disk.
+        match survey.lagging.iter().find(|id| Some(**id) != full) {
+            Some(id) => Err(Obstacle::CatchingUp(*id)),
+            None => Ok(full.map_or(Reason::Uneven, Reason::FullDisk)),
+        }
+    }
+
+    /// Returns the brokers whose replicas are to be rebuilt, which are none if all brokers are up.
+    ///
+    /// Errors: a broker is down, and none may be replaced.
+    fn dead_brokers(&self, step: &Step<'_>, maintenance: &NumberSet) -> Result<Vec<BrokerId>, Obstacle> {
+        let down: Vec<BrokerId> = step.survey.down.keys().copied().collect();
+        let Some(first) = down.first().copied() else { return Ok(down) };
+        let rack = |id: &BrokerId| step.image.cluster.broker(*id).and_then(|broker| broker.rack.clone());
+        if down.len() > 1 && (rack(&first).is_none() || down.iter().any(|id| rack(id) != rack(&first))) {
+            return Err(Obstacle::SeveralDown(down));
+        }
+        let left = |id: &BrokerId| {
+            Some(replace_after(step.config)?.saturating_sub(step.now.since(*self.down_since.get(id)?)))
+        };
+        let replaceable = || down.iter().filter(|id| !maintenance.contains(id.0));
+        let dead: Vec<_> = replaceable().filter(|id| left(id) == Some(Duration::ZERO)).copied().collect();
+        match replaceable().next() {
+            _ if !dead.is_empty() => Ok(dead),
+            Some(id) => Err(Obstacle::Down(*id, left(id))),
+            None => Err(Obstacle::Maintenance(first)),
+        }
+    }
+
+    /// Returns the disks above [`DISK_FULL_RATIO`], each with its broker and its index there.
+    fn full_disks(&self) -> impl Iterator<Item = (BrokerId, usize, Disk)> {
+        let all = self.usage.brokers.iter();
+        let disks = all
+            .flat_map(|(id, usage)| usage.disks.iter().enumerate().map(|(index, disk)| (*id, index, *disk)));
+        disks.filter(|(.., disk)| disk.ratio(0) > DISK_FULL_RATIO)
+    }
+
+    /// Plans for `reason` if that is due, and starts the next moves.
+    fn pursue(&mut self, reason: &Reason, step: &Step<'_>, requests: &mut Requests) -> Option<Obstacle> {
+        self.plan.take_if(|plan| plan.reason != *reason);
+        let (survey, is_rebuild) = (&step.survey, matches!(reason, Reason::Dead(_)));
+        if self.plan.is_none() && !is_rebuild && !survey.reassigning.is_empty() {
+            self.next_plan = step.now + step.interval;
+            return Some(Obstacle::Reassignments(survey.reassigning.len()));
+        }
+        if self.plan.is_none() && self.next_plan <= step.now {
+            self.next_plan = step.now + step.interval;
+            (self.plan, self.planned_for) = (self.make_plan(reason.clone(), step), Some(reason.clone()));
+            if self.plan.is_none()
+                && survey.reassigning.is_empty()
+                && let Reason::Dead(dead) = reason
+            {
+                return dead.first().map(|id| Obstacle::Irreplaceable(*id, survey.down[id]));
+            }
+        }
+        self.start_moves(step, requests);
+        if !is_rebuild {
+            let is_wanted = |it: &&TopicPartition| self.elects_all || self.history.contains_key(it);
+            requests.elect(survey.misled.iter().filter(is_wanted).take(ELECTIONS_MAX));
+        }
+        if self.plan.is_none() && self.planned_for.as_ref() != Some(reason) {
+            return Some(Obstacle::Measuring);
+        }
+        let previous = self.status.obstacle.clone();
+        previous.filter(|it| is_rebuild && self.plan.is_none() && matches!(it, Obstacle::Irreplaceable(..)))
+    }
+
+    fn make_plan(&mut self, mut reason: Reason, step: &Step<'_>) -> Option<Plan> {
+        let info = |broker: &Arc<ottla_metadata::image::BrokerRegistration>| BrokerInfo {
+            id: broker.id,
+            rack: broker.rack.as_deref().map(str::to_owned),
+            accepts_replicas: self.accepting.contains(&broker.id),
+            disk: self
+                .usage
+                .brokers
+                .get(&broker.id)
+                .map_or_else(Disk::default, |it| it.disks.iter().copied().sum()),
+        };
+        let brokers: Vec<_> = step.image.cluster.brokers.values().map(info).collect();
+        let mut queue = match &reason {
+            Reason::Dead(dead) => {
+                planner::rebuild(&dead.iter().copied().collect(), &brokers, self.partitions(step))
+            }
+            Reason::Uneven => {
+                planner::rebalance(&brokers, self.partitions(step), 0, Tolerance::Steady).ok()?
+            }
+            Reason::FullDisk(_) => {
+                self.next_shed = step.now + SHED_DELAY;
+                let shed = |(id, index, disk): (BrokerId, usize, Disk)| {
+                    let excess = disk.used.saturating_sub((disk.total as f64 * DISK_SHED_RATIO) as u64);
+                    let replicas = &self.usage.brokers.get(&id)?.replicas;
+                    let is_on_disk =
+                        |it: &TopicPartition| replicas.get(it).is_some_and(|it| it.disk == index);
+                    let moves = planner::shed(id, excess, is_on_disk, &brokers, self.partitions(step));
+                    (!moves.is_empty()).then_some((id, moves))
+                };
+                let (id, moves) = self.full_disks().find_map(shed)?;
+                reason = Reason::FullDisk(id);
+                moves
+            }
+        };
+        // Partitions with the fewest intact copies are rebuilt first, and small ones do not wait for large
+        // ones.
+        queue.sort_by_key(|planned| (planned.isr.len(), planned.size));
+        let size = queue.iter().map(|planned| planned.size * planned.copies() as u64).sum();
+        (!queue.is_empty()).then(|| Plan { reason, queue, started: BTreeSet::new(), began: (step.now, size) })
+    }
+
+    /// Returns all partitions for the planner. One that is being reassigned counts as pinned, with its
+    /// target.
+    fn partitions(&self, step: &Step<'_>) -> Vec<Move> {
+        let mut all = Vec::with_capacity(step.survey.partition_count);
+        for topic in step.image.topics.iter() {
+            let pinned = step.image.configs.pinned_partitions(&topic.name);
+            all.extend(topic.partitions.iter().map(|(index, state)| {
+                let partition = TopicPartition::new(Arc::clone(&topic.name), *index);
+                let target: Vec<_> = state
+                    .replicas
+                    .iter()
+                    .copied()
+                    .filter(|id| !state.removing_replicas.contains(id))
+                    .collect();
+                Move {
+                    size: self.usage.size(&state.replicas, &partition),
+                    traffic: self.usage.traffic(&partition),
+                    is_pinned: pinned.contains(*index) || state.is_reassigning(),
+                    left: self.history.get(&partition).into_iter().flatten().map(|(id, _)| *id).collect(),
+                    ..Move::unchanged(
+                        partition,
+                        state.has_leader().then_some(state.leader),
+                        &state.isr,
+                        &target,
+                    )
+                }
+            }));
+        }
+        all
+    }
+
+    fn start_moves(&mut self, step: &Step<'_>, requests: &mut Requests) {
+        let Some(plan) = &mut self.plan else { return };
+        let copying =
+            step.survey.reassigning.iter().filter(|(partition, _)| plan.started.contains(partition));
+        let mut count = copying.clone().count();
+        let mut traffic: u64 = copying.map(|(partition, _)| self.usage.traffic(partition)).sum();
+        let mut reordered = 0;
+        for planned in &plan.queue {
+            if planned.copies() == 0 {
+                reordered += 1;
+                if reordered > ELECTIONS_MAX {
+                    continue;
+                }
+            } else {
+                // A new replica catches up only with the bandwidth that the live traffic leaves.
+                let has_bandwidth =
+                    traffic + planned.traffic <= step.config.bytes_per_second_max.unsigned_abs() / 2;
+                if count >= step.config.moves_max.unsigned_abs() as usize || (count > 0 && !has_bandwidth) {
+                    continue;
+                }
+                (count, traffic) = (count + 1, traffic + planned.traffic);
+            }
+            let Some(state) = find(step.image, &planned.partition) else { continue };
+            assert_eq!(planned.from.len(), planned.to.len(), "the balancer keeps the replication factor");
+            requests.reassign(&planned.partition, state.partition_epoch, Some(&planned.to));
+            if plan.started.insert(planned.partition.clone()) {
+                self.status.started_count += 1;
+                let has_left = |(at, id): &(usize, &BrokerId)| {
+                    !planned.to.contains(id) || (*at == 0 && planned.to[0] != **id)
+                };
+                let left = planned.from.iter().enumerate().filter(has_left).map(|(_, id)| (*id, step.now));
+                self.history.entry(planned.partition.clone()).or_default().extend(left);
+            }
+        }
+    }
+
+    fn update_status(&mut self, step: &Step<'_>) {
+        let (mut least_remaining, mut remaining) = (BTreeMap::new(), BTreeMap::<BrokerId, u64>::new());
+        let status = &mut self.status;
+        status.moves.clear();
+        for (partition, state) in &step.survey.reassigning {
+            let (size, adding) = (self.usage.size(&state.replicas, partition), state.adding_replicas.clone());
+            let mut rest = 0;
+            for id in &adding {
+                let missing = size - self.usage.size_on(*id, partition);
+                *remaining.entry(*id).or_default() += missing;
+                rest += missing;
+            }
+            let least = self.least_remaining.get(partition).copied().filter(|(least, _)| *least <= rest);
+            let (least, since) = least.unwrap_or((rest, step.now));
+            least_remaining.insert(partition.clone(), (least, since));
+            let size = size * adding.len() as u64;
+            status.moves.push(Progress {
+                partition: partition.clone(),
+                removing: state.removing_replicas.clone(),
+                adding,
+                size,
+                copied: size - rest,
+                stalled_for: step.now.since(since),
+            });
+        }
+        self.least_remaining = least_remaining;
+        let queue = self.plan.as_ref().map_or(&[][..], |plan| &plan.queue);
+        for planned in queue {
+            planned.added().for_each(|id| *remaining.entry(id).or_default() += planned.size);
+        }
+        status.reason = self.plan.as_ref().map(|plan| plan.reason.clone());
+        (status.queued_count, status.remaining_size) = (queue.len(), remaining.values().sum());
+        let throttled =
+            remaining.values().max().copied().unwrap_or(0) as f64 / step.config.bytes_per_second_max as f64;
+        // The disks or the network may be slower than the throttle.
+        let measured = self.plan.as_ref().map_or(0.0, |Plan { began: (at, size), .. }| {
+            let (elapsed, copied) = (step.now.since(*at), size.saturating_sub(status.remaining_size));
+            let is_known = elapsed >= 3 * step.interval && copied > 0;
+            if is_known { elapsed.as_secs_f64() * status.remaining_size as f64 / copied as f64 } else { 0.0 }
+        });
+        let rounds = queue.iter().filter(|planned| planned.copies() > 0).count() as f64
+            / f64::from(step.config.moves_max);
+        let seconds = throttled.max(measured).max(rounds * 2.0 * STEP_INTERVAL.as_secs_f64());
+        status.remaining_time = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
+    }
+}
+
+fn is_pinned(image: &MetadataImage, partition: &TopicPartition) -> bool {
+    image.configs.pinned_partitions(&partition.topic).contains(partition.partition)
+}
+
+fn replace_after(config: &BalancerConfig) -> Option<Duration> {
+    (config.replace_after_ms >= 0).then(|| millis(config.replace_after_ms))
+}
+
+fn millis(ms: i64) -> Duration {
+    Duration::from_millis(ms.unsigned_abs())
+}

@@ -1,0 +1,58 @@
+//! The facts about a cluster that one step of the balancer needs, from one pass over its partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_metadata::image::{MetadataImage, PartitionRegistration};
+use ottla_protocol::types::{BrokerId, TopicPartition};
+
+/// The result of a pass.
+#[derive(Default)]
+pub struct Survey<'a> {
+    pub partition_count: usize,
+    /// The brokers that have replicas and are not active, with the number of those. They may be unregistered.
+    pub down: BTreeMap<BrokerId, usize>,
+    /// The active brokers with a replica that is out of sync, and is not being added.
+    pub lagging: BTreeSet<BrokerId>,
+    pub reassigning: Vec<(TopicPartition, &'a PartitionRegistration)>,
+    /// The partitions whose preferred replica could lead, and does not.
+    pub misled: Vec<TopicPartition>,
+}
+
+impl<'a> Survey<'a> {
+    pub fn new(image: &'a MetadataImage) -> Self {
+        let mut survey = Self::default();
+        for topic in image.topics.iter() {
+            for (index, partition) in &topic.partitions {
+                let name = || TopicPartition::new(Arc::clone(&topic.name), *index);
+                survey.partition_count += 1;
+                for id in partition
+                    .replicas
+                    .iter()
+                    .filter(|id| !partition.isr.contains(id) || !partition.has_leader())
+                {
+                    if !image.cluster.is_active(*id) {
+                        *survey.down.entry(*id).or_default() += 1;
+                    } else if !partition.adding_replicas.contains(id) {
+                        survey.lagging.insert(*id);
+                    }
+                }
+                let preferred = partition.preferred_leader();
+                if partition.is_reassigning() {
+                    survey.reassigning.push((name(), partition));
+                } else if partition.has_leader()
+                    && partition.leader != preferred
+                    && partition.isr.contains(&preferred)
+                {
+                    survey.misled.push(name());
+                }
+            }
+        }
+        survey
+    }
+}
+
+/// Returns the state of a partition, if it exists.
+pub fn find<'a>(image: &'a MetadataImage, partition: &TopicPartition) -> Option<&'a PartitionRegistration> {
+    image.topics.by_name(&partition.topic)?.partition(partition.partition).map(Arc::as_ref)
+}

@@ -1,0 +1,116 @@
+//! The query, the metrics and the findings of the balancer, which reports to the monitor of its node.
+
+use std::sync::PoisonError;
+
+use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::config::NumberSet;
+use ottla_metadata::image::{ConfigResource, MAINTENANCE_BROKERS, MetadataImage};
+use ottla_protocol::error::ErrorCode;
+
+use crate::Monitor;
+use crate::format::{bytes, duration};
+use crate::metrics::{Metric, Writer};
+use crate::report::{BalancerReport, Finding, Severity, Subject};
+use crate::viewer::Viewer;
+
+/// Time without progress from which a move is reported, in seconds.
+const STALLED_SECONDS: f64 = 600.0;
+
+impl Monitor {
+    /// Replaces the state of this node's balancer; `None` if it does not run.
+    pub fn set_balancer(&self, report: Option<BalancerReport>) {
+        *self.balancer.lock().unwrap_or_else(PoisonError::into_inner) = report;
+    }
+
+    fn latest_balancer(&self) -> Option<BalancerReport> {
+        self.balancer.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Errors: the viewer may not describe the cluster.
+pub(crate) fn report(monitor: &Monitor, viewer: &Viewer<'_>) -> Result<Option<BalancerReport>, ErrorCode> {
+    viewer.check_cluster(AclOperation::Describe)?;
+    let mut report = monitor.latest_balancer();
+    report.iter_mut().for_each(|report| report.moves.retain(|it| viewer.sees_topic(&it.topic)));
+    Ok(report)
+}
+
+pub(crate) fn write_metrics(monitor: &Monitor, out: &mut Writer) {
+    let report = monitor.latest_balancer().unwrap_or_default();
+    out.add(Metric::BalancerMoves, &[], report.started_count);
+    out.add(Metric::BalancerPendingMoves, &[], report.moving_count + report.queued_count);
+    out.add(Metric::BalancerRemainingBytes, &[], report.remaining_bytes);
+}
+
+pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
+    let Ok(report) = report(monitor, viewer) else { return Vec::new() };
+    let (report, mut findings) = (report.unwrap_or_default(), Vec::from_iter(maintenance(monitor, viewer)));
+    let mut warn = |kind, summary: &str, evidence, remedy| {
+        findings.push(Finding::new(
+            kind,
+            Severity::Warning,
+            Subject::Cluster,
+            summary.to_owned(),
+            evidence,
+            remedy,
+        ));
+    };
+    if let Some(error) = &report.error {
+        warn(
+            "balancer_failing",
+            "The balancer cannot reach the brokers, or its requests are rejected.",
+            vec![format!("The last error: {error}.")],
+            "The active controller needs the credentials of the inter-broker listener, and their user the rights \
+             DESCRIBE, ALTER and ALTER_CONFIGS on the cluster. `ottla.balancer.enable=false` turns the balancer off.",
+        );
+    }
+    if let Some(obstacle) = report.waiting_for.as_ref().filter(|_| report.is_rebuild_blocked) {
+        warn(
+            "rebuild_blocked",
+            "The replicas of a dead broker are not rebuilt.",
+            vec![format!("The balancer waits, because {obstacle}.")],
+            "Start the broker, or add one with `ottla serve --join`. A partition is rebuilt only if it has a leader, \
+             another broker has space for it, and it is not pinned (see `ottla cluster release`).",
+        );
+    }
+    let stalled = report.moves.iter().filter(|it| it.stalled_seconds >= STALLED_SECONDS).map(|it| {
+        let (rest, time) = (bytes(it.size_bytes - it.copied_bytes), duration(it.stalled_seconds));
+        format!("{}-{} lacks {rest}, and has not come closer for {time}.", it.topic, it.partition)
+    });
+    let stalled: Vec<_> = stalled.collect();
+    if !stalled.is_empty() {
+        warn(
+            "move_stalled",
+            "New replicas do not catch up with their leaders.",
+            stalled,
+            "Check the disks of their brokers. If the partitions get more bytes per second than the throttle, raise it \
+             with `ottla broker alter --all --set ottla.balancer.throttled.rate=BYTES`.",
+        );
+    }
+    findings
+}
+
+/// Returns `ottla.maintenance.brokers`.
+pub(crate) fn brokers_in_maintenance(image: &MetadataImage) -> NumberSet {
+    let list =
+        image.configs.get(&ConfigResource::cluster_default()).and_then(|it| it.get(MAINTENANCE_BROKERS));
+    list.map_or_else(NumberSet::default, |list| NumberSet::parse(list.split(',')))
+}
+
+/// Returns the reminder that this broker is in maintenance.
+fn maintenance(monitor: &Monitor, viewer: &Viewer<'_>) -> Option<Finding> {
+    let id = monitor.sources.config.node.id;
+    brokers_in_maintenance(&viewer.image).contains(id.0).then(|| {
+        Finding::new(
+            "maintenance",
+            Severity::Notice,
+            Subject::Broker(id.0),
+            format!("Broker {id} is in maintenance."),
+            vec![
+                "It leads only what no other replica can, and the cluster is not balanced meanwhile."
+                    .to_owned(),
+            ],
+            format!("When the work is done, run `ottla cluster maintenance {id} --end`."),
+        )
+    })
+}

@@ -1,0 +1,56 @@
+//! The corrupt ranges of this node's logs: their query and their finding.
+
+use std::collections::BTreeSet;
+
+use ottla_protocol::types::BrokerId;
+
+use super::Partitions;
+use crate::format::plural;
+use crate::health::SUBJECTS_MAX;
+use crate::report::{CorruptRangeReport, Finding, Severity, Subject};
+use crate::viewer::Viewer;
+
+/// Maximum number of ranges in a result.
+const RANGES_MAX: usize = 1000;
+
+impl Partitions {
+    /// Returns the ranges in the topics that the viewer may describe.
+    pub fn corrupt_ranges(&self, viewer: &Viewer<'_>) -> Vec<CorruptRangeReport> {
+        let replicas = self.latest();
+        let reports = replicas.corrupt_ranges().filter_map(|(id, range)| {
+            let topic = viewer.image.topics.by_id(id.topic_id).filter(|it| viewer.sees_topic(&it.name))?;
+            Some(CorruptRangeReport {
+                topic: topic.name.to_string(),
+                partition: id.partition,
+                offset: range.offsets.start.0,
+                end_offset: range.offsets.end.0,
+                size_bytes: range.bytes.to - range.bytes.from,
+                reason: range.bytes.reason.clone(),
+                may_hold_marker: range.may_hold_marker,
+            })
+        });
+        reports.take(RANGES_MAX).collect()
+    }
+
+    pub(super) fn corruption_finding(&self, node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
+        let ranges = self.corrupt_ranges(viewer);
+        let partitions: BTreeSet<_> =
+            ranges.iter().map(|it| format!("{}:{}", it.topic, it.partition)).collect();
+        let named: Vec<_> = partitions.iter().map(String::as_str).take(SUBJECTS_MAX).collect();
+        (!ranges.is_empty()).then(|| {
+            Finding::new(
+                "corrupt_log",
+                Severity::Critical,
+                Subject::Broker(node.0),
+                format!("Broker {node} cannot read corrupt records in {}.", plural(partitions.len(), "partition")),
+                ranges.iter().take(SUBJECTS_MAX).map(|it| format!("{it}: {}.", it.reason)).collect(),
+                format!(
+                    "The other records are served. If another replica is down, start it: the broker copies the \
+                     records from it. Otherwise give them up with `ottla topic skip-corrupt {}`. Then check the \
+                     disk.",
+                    named.join(" ")
+                ),
+            )
+        })
+    }
+}

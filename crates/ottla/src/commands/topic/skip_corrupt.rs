@@ -1,0 +1,140 @@
+//! `ottla topic skip-corrupt`: gives up the corrupt ranges of partitions, on the running brokers.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use ottla_client::{ConfigChange, ConfigResource, TopicPartition};
+use ottla_monitor::Cluster;
+use ottla_monitor::format::{bytes, plural};
+use ottla_monitor::report::{CorruptRangeReport, CorruptRangesQuery};
+use ottla_protocol::types::BrokerId;
+use serde_json::json;
+
+use super::Topics;
+use crate::cli::{Confirmation, TopicPartitions};
+use crate::commands::output::print_json;
+use crate::commands::{lookup, terminal};
+
+/// The config with which the brokers are instructed.
+const KEY: &str = "ottla.skip.corrupt.ranges";
+/// Maximum time until a range that a read has just met is in a broker's sample.
+const SAMPLE_DELAY_MAX: Duration = Duration::from_secs(7);
+/// Maximum time to wait for the brokers, which copy whole segments.
+const REWRITE_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+type Ranges = Vec<(BrokerId, CorruptRangeReport)>;
+
+impl Topics {
+    pub(super) async fn skip_corrupt(
+        &self,
+        topics: &[TopicPartitions],
+        is_forced: bool,
+        confirmation: Confirmation,
+    ) -> anyhow::Result<ExitCode> {
+        let (cluster, mode) = (Cluster::new(self.admin.client().clone()), confirmation.mode);
+        let mut selected = BTreeSet::new();
+        for TopicPartitions { topic, partitions } in topics {
+            selected.extend(lookup::partitions(cluster.client(), topic, partitions).await?);
+        }
+        let is_selected =
+            |it: &CorruptRangeReport| selected.contains(&TopicPartition::new(&*it.topic, it.partition));
+        let ranges = poll(&cluster, SAMPLE_DELAY_MAX, &is_selected, false).await?;
+        if ranges.is_empty() {
+            bail!(
+                "no corrupt records are known in these partitions\n  A broker finds them when they are read, and \
+                 `ottla diagnose` then reports them."
+            );
+        }
+        for (broker, range) in &ranges {
+            eprintln!("broker {broker}: {range} ({}): {}", bytes(range.size_bytes), range.reason);
+        }
+        if !is_forced {
+            self.check_replicas_are_up(&ranges).await?;
+        }
+        if ranges.iter().any(|(_, range)| range.may_hold_marker) {
+            eprintln!(
+                "warning: a transaction marker may be lost. If these partitions have transactions, one of them may \
+                 stay open (see `ottla txn`), or get the outcome of its producer's next transaction."
+            );
+        }
+        confirmation.confirm("Give up these records forever?")?;
+        if !mode.is_dry_run {
+            let names: BTreeSet<_> = ranges.iter().map(|(_, range)| name_of(range)).collect();
+            let (name, value) = (KEY.to_owned(), Vec::from_iter(names.iter().cloned()).join(","));
+            let resource = ConfigResource::BrokerDefault;
+            let request = ConfigChange::Append { name: name.clone(), value: value.clone() };
+            self.admin.alter_configs(&resource, &[request]).await?;
+            let left = poll(&cluster, REWRITE_TIMEOUT, &|range| names.contains(&name_of(range)), true).await;
+            self.admin.alter_configs(&resource, &[ConfigChange::Subtract { name, value }]).await?;
+            let configs = self.admin.describe_configs(&resource).await?;
+            let mut entries = configs.iter().filter(|it| it.name == KEY).flat_map(|it| it.value.iter());
+            if entries.all(|list| list.split(',').all(|it| it.is_empty() || names.contains(it))) {
+                self.admin.alter_configs(&resource, &[ConfigChange::delete(KEY)]).await?;
+            }
+            ensure!(
+                left?.is_empty(),
+                "a broker has not rewritten its segment\n  It needs free space for a copy of the segment. Its log \
+                 has the reason."
+            );
+        }
+        if self.is_json {
+            print_json(
+                &ranges.iter().map(|(broker, range)| json!({"broker": broker.0, "range": range})).collect(),
+            )?;
+        } else {
+            let count = plural(ranges.len(), "corrupt range");
+            writeln!(terminal::stdout(), "{} {count}", mode.select("skipped", "would skip"))?;
+        }
+        mode.finish();
+        Ok(ExitCode::SUCCESS)
+    }
+
+    async fn check_replicas_are_up(&self, ranges: &Ranges) -> anyhow::Result<()> {
+        let (brokers, topics) =
+            (self.admin.describe_cluster().await?.brokers, self.admin.list_topics().await?);
+        for (_, range) in ranges {
+            let of_topic = topics.iter().filter(|it| *it.name == *range.topic).flat_map(|it| &it.partitions);
+            for id in of_topic.filter(|it| it.index == range.partition).flat_map(|it| &it.replicas) {
+                ensure!(
+                    brokers.iter().any(|it| it.id == *id && !it.is_fenced),
+                    "broker {id} is down, and may have an intact copy of {}-{}\n  Start it, and the records are \
+                     repaired. If it is gone for good, add --force.",
+                    range.topic,
+                    range.partition
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+fn name_of(range: &CorruptRangeReport) -> String {
+    format!("{}-{}@{}", range.topic, range.partition, range.offset)
+}
+
+/// Returns the selected ranges of all brokers, once there are none (if `awaits_none`) or some, or after
+/// `timeout`.
+async fn poll(
+    cluster: &Cluster,
+    timeout: Duration,
+    is_selected: &dyn Fn(&CorruptRangeReport) -> bool,
+    awaits_none: bool,
+) -> anyhow::Result<Ranges> {
+    let started = Instant::now();
+    loop {
+        let all = cluster.query_all(&CorruptRangesQuery {}).await?;
+        let is_complete = all.unavailable.iter().all(|it| it.is_apache_kafka);
+        let ranges =
+            all.results.into_iter().flat_map(|(id, ranges)| ranges.into_iter().map(move |it| (id, it)));
+        let ranges: Ranges = ranges.filter(|(_, range)| is_selected(range)).collect();
+        let is_done = if awaits_none { ranges.is_empty() && is_complete } else { !ranges.is_empty() };
+        if is_done || started.elapsed() > timeout {
+            return Ok(ranges);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,77 @@
+//! Background services: clients of their own cluster that run while the node has a role.
+//!
+//! A service gets a thread when the node takes its role, and loses it with the role. The role is only a hint:
+//! a paused node may still act on it, so every write of a service must be conditional, or harmless when
+//! repeated.
+
+mod balancer;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::{LocalBoxFuture, join_all};
+use ottla_monitor::{Monitor, Sources};
+use tokio::sync::oneshot;
+
+/// Time between two checks of a role.
+const ROLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The definition of a service.
+struct Service {
+    /// The name of its thread.
+    name: &'static str,
+    /// Returns `true` if the service should run on this node. It must not block.
+    has_role: fn(&Sources) -> bool,
+    /// Runs the service until the future is dropped. It reports its failures to the monitor, and retries.
+    run: fn(Arc<Monitor>) -> LocalBoxFuture<'static, ()>,
+}
+
+const SERVICES: [Service; 1] = [balancer::SERVICE];
+
+/// Starts and stops the services with their roles, until the future is dropped, which stops them all.
+pub(crate) async fn run(monitor: &Arc<Monitor>) {
+    join_all(SERVICES.iter().map(|service| supervise(service, monitor))).await;
+}
+
+async fn supervise(service: &Service, monitor: &Arc<Monitor>) {
+    let sources = &monitor.sources;
+    let (mut stop, mut thread) = (None, None::<std::thread::JoinHandle<()>>);
+    loop {
+        tokio::time::sleep(ROLE_INTERVAL).await;
+        // A thread that is stopping may be in the middle of a computation.
+        thread.take_if(|thread| thread.is_finished());
+        if !sources.has_started.load(Ordering::Relaxed) || !(service.has_role)(sources) {
+            drop(stop.take());
+        } else if thread.is_none() {
+            match start(service, Arc::clone(monitor)) {
+                Ok(started) => (stop, thread) = (Some(started.0), Some(started.1)),
+                Err(error) => {
+                    tracing::warn!(service = service.name, %error, "failed to start a service; retrying")
+                }
+            }
+        }
+    }
+}
+
+/// Starts a service's thread, which ends when the sender is dropped.
+fn start(
+    service: &Service,
+    monitor: Arc<Monitor>,
+) -> std::io::Result<(oneshot::Sender<()>, std::thread::JoinHandle<()>)> {
+    let (run, (stop, stopped)) = (service.run, oneshot::channel());
+    let thread = std::thread::Builder::new().name(service.name.to_owned()).spawn(move || {
+        let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => runtime,
+            Err(error) => return tracing::warn!(%error, "failed to start a service; retrying"),
+        };
+        runtime.block_on(async {
+            tokio::select! {
+                () = run(monitor) => {}
+                _ = stopped => {}
+            }
+        });
+        runtime.shutdown_background();
+    })?;
+    Ok((stop, thread))
+}

@@ -1,0 +1,167 @@
+//! The host of the [`Balancer`], on the node of the active controller (docs/decisions/0059).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use futures_util::future::join_all;
+use ottla_balancer::{Balancer, Obstacle, Requests, Status};
+use ottla_client::Client;
+use ottla_metadata::config::{ConfigValue, broker_def};
+use ottla_monitor::report::{BalancerReport, MoveReport};
+use ottla_monitor::{Monitor, Sources};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use ottla_protocol::types::BrokerId;
+
+use super::Service;
+
+pub(super) const SERVICE: Service =
+    Service { name: "balancer", has_role, run: |monitor| Box::pin(run(monitor)) };
+
+/// Timeout of each request, with its retries.
+const API_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time after a failure until the next step.
+const BACKOFF: Duration = Duration::from_secs(1);
+/// Time for which requests fail before that is reported. A broker that dies causes a few failures.
+const FAILURE_TIME_MIN: Duration = Duration::from_secs(60);
+/// Maximum number of moves in a report.
+const MOVES_MAX: usize = 50;
+
+fn has_role(sources: &Sources) -> bool {
+    sources.control_plane.borrow().status.is_active_controller
+        && sources.image().cluster.brokers.len() > 1
+        && is_on(sources, "ottla.balancer.enable")
+}
+
+fn is_on(sources: &Sources, key: &str) -> bool {
+    let layers = sources.config_resolver.layers(&sources.image());
+    broker_def(key).and_then(|def| layers.value(def)) == Some(ConfigValue::Boolean(true))
+}
+
+/// Removes the report when the service stops.
+struct Reporter(Arc<Monitor>);
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        self.0.set_balancer(None);
+    }
+}
+
+async fn run(monitor: Arc<Monitor>) {
+    let reporter = Reporter(monitor);
+    let sources = &reporter.0.sources;
+    let mut balancer = Balancer::new(is_on(sources, "auto.leader.rebalance.enable"));
+    let (mut client, mut failure) = (None, None::<(Instant, String)>);
+    loop {
+        let (image, before) = (sources.image(), balancer.status().clone());
+        let Ok(config) = sources.config_resolver.broker(&image) else {
+            tokio::time::sleep(BACKOFF).await;
+            continue;
+        };
+        let requests = balancer.step(&image, &config.balancer, sources.host.now().mono);
+        log_changes(&before, balancer.status());
+        let error = failure.as_ref().filter(|(since, _)| since.elapsed() >= FAILURE_TIME_MIN);
+        reporter.0.set_balancer(Some(report(balancer.status(), error.map(|(_, error)| error.clone()))));
+        let is_complete_round = !requests.measure.is_empty();
+        match send(sources, &mut client, &mut balancer, requests).await {
+            Ok(()) => drop(failure.take_if(|_| is_complete_round)),
+            Err(error) => {
+                let (since, error) = (failure.take().map(|(since, _)| since), format!("{error:#}"));
+                if since.is_none() {
+                    tracing::info!(error, "a request of the balancer has failed; retrying");
+                }
+                // The brokers' addresses or this node's credentials may have changed.
+                (client, failure) = (None, Some((since.unwrap_or_else(Instant::now), error)));
+                tokio::time::sleep(BACKOFF).await;
+            }
+        }
+        tokio::time::sleep(
+            balancer.poll_deadline().since(sources.host.now().mono.min(balancer.poll_deadline())),
+        )
+        .await;
+    }
+}
+
+async fn send(
+    sources: &Sources,
+    client: &mut Option<Client>,
+    balancer: &mut Balancer,
+    requests: Requests,
+) -> anyhow::Result<()> {
+    let client = match client {
+        Some(client) => client,
+        None => client.insert(sources.connect(|options| options.api_timeout = API_TIMEOUT).await?),
+    };
+    let check = |code: i16, what: &str| {
+        // The next step repeats a request that the cluster has overtaken.
+        let is_overtaken = [ErrorCode::INVALID_UPDATE_VERSION, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION]
+            .contains(&ErrorCode(code));
+        ensure!(
+            code == 0 || is_overtaken,
+            "cannot {what}: {}",
+            ErrorCode(code).message().trim_end_matches('.')
+        );
+        Ok(())
+    };
+    let describe =
+        async |id: BrokerId| (id, client.send_to(id, &DescribeLogDirsRequest { topics: None }).await);
+    let mut result = Ok(());
+    for (id, response) in join_all(requests.measure.into_iter().map(describe)).await {
+        result = result.and(response.with_context(|| format!("cannot measure broker {id}")).and_then(
+            |response| {
+                balancer.on_log_dirs(&sources.image(), id, &response, sources.host.now().mono);
+                check(response.error_code, "describe log directories")
+            },
+        ));
+    }
+    if let Some(request) = &requests.reassign {
+        let response = client.send_to_any(request).await?;
+        let of_partitions =
+            response.responses.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+        of_partitions.chain([response.error_code]).try_for_each(|code| check(code, "reassign partitions"))?;
+    }
+    if let Some(request) = &requests.elect {
+        check(client.send_to_any(request).await?.error_code, "elect leaders")?;
+    }
+    if let Some(request) = &requests.configure {
+        let response = client.send_to_any(request).await?;
+        response.responses.iter().try_for_each(|it| check(it.error_code, "list the full brokers"))?;
+    }
+    result
+}
+
+fn log_changes(before: &Status, after: &Status) {
+    match &after.reason {
+        _ if before.reason == after.reason => {}
+        Some(reason) => {
+            tracing::info!(%reason, partitions = after.queued_count, bytes = after.remaining_size, "balancer is moving partitions");
+        }
+        None => tracing::info!(moves_in_total = after.started_count, "balancer's plan has ended"),
+    }
+}
+
+fn report(status: &Status, error: Option<String>) -> BalancerReport {
+    let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
+    let moves = status.moves.iter().take(MOVES_MAX).map(|it| MoveReport {
+        topic: it.partition.topic.to_string(),
+        partition: it.partition.partition,
+        from: ids(&it.removing),
+        to: ids(&it.adding),
+        size_bytes: it.size,
+        copied_bytes: it.copied,
+        stalled_seconds: it.stalled_for.as_secs_f64(),
+    });
+    BalancerReport {
+        reason: status.reason.as_ref().map(ToString::to_string),
+        waiting_for: status.obstacle.as_ref().map(ToString::to_string),
+        is_rebuild_blocked: matches!(status.obstacle, Some(Obstacle::Irreplaceable(..))),
+        error,
+        moves: moves.collect(),
+        moving_count: status.moves.len(),
+        queued_count: status.queued_count,
+        remaining_bytes: status.remaining_size,
+        remaining_seconds: status.remaining_time.as_secs_f64(),
+        started_count: status.started_count,
+    }
+}

@@ -1,0 +1,84 @@
+//! The balancer, with short times. Other clients must be unaffected, also if it is paused between a decision
+//! and its request, or is replaced.
+
+use ottla_balancer::Balancer;
+use ottla_metadata::config::BalancerConfig;
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
+use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use ottla_protocol::time::Monotonic;
+
+use crate::client::Client;
+use crate::history::ClientContext;
+use crate::kernel::{MS, SECOND};
+use crate::machine::broker_id;
+
+/// The factor on the sizes of replicas, which are too small to count otherwise.
+const SIZE_FACTOR: i64 = 1000;
+
+/// Runs the balancer until the workload ends.
+pub async fn run(context: ClientContext) {
+    let sim = context.sim.clone();
+    let mut client = Client::new(&context, "balancer");
+    let config = BalancerConfig {
+        is_enabled: true,
+        interval_ms: sim.range(500, 3_000) as i64,
+        replace_after_ms: sim.range(0, 20_000) as i64,
+        moves_max: sim.range(1, 8) as i32,
+        bytes_per_second_max: i64::MAX,
+        maintenance_brokers: Vec::new(),
+        full_brokers: Vec::new(),
+    };
+    let mut balancer = Balancer::new(true);
+    while sim.is_working() {
+        if sim.chance(5) {
+            balancer = Balancer::new(true);
+        }
+        let image = sim.image.borrow().clone();
+        let requests = balancer.step(&image, &config, Monotonic(sim.now()));
+        for node in sim.members().into_iter().filter(|node| requests.measure.contains(&broker_id(*node))) {
+            let request = DescribeLogDirsRequest { topics: None };
+            let Ok(mut response) = client.call_with_timeout(node, &request, SECOND).await else { continue };
+            let replicas =
+                response.results.iter_mut().flat_map(|dir| &mut dir.topics).flat_map(|it| &mut it.partitions);
+            replicas.for_each(|replica| replica.partition_size *= SIZE_FACTOR);
+            balancer.on_log_dirs(&image, broker_id(node), &response, Monotonic(sim.now()));
+        }
+        if let Some(request) = &requests.reassign {
+            check_moves(&context, &image, request);
+            if sim.chance(50) {
+                sim.sleep(sim.range(0, 10 * SECOND)).await;
+            }
+            if let Ok(response) = client.call(client.any_node(), request).await {
+                let results = response.responses.iter().flat_map(|topic| &topic.partitions);
+                context
+                    .history()
+                    .count("moves of the balancer", results.filter(|it| it.error_code == 0).count() as u64);
+            }
+        }
+        if let Some(request) = &requests.elect {
+            let _ = client.call(client.any_node(), request).await;
+        }
+        sim.sleep(balancer.poll_deadline().0.saturating_sub(sim.now()).max(10 * MS)).await;
+    }
+    client.disconnect_all();
+}
+
+/// Checks that each move is of a partition with a leader, keeps its replication factor, and is not pinned.
+fn check_moves(context: &ClientContext, image: &MetadataImage, request: &AlterPartitionReassignmentsRequest) {
+    for topic in &request.topics {
+        for requested in &topic.partitions {
+            let index = requested.partition_index;
+            let state = image.topics.by_name(&topic.name).and_then(|it| it.partition(index));
+            let is_allowed = state.is_some_and(|state| {
+                state.has_leader()
+                    && requested.replicas.as_ref().is_none_or(|to| to.len() == state.replicas.len())
+            });
+            if !is_allowed || image.configs.pinned_partitions(&topic.name).contains(index) {
+                context
+                    .history()
+                    .fail("the balancer moves only what it may", format!("{}: {requested:?}", topic.name));
+            }
+        }
+    }
+}

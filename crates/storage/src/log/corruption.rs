@@ -1,0 +1,269 @@
+//! Corrupt ranges that a log keeps, while it serves and appends the batches around them
+//! (docs/decisions/0060).
+//!
+//! ```text
+//! segment  ├── readable ──┤ corrupt range ├── readable ──►
+//!                         from            to
+//! ```
+//!
+//! Recovery finds a range in the segments that it scans. Otherwise a failed read makes a nonblocking log
+//! verify the segment as deferred work. A [`CorruptionMarker`] makes the next open verify that segment again.
+//!
+//! A range is *unreplayed* if state was derived from the log without its batches. Every open then derives
+//! that state again, until the range has been [patched](super::patch).
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_protocol::record::BatchHeader;
+use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
+use ottla_protocol::types::Offset;
+
+use super::Log;
+use super::inspect::{CorruptRange, find_corrupt_ranges_in_segment};
+use super::nonblocking::DeferredWork;
+use crate::error::StorageError;
+use crate::io::{Entry, OpenMode};
+use crate::layout::{CorruptionMarker, FileKind, FileName};
+use crate::leader_epochs::LeaderEpochs;
+
+/// Size in bytes of a batch with a transaction marker.
+const MARKER_SIZE: u64 = 78;
+/// Number of verifications without a result after which a log starts no more.
+const FUTILE_CHECKS_MAX: u8 = 3;
+
+/// A corrupt range of an open log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptRange {
+    /// The offsets that cannot be read.
+    pub offsets: Range<Offset>,
+    /// The position and the cause.
+    pub bytes: CorruptRange,
+    /// `true` unless the range is known to hold no transaction marker.
+    pub may_hold_marker: bool,
+    /// Base offset of the segment.
+    pub(super) segment: Offset,
+    /// Set if the range is unreplayed: the first offset whose transaction may have ended in the range.
+    pub(super) undecided_from: Option<Offset>,
+}
+
+impl KeptRange {
+    pub(super) const fn start(&self) -> u32 {
+        self.bytes.from as u32
+    }
+
+    pub(super) const fn end(&self) -> u32 {
+        self.bytes.to as u32
+    }
+
+    const fn marker(&self) -> CorruptionMarker {
+        CorruptionMarker { segment: self.segment, is_unreplayed: self.undecided_from.is_some() }
+    }
+}
+
+/// The corrupt ranges of one log.
+#[derive(Debug, Default)]
+pub(super) struct KeptRanges {
+    /// In log order.
+    pub(super) ranges: Vec<KeptRange>,
+    /// The markers in the directory.
+    markers: BTreeSet<CorruptionMarker>,
+    futile_checks: u8,
+    /// The checkpointed leader epochs, which a scan of recovery overwrites with those of the batches.
+    pub(super) epochs_before_scan: LeaderEpochs,
+    /// The recovery point of that scan, with [`OnCorruption::KeepAll`](crate::recovery::OnCorruption).
+    pub(super) synced_end: Option<Offset>,
+}
+
+impl KeptRanges {
+    pub(super) fn load(entries: &[Entry]) -> Self {
+        let markers = entries.iter().filter_map(|entry| CorruptionMarker::parse(&entry.name)).collect();
+        Self { markers, ..Self::default() }
+    }
+
+    /// Returns the base offset of the first segment that had an unreplayed range.
+    pub(super) fn first_unreplayed(&self) -> Option<Offset> {
+        self.markers.iter().find(|marker| marker.is_unreplayed).map(|marker| marker.segment)
+    }
+
+    /// Returns the ranges of the segment with this base offset.
+    #[inline]
+    pub(super) fn of(&self, segment: Offset) -> impl DoubleEndedIterator<Item = &KeptRange> {
+        self.ranges.iter().filter(move |range| range.segment == segment)
+    }
+
+    /// Returns the end position and the end offset of the range that starts at `position` of a segment.
+    pub(super) fn end_of(&self, segment: Offset, position: u32) -> Option<(u32, Offset)> {
+        self.of(segment).find(|range| range.start() == position).map(|range| (range.end(), range.offsets.end))
+    }
+
+    /// Forgets the ranges of a segment from `position` on.
+    pub(super) fn truncate(&mut self, segment: Offset, position: u32) {
+        self.ranges.retain(|range| range.segment != segment || range.start() < position);
+    }
+}
+
+impl Log {
+    /// Returns the known corrupt ranges, in log order.
+    #[must_use]
+    pub fn corrupt_ranges(&self) -> &[KeptRange] {
+        &self.corrupt.ranges
+    }
+
+    /// Returns `true` if `error` is about one of [`Self::corrupt_ranges`], or about a segment whose ranges
+    /// the deferred work will find.
+    #[must_use]
+    pub fn tracks_corruption(&self, error: &StorageError) -> bool {
+        *error.path == *self.dir || matches!(self.deferred, Some(DeferredWork::FindCorruptRanges(_)))
+    }
+
+    /// Makes the verification of the segment at `path` the deferred work of a nonblocking log. Any other path
+    /// is ignored.
+    pub fn suspect_segment(&mut self, path: &Path) {
+        let name = path.file_name().and_then(|name| FileName::parse(name.to_str()?));
+        let may_check = self.is_nonblocking && self.corrupt.futile_checks < FUTILE_CHECKS_MAX;
+        if let Some(name) = name.filter(|name| name.kind == FileKind::Log && may_check) {
+            self.deferred = Some(DeferredWork::FindCorruptRanges(name.offset));
+        }
+    }
+
+    /// Verifies the segment with this base offset, and keeps its corrupt ranges. Blocks on disk I/O.
+    pub(super) fn find_corrupt_ranges(&mut self, base_offset: Offset) -> Result<(), StorageError> {
+        let Some(index) = self.segments.index_of(base_offset) else { return Ok(()) };
+        let (end, size) = (self.segment_end(index), self.segments[index].size);
+        let file = self.segments[index].file(&*Arc::clone(&self.disk), &Arc::clone(&self.dir))?;
+        // This also forgets that a verification has failed.
+        self.segments[index].verified = None;
+        let before = self.corrupt.ranges.clone();
+        self.corrupt.truncate(base_offset, 0);
+        for range in
+            find_corrupt_ranges_in_segment(&file, (base_offset, size), Some(end), (&mut None, &self.epochs))
+                .inspect_err(|_| self.corrupt.ranges.clone_from(&before))?
+        {
+            let overlaps = |it: &&KeptRange| {
+                it.segment == base_offset && it.bytes.from < range.to && range.from < it.bytes.to
+            };
+            let undecided_from = before.iter().filter(overlaps).filter_map(|it| it.undecided_from).min();
+            self.keep_range(index, range, undecided_from)?;
+        }
+        let is_futile = self.corrupt.ranges == before;
+        self.corrupt.futile_checks = if is_futile { self.corrupt.futile_checks.saturating_add(1) } else { 0 };
+        self.write_corruption_markers()
+    }
+
+    /// Adds a range of the segment at `index`. The caller must write its marker.
+    pub(super) fn keep_range(
+        &mut self,
+        index: usize,
+        mut bytes: CorruptRange,
+        undecided_from: Option<Offset>,
+    ) -> Result<(), StorageError> {
+        let offsets = bytes.offset..bytes.resumes_at.unwrap_or(bytes.offset);
+        let (size, mut header) = (bytes.to - bytes.from, [0; RECORD_BATCH_OVERHEAD]);
+        let file = self.segments[index].file(&*Arc::clone(&self.disk), &Arc::clone(&self.dir))?;
+        file.read_at(&mut header, bytes.from)?;
+        let is_one_batch = offsets.end.0 - offsets.start.0 <= 1
+            || BatchHeader::parse(&header).is_ok_and(|header| header.size_bytes as u64 == size);
+        bytes.is_epoch_only &= is_one_batch;
+        let may_hold_marker = size == MARKER_SIZE || (size > MARKER_SIZE && !is_one_batch);
+        let segment = self.segments[index].base_offset;
+        let ranges = &mut self.corrupt.ranges;
+        let at = ranges.partition_point(|it| (it.segment, it.bytes.from) < (segment, bytes.from));
+        ranges.insert(at, KeptRange { offsets, bytes, may_hold_marker, segment, undecided_from });
+        self.bound = None;
+        Ok(())
+    }
+
+    /// Lets a replay pass the range that starts at `position` of a segment, if there is one, which makes it
+    /// unreplayed. Returns its end position and end offset. Blocks on disk I/O.
+    pub(super) fn pass_corrupt_range(
+        &mut self,
+        segment: Offset,
+        position: u32,
+    ) -> Result<Option<(u32, Offset)>, StorageError> {
+        let mut ranges = self.corrupt.ranges.iter_mut();
+        let Some(range) = ranges.find(|it| it.segment == segment && it.start() == position) else {
+            return Ok(None);
+        };
+        let oldest = self.producers.oldest_open_transaction().and_then(|it| it.transaction_first_offset);
+        let candidates = oldest.filter(|_| range.may_hold_marker).into_iter().chain(range.undecided_from);
+        range.undecided_from = candidates.chain([range.offsets.start]).min();
+        let end = (range.end(), range.offsets.end);
+        self.write_corruption_markers().map(|()| Some(end))
+    }
+
+    /// Fails if `offset` is in a corrupt range.
+    #[inline]
+    pub(super) fn check_readable(&self, offset: Offset) -> Result<(), StorageError> {
+        let range = self.corrupt.ranges.iter().find(|range| range.offsets.contains(&offset));
+        range.map_or(Ok(()), |range| Err(self.error_of(range)))
+    }
+
+    /// Fails if a transaction of one of `offsets` may have been aborted by a marker that was not replayed.
+    pub(super) fn check_decided(&self, offsets: Range<Offset>) -> Result<(), StorageError> {
+        let overlaps = |range: &&KeptRange| {
+            range
+                .undecided_from
+                .is_some_and(|from| from.max(offsets.start) < range.offsets.start.min(offsets.end))
+        };
+        self.corrupt.ranges.iter().find(overlaps).map_or(Ok(()), |range| Err(self.error_of(range)))
+    }
+
+    fn error_of(&self, range: &KeptRange) -> StorageError {
+        let Range { start, end } = range.offsets;
+        StorageError::invalid_data(
+            &self.dir,
+            format!("offsets {start}..{end} are corrupt: {}", range.bytes.reason),
+        )
+    }
+
+    /// Finds the ranges of the marked segments that recovery has not scanned.
+    pub(super) fn load_corrupt_ranges(&mut self) -> Result<(), StorageError> {
+        for marker in self.corrupt.markers.clone() {
+            if self.segments.index_of(marker.segment).is_some_and(|index| self.segments[index].is_synced) {
+                self.find_corrupt_ranges(marker.segment)?;
+            }
+        }
+        self.corrupt.futile_checks = 0;
+        Ok(())
+    }
+
+    /// Removes the markers that no range needs, at the end of an open.
+    pub(super) fn remove_obsolete_markers(&mut self) -> Result<(), StorageError> {
+        let needed: BTreeSet<_> = self.corrupt.ranges.iter().map(KeptRange::marker).collect();
+        let obsolete: Vec<_> = self.corrupt.markers.difference(&needed).copied().collect();
+        if obsolete.iter().any(|marker| marker.is_unreplayed) {
+            // No later recovery would derive the state again.
+            let flushed = self.ticket(true)?.run()?;
+            self.mark_flushed(&flushed);
+        }
+        obsolete.into_iter().try_for_each(|marker| self.remove_corruption_marker(marker))
+    }
+
+    /// Forgets the ranges of a segment that is deleted.
+    pub(super) fn drop_corrupt_ranges(&mut self, segment: Offset) -> Result<(), StorageError> {
+        self.corrupt.truncate(segment, 0);
+        let markers = [false, true].map(|is_unreplayed| CorruptionMarker { segment, is_unreplayed });
+        markers.into_iter().try_for_each(|marker| self.remove_corruption_marker(marker))
+    }
+
+    fn remove_corruption_marker(&mut self, marker: CorruptionMarker) -> Result<(), StorageError> {
+        if self.corrupt.markers.remove(&marker) {
+            self.disk.remove_file(&marker.in_dir(&self.dir))?;
+        }
+        Ok(())
+    }
+
+    fn write_corruption_markers(&mut self) -> Result<(), StorageError> {
+        for marker in self.corrupt.ranges.iter().map(KeptRange::marker) {
+            if !self.corrupt.markers.contains(&marker) {
+                self.disk.open(&marker.in_dir(&self.dir), OpenMode::Create)?;
+                self.disk.sync_dir(&self.dir)?;
+                self.corrupt.markers.insert(marker);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,160 @@
+//! Replacement of a log's corrupt ranges: by the batches of another replica, or by a gap in the offsets
+//! (docs/decisions/0060).
+
+use std::io::IoSlice;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ottla_protocol::record::batches;
+use ottla_protocol::record::header::{ATTRIBUTES_OFFSET, LENGTH_OFFSET};
+use ottla_protocol::types::Offset;
+
+use super::{CorruptRange, KeptRange, Log};
+use crate::error::StorageError;
+use crate::io::{Disk, OpenMode};
+use crate::layout::{CorruptionMarker, FileKind, FileName};
+use crate::repair::{Copy, backup_path, splice};
+
+/// The position of a batch's CRC.
+pub(super) const CRC: Range<usize> = ATTRIBUTES_OFFSET - size_of::<u32>()..ATTRIBUTES_OFFSET;
+
+/// The replacement for one corrupt range. Offsets without a batch become a gap.
+#[derive(Clone, Debug)]
+pub struct Patch {
+    range: KeptRange,
+    batches: Vec<Vec<u8>>,
+    /// The offset up to which `batches` are all that another replica has.
+    next_offset: Offset,
+    /// `true` if an offset before `next_offset` was given up.
+    has_gap: bool,
+}
+
+impl Patch {
+    /// Returns the range.
+    #[must_use]
+    pub const fn range(&self) -> &KeptRange {
+        &self.range
+    }
+
+    /// Returns the first offset that the patch lacks, or `None` if it is complete.
+    #[must_use]
+    pub fn missing_from(&self) -> Option<Offset> {
+        Some(self.next_offset).filter(|next| *next < self.range.offsets.end)
+    }
+
+    /// Gives up the offset [`Self::missing_from`], so that later batches can be added.
+    pub fn give_up_offset(&mut self) {
+        (self.next_offset, self.has_gap) = (self.next_offset.next(), true);
+    }
+
+    /// Returns `true` if the patch may lose records.
+    #[must_use]
+    pub fn is_skip(&self) -> bool {
+        self.has_gap || self.missing_from().is_some()
+    }
+}
+
+impl Log {
+    /// Creates a patch without batches, which skips `range`.
+    #[must_use]
+    pub fn new_patch(&self, range: KeptRange) -> Patch {
+        let is_deleted = range.offsets.end <= self.log_start_offset;
+        let next_offset = if is_deleted { range.offsets.end } else { range.offsets.start };
+        Patch { range, batches: Vec::new(), next_offset, has_gap: false }
+    }
+
+    /// Adds `records`, the committed batches of another replica from [`Patch::missing_from`] on, to `patch`.
+    /// Returns `false` unless they continue it, with the offsets and the leader epochs that this log has.
+    pub fn extend_patch(&self, patch: &mut Patch, records: &[u8]) -> bool {
+        let (before, end) = (patch.next_offset, patch.range.offsets.end);
+        let is_compacted = self.config.cleanup_policy.compact || self.cleaned_up_to.is_some();
+        for batch in batches(records).map_while(Result::ok) {
+            let header = batch.header();
+            if header.base_offset > patch.next_offset.max(self.log_start_offset) && !is_compacted {
+                return false;
+            }
+            if header.base_offset >= end {
+                patch.next_offset = end;
+                break;
+            }
+            // Recovery cannot have learned of an epoch that begins in an unreplayed range.
+            let is_at = |offset| self.epoch_at(offset) == Some(header.leader_epoch);
+            let has_epoch = is_at(header.base_offset.max(self.log_start_offset))
+                || (patch.range.undecided_from.is_some() && is_at(end));
+            let fits = header.base_offset >= patch.next_offset && header.next_offset() <= end;
+            if !has_epoch || !fits || batch.verify_crc().is_err() {
+                return false;
+            }
+            patch.batches.push(batch.bytes().to_vec());
+            patch.next_offset = header.next_offset();
+            if patch.next_offset == end {
+                break;
+            }
+        }
+        patch.next_offset > before
+    }
+
+    /// Closes the log durably, and applies those of `patches` whose ranges it still has. The bytes of a
+    /// skipped range are kept in a file beside the segment. The caller must open the log again. Blocks on
+    /// disk I/O.
+    ///
+    /// Errors: the disk fails. Each range is then either patched or still corrupt.
+    pub fn close_and_patch(self, mut patches: Vec<Patch>) -> Result<(), StorageError> {
+        patches.retain(|patch| self.corrupt.ranges.iter().any(|range| range.bytes == patch.range.bytes));
+        patches.sort_by_key(|patch| (patch.range.segment, patch.range.start()));
+        for patch in &mut patches {
+            let offset = patch.range.offsets.start.max(self.log_start_offset);
+            patch.range.bytes.epoch = self.epoch_at(offset).unwrap_or(patch.range.bytes.epoch);
+        }
+        let (disk, dir, ranges) =
+            (Arc::clone(&self.disk), Arc::clone(&self.dir), self.corrupt.ranges.clone());
+        self.close()?.run()?;
+        for of_segment in patches.chunk_by(|one, other| one.range.segment == other.range.segment) {
+            let segment = of_segment[0].range.segment;
+            let path = FileName::live(segment, FileKind::Log).in_dir(&dir);
+            let file = disk.open(&path, OpenMode::Existing)?;
+            let mut resized = Vec::new();
+            for patch @ Patch { range, batches, .. } in of_segment {
+                let size = (range.end() - range.start()) as usize;
+                let mut head = [0; ATTRIBUTES_OFFSET];
+                file.read_at(&mut head, range.bytes.from)?;
+                // Compaction may have removed the neighbors here, and not yet on the other replica.
+                let is_same = |it: &&Vec<u8>| {
+                    it.len() == size && (it[..LENGTH_OFFSET] == head[..LENGTH_OFFSET] || it[CRC] == head[CRC])
+                };
+                let bytes = batches.iter().find(is_same).map_or_else(|| batches.concat(), Vec::clone);
+                if bytes.len() == size {
+                    file.write_at(&[IoSlice::new(&bytes)], range.bytes.from)?;
+                    continue;
+                }
+                let is_skipped = patch.is_skip();
+                if is_skipped {
+                    let name = FileName::live(range.offsets.start, FileKind::Log);
+                    let mut copy = Copy::begin(&*disk, &backup_path(&name.in_dir(&dir)))?;
+                    copy.copy_from(&file, range.bytes.from, range.bytes.to)?;
+                    copy.sync()?;
+                }
+                let is_epoch_only = is_skipped && range.bytes.is_epoch_only;
+                resized.push(CorruptRange {
+                    intact_batches: batches.clone(),
+                    is_epoch_only,
+                    ..range.bytes.clone()
+                });
+            }
+            file.sync_data()?;
+            if !resized.is_empty() {
+                // The transaction index may know of an abort whose marker is lost.
+                splice(&*disk, &path, &resized, &[FileKind::OffsetIndex, FileKind::TimeIndex])?;
+            }
+            if ranges.iter().filter(|range| range.segment == segment).count() == of_segment.len() {
+                remove_marker(&*disk, &dir, segment)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Spares the next open the verification of a segment without corrupt ranges.
+fn remove_marker(disk: &dyn Disk, dir: &std::path::Path, segment: Offset) -> Result<(), StorageError> {
+    disk.remove_file(&CorruptionMarker { segment, is_unreplayed: false }.in_dir(dir)).map(drop)
+}

@@ -1,0 +1,232 @@
+//! Tests of logs that keep their corrupt ranges, and of the patches for them.
+
+use ottla_protocol::record::control::TransactionResult;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::Offset;
+
+use crate::io::simulated::CrashMode;
+use crate::layout::CorruptionMarker;
+use crate::log::{Patch, ReadError, ReadRequest};
+use crate::recovery::OnCorruption;
+use crate::testing::*;
+
+const FIRST: &str = "00000000000000000000.log";
+const SECOND: &str = "00000000000000000008.log";
+
+fn batch_size() -> usize {
+    batch(0, &["some value", "b"]).len()
+}
+
+/// Builds a log with two segments of four batches, each of two records. Nothing is flushed.
+fn written() -> Fixture {
+    let mut log = Fixture::new(small_segments(4 * batch_size() as u32));
+    log.open.on_corruption = OnCorruption::Keep { is_redundant: false };
+    (0..8).for_each(|index| _ = log.append(&batch(index, &["some value", "b"])));
+    log
+}
+
+/// Reads the batch at `offset` as a shard does, with the deferred work that a failure leaves.
+fn read(log: &mut Fixture, offset: i64) -> Option<Vec<u8>> {
+    let request = ReadRequest {
+        offset: Offset(offset),
+        upper_bound: Offset(i64::MAX),
+        max_bytes: 1,
+        min_one_batch: true,
+    };
+    for _ in 0..4 {
+        log.log().set_nonblocking(true);
+        let result = log.log().read(&request);
+        log.log().set_nonblocking(false);
+        if log.log().has_deferred_work() {
+            log.log().run_deferred_work(Timestamp(0)).unwrap();
+            continue;
+        }
+        return match result {
+            Ok(_) => Some(log.read_up_to(offset, i64::MAX, 1)),
+            Err(ReadError::Storage(error)) if error.is_corruption() => None,
+            Err(error) => panic!("{error}"),
+        };
+    }
+    panic!("the deferred work does not end")
+}
+
+fn unreadable(log: &mut Fixture) -> Vec<i64> {
+    (0..log.log().log_end_offset().0).filter(|offset| read(log, *offset).is_none()).collect()
+}
+
+/// Patches every range, with the batches of `source` or with a gap.
+fn patch(log: &mut Fixture, mut source: Option<&mut Fixture>) {
+    let mut patches: Vec<Patch> = Vec::new();
+    for range in log.log().corrupt_ranges().to_vec() {
+        let mut patch = log.log().new_patch(range);
+        while let Some((source, offset)) = source.as_mut().zip(patch.missing_from()) {
+            assert!(log.log().extend_patch(&mut patch, &source.read_up_to(offset.0, i64::MAX, 1)));
+        }
+        patches.push(patch);
+    }
+    (log.open.recovery_point, log.open.had_clean_shutdown) = (log.log().log_end_offset(), true);
+    log.log.take().unwrap().close_and_patch(patches).unwrap();
+    assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+    assert_eq!(log.names().iter().find(|name| CorruptionMarker::parse(name).is_some()), None);
+}
+
+/// Flips each bit of the batches before the last one, except in the leader epoch, which the CRC does not
+/// cover.
+#[test]
+fn flipped_bit_costs_only_its_batch_until_another_replica_provides_it() {
+    let (mut intact, size) = (written(), batch_size());
+    let bytes = (0..7 * size).filter(|byte| !(12..16).contains(&(byte % size)));
+    for (byte, is_crash) in bytes.flat_map(|byte| [(byte, false), (byte, true)]) {
+        let mut log = written();
+        if !is_crash {
+            log.restart_cleanly();
+        }
+        let path = log.path([FIRST, SECOND][byte / (4 * size)]);
+        log.disk.flip_bit(&path, (byte % (4 * size) * 8 + byte % 7) as u64);
+        log.disk.evict();
+        log.open.recovery_point = Offset(if is_crash { 15 } else { 16 });
+        if is_crash && byte < 4 * size {
+            log.open.recovery_point = Offset(7);
+        }
+        log.reopen().unwrap();
+        let offset = (byte / size * 2) as i64;
+        assert_eq!(unreadable(&mut log), [offset, offset + 1], "byte {byte}, after a crash: {is_crash}");
+        assert_eq!(log.append(&batch(9, &["later"])), 16, "byte {byte}");
+        log.restart_cleanly();
+        assert_eq!(log.log().corrupt_ranges().len(), 1, "byte {byte}: the range is remembered");
+        patch(&mut log, Some(&mut intact));
+        assert_eq!(log.records_from(0)[..16], intact.records_from(0), "byte {byte}");
+    }
+}
+
+#[test]
+fn skipped_range_becomes_a_gap_and_survives_a_power_loss() {
+    let (mut log, size) = (written(), batch_size());
+    for (name, batch) in [(FIRST, 1), (FIRST, 3), (SECOND, 0)] {
+        log.disk.corrupt(&log.path(name), |bytes| bytes[batch * size + 70] ^= 1);
+    }
+    assert_eq!(log.reopen().unwrap().corrupt_range_count, 3);
+    patch(&mut log, None);
+    log.disk.crash(CrashMode::LoseUnsynced);
+    log.open.had_clean_shutdown = false;
+    log.reopen().unwrap();
+    let offsets: Vec<i64> = log.records_from(0).iter().map(|(offset, _)| *offset).collect();
+    assert_eq!(offsets, [0, 1, 4, 5, 10, 11, 12, 13, 14, 15]);
+    assert_eq!(log.disk.contents(&log.path("00000000000000000002.log.corrupt")).unwrap().len(), size);
+}
+
+#[test]
+fn patch_takes_only_batches_with_the_same_offsets_and_leader_epoch() {
+    let mut log = written();
+    log.disk.corrupt(&log.path(FIRST), |bytes| bytes[batch_size() + 70] ^= 1);
+    log.reopen().unwrap();
+    let range = log.log().corrupt_ranges()[0].clone();
+    for (epoch, sizes, offset) in [(1, [2, 2, 2], 2), (0, [1, 2, 2], 2), (0, [2, 3, 2], 2), (0, [2, 2, 2], 4)]
+    {
+        let mut other = Fixture::new(small_segments(10_000));
+        other.epoch = epoch;
+        sizes.into_iter().for_each(|count| _ = other.append(&batch(0, &vec!["other"; count])));
+        let mut patch = log.log().new_patch(range.clone());
+        let records = other.read_up_to(offset, i64::MAX, u32::MAX);
+        assert!(!log.log().extend_patch(&mut patch, &records), "epoch {epoch}, {sizes:?} from {offset}");
+    }
+}
+
+#[test]
+fn records_before_a_corrupt_marker_are_undecided_until_it_is_repaired() {
+    let write = || {
+        let mut log = Fixture::new(small_segments(10_000));
+        log.open.on_corruption = OnCorruption::Keep { is_redundant: false };
+        log.append(&batch(0, &["plain"]));
+        for (sequence, result) in [(0, TransactionResult::Abort), (1, TransactionResult::Commit)] {
+            log.append(&transactional(7, 0, sequence, 1));
+            log.mark(&marker(7, 0, result));
+        }
+        log
+    };
+    let mut log = write();
+    let position = batch(0, &["plain"]).len() + transactional(7, 0, 0, 1).len() + 70;
+    log.disk.corrupt(&log.path(FIRST), |bytes| bytes[position] ^= 1);
+    log.reopen().unwrap();
+    for _ in 0..2 {
+        assert!(log.log().corrupt_ranges()[0].may_hold_marker);
+        let is_decided = |offset| log.log().aborted_transactions(Offset(offset), Offset(offset + 1)).is_ok();
+        assert_eq!([0, 1, 3].map(is_decided), [true, false, true]);
+        log.restart_cleanly();
+    }
+    patch(&mut log, Some(&mut write()));
+    for _ in 0..2 {
+        let aborted = log.log().aborted_transactions(Offset(0), Offset(5)).unwrap();
+        assert_eq!(
+            aborted.iter().map(|it| (it.first_offset.0, it.last_offset.0)).collect::<Vec<_>>(),
+            [(1, 2)]
+        );
+        log.disk.crash(CrashMode::LoseUnsynced);
+        log.reopen().unwrap();
+    }
+}
+
+#[test]
+fn truncation_and_retention_remove_ranges() {
+    let mut log = written();
+    [FIRST, SECOND]
+        .into_iter()
+        .for_each(|it| log.disk.corrupt(&log.path(it), |bytes| bytes[batch_size() + 9] ^= 1));
+    log.reopen().unwrap();
+    drop(log.log().truncate_to(Offset(11), Timestamp(0)).unwrap());
+    assert_eq!((log.log().log_end_offset(), unreadable(&mut log)), (Offset(10), vec![2, 3]));
+    log.log().delete_records_before(Offset(8));
+    drop(log.log().delete_old_segments(Offset(10), Timestamp(0)).unwrap());
+    assert_eq!(log.log().corrupt_ranges(), []);
+}
+
+#[test]
+fn sole_replica_keeps_the_offsets_of_a_corrupt_last_batch() {
+    let size = batch_size();
+    let bytes = (0..size).filter(|byte| !(12..16).contains(byte));
+    for (byte, is_crash) in bytes.flat_map(|byte| [(byte, false), (byte, true)]) {
+        let mut log = written();
+        log.open.on_corruption = OnCorruption::KeepAll;
+        log.restart_cleanly();
+        log.disk.flip_bit(&log.path(SECOND), ((3 * size + byte) * 8 + byte % 7) as u64);
+        log.disk.evict();
+        (log.open.recovery_point, log.open.had_clean_shutdown) = (Offset(16), !is_crash);
+        log.reopen().unwrap();
+        assert_eq!(unreadable(&mut log), [14, 15], "byte {byte}, after a crash: {is_crash}");
+        assert_eq!(log.append(&batch(9, &["later"])), 16, "byte {byte}");
+        patch(&mut log, None);
+        assert!(unreadable(&mut log).is_empty(), "byte {byte}");
+    }
+}
+
+/// Each case has the batches whose epoch changes, and the new one.
+#[test]
+fn leader_epoch_checkpoint_decides_which_batch_has_the_wrong_epoch() {
+    let write = || {
+        let mut log = Fixture::new(small_segments(10_000));
+        log.open.on_corruption = OnCorruption::KeepAll;
+        for index in 0..9 {
+            log.epoch = index / 3 * 2;
+            log.append(&batch(0, &["some value", "b"]));
+        }
+        log.restart_cleanly();
+        log
+    };
+    for (batches, epoch, is_crash) in [(4..5, 0, false), (4..5, 0, true), (4..5, 6, false), (4..6, 6, false)]
+    {
+        let mut log = write();
+        for index in batches.clone() {
+            log.disk.corrupt(&log.path(FIRST), |bytes| bytes[index * batch_size() + 15] = epoch);
+        }
+        log.disk.evict();
+        if is_crash {
+            (log.open.recovery_point, log.open.had_clean_shutdown) = (Offset(2), false);
+        }
+        log.reopen().unwrap();
+        log.log().find_corrupt_ranges(Offset(0)).unwrap();
+        let expected = Vec::from_iter(2 * batches.start as i64..2 * batches.end as i64);
+        assert_eq!(unreadable(&mut log), expected, "{batches:?} in epoch {epoch}");
+        patch(&mut log, Some(&mut write()));
+        assert_eq!(log.records_from(0), write().records_from(0));
+    }
+}
