@@ -1,5 +1,5 @@
-//! The pause that producers with acks=all see when a node of a cluster fails. Each partition has a producer
-//! of its own, which looks up the leader again after any error or timeout.
+//! The pause that producers with acks=all see when the active controller's node is killed. Each partition
+//! has its own producer, which looks up the leader again after any error or timeout.
 
 use std::io;
 use std::net::TcpStream;
@@ -18,7 +18,7 @@ use crate::wire;
 const STEADY_TIME: Duration = Duration::from_secs(1);
 /// Pause after each attempt. It is the resolution of the result.
 const INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum wait for a response. It is the resolution of the result if the leader hangs.
+/// Maximum wait for a response.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum time without an acknowledgment, or without an active controller.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -36,17 +36,7 @@ struct Run<'a> {
 /// partition.
 pub fn run(arguments: &Arguments) -> Outcome {
     let brokers = arguments.brokers()?;
-    let controller = active_controller(brokers[0])?;
-    let index = match arguments.text("node")? {
-        "controller" => controller,
-        "other" => (controller + 1) % brokers.len(),
-        other => return Err(format!("--node {other} is not valid").into()),
-    };
-    let signal = match arguments.text("signal")? {
-        "kill" => Signal::KILL,
-        "stop" => Signal::STOP,
-        other => return Err(format!("--signal {other} is not valid").into()),
-    };
+    let index = active_controller(brokers[0])?;
     let pid =
         arguments.list("pid")?.get(index).copied().and_then(Pid::from_raw).ok_or("--pid lacks a node")?;
     let survivor = brokers[(index + 1) % brokers.len()];
@@ -55,7 +45,7 @@ pub fn run(arguments: &Arguments) -> Outcome {
     let gaps: io::Result<Vec<Duration>> = thread::scope(|scope| {
         let producers: Vec<_> = partitions.map(|index| scope.spawn(move || run.longest_gap(index))).collect();
         thread::sleep(STEADY_TIME);
-        let signaled = kill_process(pid, signal);
+        let signaled = kill_process(pid, Signal::KILL);
         run.failed_at.get_or_init(Instant::now);
         signaled?;
         producers.into_iter().map(|producer| producer.join().expect("a producer panicked")).collect()

@@ -56,9 +56,8 @@ ottla-load reassign --broker HOST:PORT --topic T --node ID
 ottla-load delete   --broker HOST:PORT --topic T
 ottla-load latency  --broker HOST:PORT --topic T --rate RECORDS/S --size BYTES --acks A --lead-in S --seconds S
                     measure the time from a record's due time until a consumer has it, and until it is acknowledged
-ottla-load failover --broker HOST:PORT --pid BROKER --topic T --partitions P --node controller|other
-                    --signal kill|stop
-                    send the signal to a node, and measure the longest time without an acknowledgment
+ottla-load failover --broker HOST:PORT --pid BROKER --topic T --partitions P
+                    kill the active controller's node, and measure the longest time without an acknowledgment
 ottla-load syncs    --file F --in-flight N --size B --seconds S
                     measure how many requests of B bytes the disk can sync per second, with N in flight
 ottla-load exchange --file F --connections C --depth D --requests N --request-bytes B [--written 1]
