@@ -39,8 +39,8 @@ pub struct Writer {
     pub broker: BrokerId,
     /// The incarnation id of its registration.
     pub incarnation: Uuid,
-    /// The incarnation ids of all registered brokers.
-    pub registered: Vec<Uuid>,
+    /// All registered brokers, with their incarnation ids.
+    pub registered: BTreeMap<BrokerId, Uuid>,
     /// A value by which a command recognizes the store that its cluster writes to.
     pub probe: Option<String>,
     /// A random value for the next token.
@@ -92,6 +92,8 @@ struct Token {
 #[derive(Serialize, Deserialize)]
 struct TokenObject {
     token: String,
+    #[serde(default)]
+    brokers: Vec<i32>,
     incarnations: Vec<String>,
     probe: Option<String>,
 }
@@ -135,8 +137,11 @@ impl RemoteStorage {
                 Some("it has newer writes than this broker's data directory, which is a backup or a clone")
             }
         };
+        // Removed brokers name no later incarnation, and no other broker may be left to do so.
+        let has_only_removed = numbers.keys().all(|id| !writer.registered.contains_key(id));
         let is_confirming = |peer, object: TokenObject| {
-            peer != broker && object.incarnations.contains(&writer.incarnation.to_string())
+            (peer != broker && object.incarnations.contains(&writer.incarnation.to_string()))
+                || (has_only_removed && object.brokers.contains(&broker.0))
         };
         if let Some(doubt) = doubt
             && (is_running || !self.any_newest(&dir, &numbers, is_confirming)?)
@@ -168,11 +173,13 @@ impl RemoteStorage {
         if is_running {
             confirm(&tokens);
         }
-        let incarnations = writer.registered.iter().map(Uuid::to_string).collect();
-        let (number, object) = (
-            tokens.next.number,
-            TokenObject { token: tokens.next.value.clone(), incarnations, probe: writer.probe.clone() },
-        );
+        let number = tokens.next.number;
+        let object = TokenObject {
+            token: tokens.next.value.clone(),
+            brokers: writer.registered.keys().map(|id| id.0).collect(),
+            incarnations: writer.registered.values().map(Uuid::to_string).collect(),
+            probe: writer.probe.clone(),
+        };
         if !self.store.create(&token_key(&dir, broker, number), to_json(&object))?
             && self.get_token(&dir, broker, number)? != tokens.next
         {

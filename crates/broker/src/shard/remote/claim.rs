@@ -136,7 +136,7 @@ impl RemoteLogManager {
         let writer = |cx: &mut ShardContext| Writer {
             broker: own.id,
             incarnation: own.incarnation_id,
-            registered: image.cluster.brokers.values().map(|broker| broker.incarnation_id).collect(),
+            registered: image.cluster.brokers.values().map(|it| (it.id, it.incarnation_id)).collect(),
             probe: cx.config.remote_storage.probe_id.clone(),
             token: cx.random.uuid(),
             disk: Arc::clone(&cx.disk),

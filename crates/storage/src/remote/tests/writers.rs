@@ -27,12 +27,14 @@ impl Process {
         Self { storage, disk: disk.clone(), broker, incarnation, renewals: Cell::new(0) }
     }
 
-    /// Renews the token, with metadata in which the incarnations `peers` are registered too.
+    /// Renews the token, with metadata in which the incarnations `peers` are registered too. The first
+    /// digit of each is its broker id.
     fn try_renew(&self, peers: &[u128]) -> Result<Renewal, RemoteError> {
+        let registration = |it: &u128| (BrokerId(*it as i32 / 10), Uuid::from_u128(*it));
         let writer = Writer {
             broker: BrokerId(self.broker),
             incarnation: Uuid::from_u128(self.incarnation),
-            registered: peers.iter().chain([&self.incarnation]).copied().map(Uuid::from_u128).collect(),
+            registered: peers.iter().chain([&self.incarnation]).map(registration).collect(),
             probe: None,
             token: Uuid::from_u128(self.incarnation << 64 | self.renewals.replace(self.renewals.get() + 1)),
             disk: self.disk.shared(),
@@ -106,7 +108,20 @@ fn broker_with_an_empty_disk_writes_once_a_peer_names_its_incarnation() {
     let (store, peer) = running_broker();
     let new = Process::start(&store, &SimulatedDisk::new(2), 2, 20);
     peer.try_renew(&[21]).unwrap();
-    assert!(matches!(new.renew(), Renewal::Unconfirmed(_)));
+    assert!(matches!(new.try_renew(&[10]), Ok(Renewal::Unconfirmed(_))));
     peer.try_renew(&[20]).unwrap();
-    assert!(new.renew() == Renewal::Confirmed && new.may_write());
+    assert!(new.try_renew(&[10]).unwrap() == Renewal::Confirmed && new.may_write());
+}
+
+#[test]
+fn broker_succeeds_removed_writers_only_if_they_knew_it() {
+    let (store, removed) = running_broker();
+    removed.try_renew(&[20]).unwrap();
+    let stranger = Process::start(&store, &SimulatedDisk::new(3), 3, 30);
+    assert!(matches!(stranger.renew(), Renewal::Unconfirmed(_)));
+    let restarted = Process::start(&store, &SimulatedDisk::new(2), 2, 21);
+    assert!(matches!(restarted.try_renew(&[10]), Ok(Renewal::Unconfirmed(_))));
+    assert_eq!(restarted.renew(), Renewal::Confirmed);
+    let copy = Process::start(&store, &SimulatedDisk::new(4), 2, 22);
+    assert!(matches!(copy.renew(), Renewal::Unconfirmed(_)));
 }
