@@ -64,6 +64,17 @@ impl LeaderEpochs {
         self.entries.push(EpochEntry { epoch, start_offset });
     }
 
+    /// Records that the batch at `offset` has `epoch`, if the entries give it an earlier one. Later epochs
+    /// are kept.
+    pub fn insert(&mut self, epoch: LeaderEpoch, offset: Offset) {
+        if epoch > self.epoch_at(offset).unwrap_or(LeaderEpoch::UNKNOWN) {
+            let is_later = |entry: &&EpochEntry| entry.epoch > epoch && entry.start_offset > offset;
+            let later: Vec<_> = self.entries.iter().filter(is_later).copied().collect();
+            self.assign(epoch, offset);
+            self.entries.extend(later);
+        }
+    }
+
     /// Reconciles the cache with a record of `epoch` at `offset`. Higher epochs that start at or before
     /// `offset` must have been truncated, and are removed.
     pub fn reconcile(&mut self, epoch: LeaderEpoch, offset: Offset) {

@@ -112,6 +112,15 @@ impl Log {
         &self.corrupt.ranges
     }
 
+    /// Returns `true` if a log that ends at `offset` cannot be compared with this one, because the epoch that
+    /// seems to begin at `end` may begin earlier, in an unreplayed range.
+    #[must_use]
+    pub fn may_hide_divergence(&self, end: Offset, offset: Offset) -> bool {
+        let mut unreplayed = self.corrupt.ranges.iter().filter(|range| range.undecided_from.is_some());
+        unreplayed.any(|range| range.offsets.end == end && offset > range.offsets.start)
+            && self.epoch_at(end) != self.epoch_at(end.plus(-1))
+    }
+
     /// Returns `true` if `error` is about one of [`Self::corrupt_ranges`], or about a segment whose ranges
     /// the deferred work will find.
     #[must_use]

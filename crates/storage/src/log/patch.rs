@@ -5,8 +5,8 @@ use std::io::IoSlice;
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_protocol::record::batches;
 use ottla_protocol::record::header::{ATTRIBUTES_OFFSET, LENGTH_OFFSET};
+use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::types::Offset;
 
 use super::{CorruptRange, KeptRange, Log};
@@ -78,9 +78,9 @@ impl Log {
                 break;
             }
             // Recovery cannot have learned of an epoch that begins in an unreplayed range.
-            let is_at = |offset| self.epoch_at(offset) == Some(header.leader_epoch);
-            let has_epoch = is_at(header.base_offset.max(self.log_start_offset))
-                || (patch.range.undecided_from.is_some() && is_at(end));
+            let lowest = self.epoch_at(header.base_offset.max(self.log_start_offset));
+            let highest = if patch.range.undecided_from.is_some() { self.epoch_at(end) } else { lowest };
+            let has_epoch = (lowest..=highest).contains(&Some(header.leader_epoch));
             let fits = header.base_offset >= patch.next_offset && header.next_offset() <= end;
             if !has_epoch || !fits || batch.verify_crc().is_err() {
                 return false;
@@ -99,10 +99,13 @@ impl Log {
     /// disk I/O.
     ///
     /// Errors: the disk fails. Each range is then either patched or still corrupt.
-    pub fn close_and_patch(self, mut patches: Vec<Patch>) -> Result<(), StorageError> {
+    pub fn close_and_patch(mut self, mut patches: Vec<Patch>) -> Result<(), StorageError> {
         patches.retain(|patch| self.corrupt.ranges.iter().any(|range| range.bytes == patch.range.bytes));
         patches.sort_by_key(|patch| (patch.range.segment, patch.range.start()));
         for patch in &mut patches {
+            for header in patch.batches.iter().filter_map(|batch| BatchHeader::parse(batch).ok()) {
+                self.epochs.insert(header.leader_epoch, header.base_offset.max(self.log_start_offset));
+            }
             let offset = patch.range.offsets.start.max(self.log_start_offset);
             patch.range.bytes.epoch = self.epoch_at(offset).unwrap_or(patch.range.bytes.epoch);
         }

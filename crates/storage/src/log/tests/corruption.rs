@@ -2,7 +2,7 @@
 
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use crate::io::simulated::CrashMode;
 use crate::layout::CorruptionMarker;
@@ -228,5 +228,27 @@ fn leader_epoch_checkpoint_decides_which_batch_has_the_wrong_epoch() {
         assert_eq!(unreadable(&mut log), expected, "{batches:?} in epoch {epoch}");
         patch(&mut log, Some(&mut write()));
         assert_eq!(log.records_from(0), write().records_from(0));
+    }
+}
+
+#[test]
+fn patch_restores_the_leader_epochs_that_begin_in_its_range() {
+    for epochs in [[0, 2, 4], [0, 4, 4]] {
+        let write = || {
+            let mut log = Fixture::new(small_segments(10_000));
+            log.open.on_corruption = OnCorruption::Keep { is_redundant: false };
+            for epoch in epochs {
+                log.epoch = epoch;
+                log.append(&batch(0, &["some value", "b"]));
+            }
+            log
+        };
+        let mut log = write();
+        log.disk.corrupt(&log.path(FIRST), |bytes| bytes[batch_size() + 70] ^= 1);
+        log.reopen().unwrap();
+        assert_eq!(log.log().epoch_at(Offset(2)), Some(LeaderEpoch(0)), "the checkpoint was behind");
+        assert_eq!([2, 4].map(|end| log.log().may_hide_divergence(Offset(4), Offset(end))), [false, true]);
+        patch(&mut log, Some(&mut write()));
+        assert_eq!([0, 2, 4].map(|it| log.log().epoch_at(Offset(it)).unwrap().0), epochs);
     }
 }

@@ -349,13 +349,18 @@ fn update_follower_state(
 }
 
 /// Returns the point at which the reader's log diverges from the local log, if it does. Errors:
-/// `OFFSET_OUT_OF_RANGE` if the reader's last fetched epoch is unknown.
+/// `OFFSET_OUT_OF_RANGE` if the reader's last fetched epoch is unknown; `KAFKA_STORAGE_ERROR` if it ends in a
+/// corrupt range.
 /// Source: KIP-595; Kafka `Partition.readRecords`.
 fn divergence(log: &Log, target: &FetchTarget) -> Result<Option<EpochEndOffset>, ErrorCode> {
     if target.last_fetched_epoch.0 < 0 || has_bug(Bug::SkipTruncation) {
         return Ok(None);
     }
     let end = log.end_offset_for_epoch(target.last_fetched_epoch).ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
+    if log.may_hide_divergence(end.end_offset, target.fetch_offset) {
+        // The reader may have the only intact copy, and must not truncate it.
+        return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+    }
     let diverges = end.epoch < target.last_fetched_epoch || end.end_offset < target.fetch_offset;
     Ok(diverges.then_some(EpochEndOffset { epoch: end.epoch.0, end_offset: end.end_offset.0 }))
 }
