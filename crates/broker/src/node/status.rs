@@ -125,7 +125,7 @@ pub struct ControllerCounters {
     pub unclean_elections: u64,
     /// Brokers that this node has fenced before their sessions had expired.
     pub early_fences: u64,
-    /// Early fences after which the same process has returned.
+    /// Early fences after which the same process has returned within its session timeout.
     pub false_fences: u64,
     /// Changes that removed replicas from the ISR of a partition that this broker leads.
     pub isr_shrinks: u64,

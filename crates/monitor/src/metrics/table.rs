@@ -372,7 +372,7 @@ metrics! {
             "Silent brokers that this controller has fenced before their sessions had expired.";
         FalseFences: Counter "ottla_false_fences_total" []
             ""
-            "Early fences after which the same process has returned.";
+            "Early fences after which the same process has returned within its session timeout.";
         EventQueueTimeMs: Quantiles "kafka_controller_controllereventmanager_eventqueuetimems" []
             "kafka.controller:type=ControllerEventManager,name=EventQueueTimeMs"
             "Upper bound of an input's wait for the control plane: the time since its queue was empty.";

@@ -83,7 +83,7 @@ pub struct SilenceDetector {
     early_fences: BTreeMap<BrokerId, (BrokerEpoch, EarlyFence)>,
     /// Number of early fences since the start of the process.
     pub early_fence_count: u64,
-    /// Number of those after which the same process has returned.
+    /// Number of those after which the same process has returned within its session timeout.
     pub false_fence_count: u64,
 }
 
@@ -129,8 +129,13 @@ impl SilenceDetector {
             && *epoch == broker.epoch
             && fence.returned_at.is_none()
         {
-            (fence.returned_at, fence.false_count) = (Some(now), fence.false_count + 1);
-            self.false_fence_count += 1;
+            if fence.silence + now.since(fence.at) < self.config.session_timeout {
+                (fence.returned_at, fence.false_count) = (Some(now), fence.false_count + 1);
+                self.false_fence_count += 1;
+            } else {
+                // Its session would have expired too, so a higher threshold would only have delayed that.
+                self.early_fences.remove(&broker.id);
+            }
         }
         if broker.fenced {
             self.watches.remove(&broker.id);

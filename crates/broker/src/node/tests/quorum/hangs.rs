@@ -100,6 +100,23 @@ fn controller_that_has_lost_most_brokers_blames_none() {
 }
 
 #[test]
+fn fence_is_not_false_if_the_session_would_have_expired() {
+    let mut cluster = Cluster::steady(&FIVE, |id| with_two_brokers(id, ""));
+    let leader = cluster.leader().unwrap();
+    for _ in 0..2 {
+        FIVE.into_iter().filter(|id| *id != 4).for_each(|id| cluster.partition(4, id));
+        let took = cluster.time_until_fenced(1);
+        assert!((750..1_300).contains(&took), "{took} ms");
+        cluster.wait(Duration::from_secs(20));
+        FIVE.into_iter().filter(|id| *id != 4).for_each(|id| cluster.reconnect(4, id));
+        cluster.run_until("it is back", Cluster::is_every_broker_unfenced);
+        cluster.wait(Duration::from_secs(10));
+    }
+    let detector = &cluster.nodes[&leader].node.silence_detector;
+    assert_eq!((detector.early_fence_count, detector.false_fence_count), (2, 0));
+}
+
+#[test]
 fn false_fence_is_counted_and_raises_the_threshold() {
     let mut cluster = Cluster::steady(&FIVE, |id| with_two_brokers(id, ""));
     let leader = cluster.leader().unwrap();
