@@ -28,6 +28,8 @@ pub enum Tenant {
     Address(IpAddr),
     /// All share groups, for what brokers store and read on their behalf.
     ShareGroups,
+    /// A topic, for the state of its queue features.
+    Topic(Arc<str>),
 }
 
 impl Tenant {
@@ -49,6 +51,7 @@ impl fmt::Display for Tenant {
             Self::SuperUser(name) | Self::User(name) => write!(f, "User:{name}"),
             Self::Address(address) => write!(f, "address {address}"),
             Self::ShareGroups => f.write_str("the share groups"),
+            Self::Topic(name) => write!(f, "topic {name}"),
         }
     }
 }

@@ -1,4 +1,10 @@
-//! The hash with which Kafka maps keys to partitions.
+//! The hash with which Kafka maps keys to partitions, and the one with which Ottla compares keys.
+
+/// Returns a hash that stands for `key` in memory. It is never stored.
+#[must_use]
+pub fn fingerprint(key: &[u8]) -> u64 {
+    twox_hash::XxHash3_64::oneshot(key)
+}
 
 /// Computes Kafka's key hash (`Utils.murmur2`): 32-bit MurmurHash2 with seed 0x9747b28c.
 ///

@@ -15,10 +15,12 @@ pub mod compression;
 pub mod control;
 pub mod header;
 pub mod legacy;
+pub mod queue_headers;
 pub mod records;
 pub mod scan;
 pub mod validate;
 pub mod varint;
+pub mod visit;
 
 pub use batch::{BatchError, BatchMut, BatchView, batches};
 pub use builder::{BatchBuilder, BatchOptions};

@@ -190,7 +190,7 @@ impl From<VarintError> for RecordFault {
 }
 
 /// Iterator over the headers of a record, all of which have been validated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordHeaders<'a> {
     bytes: &'a [u8],
     count: usize,

@@ -1,0 +1,122 @@
+//! The record headers of Ottla's queue features (docs/decisions/0061 and 0062).
+//!
+//! Their values are numbers in ASCII digits, which every client and tool can write. If a header is repeated,
+//! its last value counts, as for Java's `Headers.lastHeader`.
+
+use super::RecordHeader;
+use crate::time::Timestamp;
+
+/// The Unix time in milliseconds at which a record of a delay topic is due.
+pub const DELIVER_AT: &str = "ottla-deliver-at";
+/// The milliseconds after its timestamp at which a record of a delay topic is due.
+pub const DELAY_MS: &str = "ottla-delay-ms";
+/// The `PARTITION:OFFSET` that a released record had in its delay topic.
+pub const DELAY_ORIGIN: &str = "ottla-delay-origin";
+/// The first `PARTITION:OFFSET` of a pending record that was copied forward within its delay topic.
+pub const DELAY_FORWARDED: &str = "ottla-delay-forwarded";
+/// The Unix time in milliseconds from which a share group may treat a record as expired.
+pub const EXPIRES_AT: &str = "ottla-expires-at";
+/// The offset that a record must get.
+pub const EXPECTED_OFFSET: &str = "ottla-expected-offset";
+/// The offset at and after which no record may have the same key.
+pub const KEY_UNCHANGED_SINCE: &str = "ottla-key-unchanged-since";
+
+/// The reason why the queue headers of a record are invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HeaderError {
+    /// The value of this header is not a number.
+    #[error("the value of the header {0} must be a number as text, with at most 18 digits and no unit")]
+    Malformed(&'static str),
+    /// The record has two due times.
+    #[error("a record cannot have both headers {DELIVER_AT} and {DELAY_MS}")]
+    TwoTimes,
+    /// The record has a delay, but no timestamp to add it to.
+    #[error("a record without a timestamp needs the header {DELIVER_AT}")]
+    NoTimestamp,
+}
+
+/// Returns the value of the header `name`. Errors: it is not a number.
+pub fn number<'a>(
+    headers: impl Iterator<Item = RecordHeader<'a>>,
+    name: &'static str,
+) -> Result<Option<i64>, HeaderError> {
+    let Some(header) = headers.filter(|header| header.key == name.as_bytes()).last() else { return Ok(None) };
+    let digits = header.value.filter(|it| (1..=18).contains(&it.len()) && it.iter().all(u8::is_ascii_digit));
+    let digits = digits.ok_or(HeaderError::Malformed(name))?;
+    Ok(Some(digits.iter().fold(0, |number, digit| number * 10 + i64::from(digit - b'0'))))
+}
+
+/// Returns the time at which a record of a delay topic is due. `default_ms` is `ottla.delay.default.ms`.
+///
+/// Errors: the headers give no single time.
+pub fn due_time<'a>(
+    headers: impl Iterator<Item = RecordHeader<'a>> + Clone,
+    timestamp: Timestamp,
+    default_ms: i64,
+) -> Result<Timestamp, HeaderError> {
+    match (number(headers.clone(), DELIVER_AT)?, number(headers, DELAY_MS)?) {
+        (Some(_), Some(_)) => Err(HeaderError::TwoTimes),
+        (Some(at), None) => Ok(Timestamp(at)),
+        (None, delay_ms) => match delay_ms.unwrap_or(default_ms) {
+            1.. if timestamp.0 < 0 => Err(HeaderError::NoTimestamp),
+            delay_ms => Ok(Timestamp(timestamp.0.max(0).saturating_add(delay_ms))),
+        },
+    }
+}
+
+/// Returns `true` for a header that applies only to the append of its own record, and which a copy of the
+/// record therefore omits.
+#[must_use]
+pub fn is_omitted_from_copy(name: &[u8]) -> bool {
+    [DELIVER_AT, DELAY_MS, DELAY_ORIGIN, DELAY_FORWARDED, EXPECTED_OFFSET, KEY_UNCHANGED_SINCE]
+        .iter()
+        .any(|own| own.as_bytes() == name)
+}
+
+/// Returns an upper bound of the bytes that a copy of a delayed record takes from the original.
+pub fn delayed_size<'a>(
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+    headers: impl Iterator<Item = RecordHeader<'a>>,
+) -> usize {
+    let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+    let kept = headers.filter(|header| !is_omitted_from_copy(header.key));
+    // A name that is not UTF-8 is copied with replacement characters.
+    let headers = kept.map(|it| String::from_utf8_lossy(it.key).len() + size(it.value) + 10);
+    size(key) + size(value) + headers.sum::<usize>()
+}
+
+/// Returns an upper bound of the size of a batch with one copy of that [`delayed_size`], in either topic. A
+/// topic's codec makes incompressible bytes slightly larger.
+#[must_use]
+pub const fn batch_size(delayed_size: usize) -> usize {
+    delayed_size + delayed_size / 64 + 256
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn due(headers: &[(&'static str, &'static str)], timestamp: i64) -> Result<i64, HeaderError> {
+        let headers =
+            headers.iter().map(|it| RecordHeader { key: it.0.as_bytes(), value: Some(it.1.as_bytes()) });
+        due_time(headers, Timestamp(timestamp), 7).map(|due| due.0)
+    }
+
+    #[test]
+    fn due_time_comes_from_one_header_or_the_default() {
+        assert_eq!(due(&[], 100), Ok(107));
+        assert_eq!(due(&[(DELAY_MS, "5"), (DELAY_MS, "0")], 100), Ok(100));
+        assert_eq!(due(&[(DELIVER_AT, "42")], -1), Ok(42));
+        assert_eq!(due(&[(DELAY_MS, "999999999999999999")], i64::MAX), Ok(i64::MAX));
+        assert_eq!(due(&[(DELAY_MS, "5")], -1), Err(HeaderError::NoTimestamp));
+        assert_eq!(due(&[(DELIVER_AT, "1"), (DELAY_MS, "1")], 0), Err(HeaderError::TwoTimes));
+        for malformed in ["", "-1", "+1", "1.5", " 1", "1s", "1000000000000000000"] {
+            assert_eq!(
+                due(&[(DELAY_MS, malformed)], 0),
+                Err(HeaderError::Malformed(DELAY_MS)),
+                "{malformed}"
+            );
+        }
+    }
+}
