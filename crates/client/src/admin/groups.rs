@@ -222,7 +222,7 @@ impl Admin {
     }
 
     /// Returns the group's committed offsets once no open transaction can change them.
-    pub(crate) async fn list_stable_group_offsets(
+    pub async fn list_stable_group_offsets(
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Error> {

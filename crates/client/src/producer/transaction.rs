@@ -24,13 +24,14 @@ use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use ottla_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use ottla_protocol::types::{BrokerId, Offset, ProducerEpoch, ProducerId, TopicPartition};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
 use super::batch::ProducerIdentity;
 use super::delivery::{Delivery, ProduceError};
 use super::options::ProducerOptions;
 use super::{Acks, Producer};
 use crate::BoxFuture;
+use crate::admin::CommittedOffset;
 use crate::client::{AutoCreate, Client};
 use crate::error::{ApiError, Error};
 use crate::partitioner::partition_for_key;
@@ -445,6 +446,18 @@ impl Transaction<'_> {
         group: &'a GroupMetadata,
         offsets: &'a BTreeMap<TopicPartition, Offset>,
     ) -> BoxFuture<'a, Result<(), TransactionError>> {
+        let commit = |offset| CommittedOffset { offset, leader_epoch: LeaderEpoch::UNKNOWN, metadata: None };
+        let offsets =
+            offsets.iter().map(|(partition, offset)| (partition.clone(), commit(*offset))).collect();
+        Box::pin(async move { self.send_offsets_with_metadata(group, &offsets).await })
+    }
+
+    /// Like [`Self::send_offsets`], with a leader epoch and metadata for each offset.
+    pub fn send_offsets_with_metadata<'a>(
+        &'a mut self,
+        group: &'a GroupMetadata,
+        offsets: &'a BTreeMap<TopicPartition, CommittedOffset>,
+    ) -> BoxFuture<'a, Result<(), TransactionError>> {
         Box::pin(async move {
             if offsets.is_empty() {
                 return Ok(());
@@ -521,14 +534,14 @@ impl Transaction<'_> {
     }
 }
 
-fn topics(offsets: &BTreeMap<TopicPartition, Offset>) -> Vec<TxnOffsetCommitRequestTopic> {
+fn topics(offsets: &BTreeMap<TopicPartition, CommittedOffset>) -> Vec<TxnOffsetCommitRequestTopic> {
     let mut topics = BTreeMap::<&str, Vec<TxnOffsetCommitRequestPartition>>::new();
     for (partition, offset) in offsets {
         topics.entry(&partition.topic).or_default().push(TxnOffsetCommitRequestPartition {
             partition_index: partition.partition,
-            committed_offset: offset.0,
-            committed_metadata: Some(String::new()),
-            ..Default::default()
+            committed_offset: offset.offset.0,
+            committed_leader_epoch: offset.leader_epoch.0,
+            committed_metadata: Some(offset.metadata.clone().unwrap_or_default()),
         });
     }
     let topics = topics.into_iter().map(|(name, partitions)| TxnOffsetCommitRequestTopic {
