@@ -71,6 +71,8 @@ pub fn check() -> anyhow::Result<Vec<String>> {
 /// The code that reads configs.
 struct Sources {
     readers: Vec<String>,
+    /// The code that gives names to keys.
+    constants: String,
     /// The fields of each key.
     broker_fields: BTreeMap<String, Vec<Field>>,
     /// Maps a broker key to the topic key whose default it is.
@@ -84,7 +86,8 @@ impl Sources {
             collect(&path, &mut readers)?;
         }
         let broker_fields = broker_fields(&read(&format!("{CONFIG}/broker.rs"))?);
-        Ok(Self { readers, broker_fields, synonyms: synonyms(&read(&format!("{CONFIG}/table.rs"))?) })
+        let synonyms = synonyms(&read(&format!("{CONFIG}/table.rs"))?);
+        Ok(Self { readers, constants: read(&format!("{CONFIG}/queues.rs"))?, broker_fields, synonyms })
     }
 
     fn wrong_marks(&self, declarations: &str, table: &str) -> Vec<String> {
@@ -114,11 +117,16 @@ impl Sources {
 
     fn is_literal(&self, key: &str) -> bool {
         let literal = format!("\"{key}\"");
-        self.readers.iter().any(|source| source.contains(&literal))
+        let constant = self
+            .constants
+            .lines()
+            .find_map(|line| line.strip_prefix("pub const ")?.strip_suffix(&format!(": &str = {literal};")));
+        let is_named = |source: &String| constant.is_some_and(|name| has_word(source, name));
+        self.readers.iter().any(|source| source.contains(&literal) || is_named(source))
     }
 
     fn is_topic_key_read(&self, key: &str) -> bool {
-        let field = key.replace('.', "_");
+        let field = key.trim_start_matches("ottla.").replace('.', "_");
         // The broker names a resolved `TopicConfig` `topic` wherever it reads from one.
         let read = [format!("topic.{field}"), format!("config.{field}")];
         self.is_literal(key)
@@ -282,6 +290,7 @@ mod tests {
                 "let x = config.network.used_max; f(\"by.name\"); settings.topic.topic_key".into(),
                 "other_network.used_max_not".into(),
             ],
+            constants: String::new(),
             broker_fields: broker_fields(
                 "pub struct BrokerConfig {\n    /// Limits.\n    pub network: NetworkConfig,\n}\n\
                  pub struct NetworkConfig from keys {\n    used_max: i32 = key(\"used.max\", Int);\n    \

@@ -62,6 +62,9 @@ pub struct BrokerBudgets {
     pub session_bytes: Budget,
     /// Number of producer state entries in all open logs.
     pub producer_entries: Budget,
+    /// Bytes of the key hashes for per-key order, expiry and conditional append, and of delayed records that
+    /// exceed their topic's share of the cache. Its tenants are topics.
+    pub queue_bytes: Budget,
     /// Estimated bytes of the state of all coordinators.
     pub coordinator_state: Budget,
     /// Estimated bytes of coordinator responses that are not yet encoded.
@@ -97,6 +100,7 @@ impl BrokerBudgets {
                 memory.for_connections(config) / 2,
                 Some("ottla.memory.max.bytes"),
             ),
+            ("queue_bytes", &self.queue_bytes, memory.for_queues(), None),
             ("response_bytes", &self.response_bytes, memory.for_responses(), None),
             ("validation_bytes", &self.validation_queue_bytes, memory.for_validation(), None),
             (
@@ -171,6 +175,12 @@ impl ProcessMemory {
     /// Limit of [`BrokerBudgets::producer_entries`]: an eighth of the memory, at 320 bytes for each.
     pub(crate) fn for_producers(self) -> usize {
         self.0 / 8 / 320
+    }
+
+    /// Limit of [`BrokerBudgets::queue_bytes`].
+    #[must_use]
+    pub fn for_queues(self) -> usize {
+        self.0 / 32
     }
 
     /// Limit of [`BrokerBudgets::metadata_bytes`]. A node holds several copies during a snapshot.

@@ -28,6 +28,12 @@ pub struct ShardMetrics {
     pub replication: ReplicationCounters,
     /// Produced batches with a wrong checksum.
     pub invalid_crc_batches: u64,
+    /// Produced batches whose condition did not hold.
+    pub append_conflicts: u64,
+    /// Records of share groups that have begun a retry backoff.
+    pub backed_off_records: u64,
+    /// Records of share groups that have expired.
+    pub expired_records: u64,
     /// Corrupt ranges that were replaced with the batches of another replica.
     pub repaired_ranges: u64,
     /// ISR changes that the controller has rejected, or that have timed out.
@@ -99,6 +105,9 @@ impl ShardMetrics {
         self.replication.reassignment_bytes_in += other.replication.reassignment_bytes_in;
         self.replication.reassignment_bytes_out += other.replication.reassignment_bytes_out;
         self.invalid_crc_batches += other.invalid_crc_batches;
+        self.append_conflicts += other.append_conflicts;
+        self.backed_off_records += other.backed_off_records;
+        self.expired_records += other.expired_records;
         self.repaired_ranges += other.repaired_ranges;
         self.failed_isr_updates += other.failed_isr_updates;
         self.flush_time.add(&other.flush_time);

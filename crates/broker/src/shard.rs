@@ -82,6 +82,7 @@ pub use replica::snapshot::{
 };
 pub use replica::status::ReplicaStatus;
 pub use rpc::{InterShardEnvelope, ShardEffect};
+pub use share::SharePartitionStatus;
 
 /// An input of a shard. Requests arrive through [`Shard::request`] instead.
 #[derive(Debug)]
@@ -409,6 +410,13 @@ impl Shard {
         self.replicas.readable_range(id, offset).filter(|_| !self.cx.is_session_expired(now))
     }
 
+    /// Returns a page of the loaded share partitions, after the key `after`. The page after the last is
+    /// empty.
+    #[must_use]
+    pub fn share_partitions(&self, after: Option<&(PartitionId, Arc<str>)>) -> Vec<SharePartitionStatus> {
+        self.share.status_page(after)
+    }
+
     /// Returns the shard's metadata image while the broker's lease guarantees that no other broker has taken
     /// over a partition that it leads there.
     #[must_use]
@@ -691,6 +699,7 @@ impl Shard {
                 coordinators.on_regexes_resolved(cx, partition, resolved, now)
             }
             JobDone::ShareWarmed { waiter, is_read } => share.resume(cx, replicas, waiter, is_read, now),
+            JobDone::Summarized(done) => share.on_summarized(cx, *done),
             JobDone::DeadLettersCopied { number, result } => {
                 share.on_dead_letters_copied(cx, number, result, now)
             }

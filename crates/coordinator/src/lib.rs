@@ -1,4 +1,4 @@
-//! Group, transaction and share coordinators as replayed state machines.
+//! Group, transaction and share coordinators as replayed state machines, and the scheduler of delay topics.
 //!
 //! One coordinator serves one partition of an internal topic, on the broker that leads it. It handles inputs
 //! (requests, append results, the time) and returns effects (append these records, send this response); it
@@ -11,6 +11,7 @@
 //!            load(record) .. loaded()                        poll_deadline()
 //! ```
 
+pub mod delay;
 pub mod group;
 mod host;
 mod journal;

@@ -12,6 +12,9 @@
 //! If the group has a dead-letter queue, a rejected record, or one at the limit, is ARCHIVING until its dead
 //! letter is written, and only then ARCHIVED.
 //!
+//! A released record may wait out a backoff before it is available again (KIP-1395). A group with per-key
+//! order or expiry acquires records by their [summaries](RecordSummary).
+//!
 //! The state machine runs on the partition leader. An acknowledgement takes effect only after the share
 //! coordinator has persisted it: the machine returns a [`Write`], and receives its result through
 //! [`written`](SharePartition::written). As in Kafka, records stay in the batches in which they were first
@@ -29,14 +32,18 @@ use crate::share_state::{PartitionState, StateBatch, StateWrite};
 
 mod acknowledge;
 mod acquire;
+mod backoff;
 mod batch;
 mod dead_letter;
 mod offsets;
+mod summaries;
 
 pub use acknowledge::{AcknowledgeError, Acknowledgement, WriteOutcome};
 pub use acquire::{Acquire, Acquired, FetchedBatch};
+pub use backoff::Backoff;
 use batch::{InFlightBatch, RecordState, Run};
 pub use dead_letter::{DeadLetterCause, DeadLetterRange};
+pub use summaries::{Expiry, RecordSummary, Summaries};
 
 /// The limits from the group's config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +58,32 @@ pub struct Limits {
     pub is_renew_enabled: bool,
     /// `errors.deadletterqueue.topic.name` is set, and `share.version` is at least 2.
     pub has_dead_letter_queue: bool,
+    /// The wait before a redelivery; `None` for `share.release.backoff.mode=off`.
+    pub backoff: Option<Backoff>,
+    /// `ottla.share.ordering=key`
+    pub is_key_ordered: bool,
+    /// `ottla.share.expired`
+    pub expiry: Expiry,
+}
+
+/// The numbers of a share partition's in-flight records that are neither available nor complete.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecordCounts {
+    /// Records that members hold.
+    pub acquired: u64,
+    /// Records that wait out a backoff.
+    pub backing_off: u64,
+    /// Records whose dead letters are not written yet.
+    pub archiving: u64,
+}
+
+/// The numbers of records that something has happened to since the last [`SharePartition::take_events`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecordEvents {
+    /// Records that have begun a backoff.
+    pub backed_off: u64,
+    /// Records that have expired.
+    pub expired: u64,
 }
 
 /// Identifier of a [`Write`], valid until its result is reported.
@@ -95,8 +128,11 @@ pub struct SharePartition {
     /// Number of acknowledged or archived records at or after the start offset.
     complete_count: i64,
     write_count: u64,
-    /// Lower bound for the next expiry of an acquisition lock.
+    /// Lower bound for the next expiry of an acquisition lock or a backoff.
     deadline: Monotonic,
+    /// The summaries of the first records, if the group needs them.
+    summaries: Summaries,
+    events: RecordEvents,
 }
 
 /// The error for an inconsistent persisted state.
@@ -140,6 +176,8 @@ impl SharePartition {
             complete_count: 0,
             write_count: 0,
             deadline: Monotonic::NEVER,
+            summaries: Summaries::default(),
+            events: RecordEvents::default(),
         };
         let (mut next, mut gap) = (start_offset, None);
         for batch in &state.batches {
@@ -166,6 +204,30 @@ impl SharePartition {
     /// Applies a change of the group's config to later acquisitions and releases.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
+        if !self.needs_summaries() {
+            self.forget_summaries();
+        }
+    }
+
+    /// Counts the in-flight records by their state. O(runs).
+    #[must_use]
+    pub fn record_counts(&self) -> RecordCounts {
+        let mut counts = RecordCounts::default();
+        for run in self.batches.values().flat_map(InFlightBatch::runs) {
+            let records = count(run.first.max(self.start_offset), run.last).unsigned_abs();
+            match run.state {
+                RecordState::Acquired => counts.acquired += records,
+                RecordState::Available if run.backoff_until.is_some() => counts.backing_off += records,
+                RecordState::Archiving(_) => counts.archiving += records,
+                RecordState::Available | RecordState::Acknowledged | RecordState::Archived => {}
+            }
+        }
+        counts
+    }
+
+    /// Returns and resets the counters for the broker's metrics.
+    pub fn take_events(&mut self) -> RecordEvents {
+        std::mem::take(&mut self.events)
     }
 
     /// Returns the state epoch of the loaded state.

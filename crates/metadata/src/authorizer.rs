@@ -18,6 +18,7 @@ use std::net::IpAddr;
 use ottla_protocol::types::Uuid;
 
 use crate::config::AuthorizerConfig;
+use crate::config::queues::DELAY_ID_PREFIX;
 use crate::image::{AclsImage, StandardAcl};
 pub use action::{AclOperation, CLUSTER_NAME, ResourceType};
 use index::{ALL_OPERATIONS, Grantee, Pattern, Section};
@@ -89,6 +90,20 @@ pub fn decide<'a>(
 ) -> Rule<'a> {
     if config.is_super_user(requester.user) {
         return Rule::SuperUser;
+    }
+    // These ids hold the progress of other users' delay topics, which a wildcard ACL must not expose to
+    // changes.
+    if matches!(resource_type, ResourceType::Group | ResourceType::TransactionalId)
+        && name.starts_with(DELAY_ID_PREFIX)
+    {
+        return decide(
+            config,
+            acls,
+            requester,
+            AclOperation::ClusterAction,
+            ResourceType::Cluster,
+            CLUSTER_NAME,
+        );
     }
     let (index, resource) = (acls.index(), Pattern::literal(name));
     let mut allow = None;

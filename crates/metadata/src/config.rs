@@ -16,6 +16,7 @@ mod listeners;
 pub mod markdown;
 mod number_set;
 mod placeholder;
+pub mod queues;
 mod section;
 mod static_config;
 pub mod support;
@@ -27,10 +28,11 @@ mod value;
 
 pub use broker::{
     AuthorizerConfig, BalancerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig,
-    DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig,
-    MigrationPolicy, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter,
-    QuotaConfig, QuotaWindows, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig,
-    ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
+    DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
+    MetadataLogConfig, MigrationPolicy, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig,
+    QuorumVoter, QuotaConfig, QuotaWindows, RemoteMetadataTopicConfig, RemoteStorageConfig,
+    ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
+    TransactionConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};

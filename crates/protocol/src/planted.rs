@@ -77,11 +77,17 @@ pub enum Bug {
     /// The segments of a topic whose tiered storage is enabled again are deleted, although replicas rely on
     /// them.
     DeleteReenabledSegments,
+    /// A delayed record that is appended with a due time before the last release counts as released.
+    SkipOverdueRecords,
+    /// The next record of a key is delivered while the previous one waits for a write or a retry.
+    UnblockKeyEarly,
+    /// A new leader assumes that no key was written before its election.
+    ForgetKeyWrites,
 }
 
 impl Bug {
     /// All bugs that a single node can exhibit.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 19] = [
         Self::AcknowledgeUnsynced,
         Self::IgnoreFailedSync,
         Self::ForgetDirectorySync,
@@ -99,10 +105,12 @@ impl Bug {
         Self::AcceptStaleCommits,
         Self::ForgetDeadLetters,
         Self::SkipJournalReplay,
+        Self::SkipOverdueRecords,
+        Self::ForgetKeyWrites,
     ];
 
     /// The bugs that need a cluster of several nodes.
-    pub const MULTI_NODE: [Self; 10] = [
+    pub const MULTI_NODE: [Self; 11] = [
         Self::HighWatermarkTooFar,
         Self::SkipTruncation,
         Self::TrustUncleanReplicas,
@@ -113,6 +121,7 @@ impl Bug {
         Self::TrustMissingLog,
         Self::AbandonElr,
         Self::KeepLongLease,
+        Self::UnblockKeyEarly,
     ];
 
     /// The bugs that need tiered storage.

@@ -8,7 +8,9 @@ use ottla_protocol::record::{BatchError, BatchHeader, BatchView};
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
+use crate::conditions::Conditions;
 use crate::error::StorageError;
+use crate::validation::RejectedRecord;
 
 /// Origin of a batch, which determines how it is validated. Source: Kafka `AppendOrigin`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +49,9 @@ pub struct LeaderBatch<'a> {
     pub(crate) head: [u8; RECORD_BATCH_OVERHEAD],
     pub(crate) records: Cow<'a, [u8]>,
     pub(crate) outcome: Option<Result<Appended, AppendError>>,
+    /// Set by the validation for a topic with conditional append.
+    pub(crate) conditions: Option<Box<Conditions>>,
+    pub(crate) conflict: Option<Box<RejectedRecord>>,
 }
 
 impl<'a> LeaderBatch<'a> {
@@ -62,14 +67,26 @@ impl<'a> LeaderBatch<'a> {
     /// Builds a batch from a header and the records that its CRC and size were computed over.
     #[must_use]
     pub fn from_parts(header: BatchHeader, records: Cow<'a, [u8]>) -> Self {
-        Self { header, head: header.to_bytes(), records, outcome: None }
+        Self { header, head: header.to_bytes(), records, outcome: None, conditions: None, conflict: None }
     }
 
     /// Copies the records, so that the batch no longer borrows them.
     #[must_use]
     pub fn into_owned(self) -> LeaderBatch<'static> {
-        let Self { header, head, records, outcome } = self;
-        LeaderBatch { header, head, records: Cow::Owned(records.into_owned()), outcome }
+        let Self { header, head, records, outcome, conditions, conflict } = self;
+        LeaderBatch { header, head, records: Cow::Owned(records.into_owned()), outcome, conditions, conflict }
+    }
+
+    /// Takes the conditions and keys of a batch that was validated for a topic with conditional append.
+    pub fn take_conditions(&mut self) -> Option<Box<Conditions>> {
+        self.conditions.take()
+    }
+
+    /// Makes the append fail with `conflict`, unless the batch is a duplicate or its sequence is invalid. The
+    /// retry of a batch that was written thus succeeds. The batch must have a producer id.
+    pub fn set_conflict(&mut self, conflict: RejectedRecord) {
+        assert!(self.header.has_producer_id(), "a conditional batch has no producer id");
+        self.conflict = Some(Box::new(conflict));
     }
 
     /// Returns the header. After the append it has the assigned base offset and leader epoch.
@@ -202,6 +219,9 @@ pub enum AppendError {
         /// The producer.
         producer_id: ProducerId,
     },
+    /// The condition of a record does not hold.
+    #[error("{}", .0.message)]
+    Conflict(Box<RejectedRecord>),
     /// A follower received a batch whose offsets are below its log end offset, or invalid.
     #[error("expected a batch at offset {expected} or later, found {got}")]
     UnexpectedOffset {
@@ -224,7 +244,7 @@ impl From<&AppendError> for ErrorCode {
             AppendError::InvalidProducerEpoch { .. } => Self::INVALID_PRODUCER_EPOCH,
             AppendError::InvalidTransactionState { .. } => Self::INVALID_TXN_STATE,
             AppendError::CoordinatorFenced { .. } => Self::TRANSACTION_COORDINATOR_FENCED,
-            AppendError::InvalidMarker { .. } => Self::INVALID_RECORD,
+            AppendError::InvalidMarker { .. } | AppendError::Conflict(_) => Self::INVALID_RECORD,
             // Occurs only on followers, so it never reaches a client.
             AppendError::UnexpectedOffset { .. } => Self::UNKNOWN_SERVER_ERROR,
             AppendError::Storage(_) => Self::KAFKA_STORAGE_ERROR,

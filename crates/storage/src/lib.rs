@@ -9,6 +9,7 @@ mod batch_scanner;
 pub mod checkpoint;
 pub mod clean_shutdown;
 pub mod compaction;
+pub mod conditions;
 pub mod config;
 #[cfg(test)]
 mod crash_tests;

@@ -329,7 +329,14 @@ impl ProducerStates {
 
     /// Reverts the batches admitted since the last commit, after their write has failed.
     pub(crate) fn rollback(&mut self) {
-        while let Some((producer_id, entry)) = self.undo.pop() {
+        while !self.undo.is_empty() {
+            self.undo_last();
+        }
+    }
+
+    /// Reverts the last batch that was admitted since the last commit.
+    pub(crate) fn undo_last(&mut self) {
+        if let Some((producer_id, entry)) = self.undo.pop() {
             match entry {
                 Some(entry) => self.producers.insert(producer_id, entry),
                 None => self.producers.remove(&producer_id),

@@ -5,14 +5,16 @@
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::record::queue_headers::{self, EXPECTED_OFFSET, EXPIRES_AT, KEY_UNCHANGED_SINCE};
 pub use ottla_protocol::record::validate::RejectedRecord;
 use ottla_protocol::record::validate::{
     self, BatchOrigin, TargetCompression, ValidationDepth, ValidationError, ValidationPolicy, single_batch,
 };
-use ottla_protocol::record::{Compression, TimestampType};
+use ottla_protocol::record::{BatchHeader, BatchView, Compression, RecordView, TimestampType, records};
 use ottla_protocol::time::Timestamp;
 
 use crate::append::LeaderBatch;
+use crate::conditions::{Conditions, ConditionsBuilder};
 
 /// A topic's requirements for client batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +34,25 @@ pub struct BatchRules {
     pub keys_required: bool,
     /// Maximum decompressed size of one batch in bytes.
     pub decompressed_bytes_max: usize,
+    /// The record headers that have a meaning in this topic.
+    pub headers: HeaderRules,
+}
+
+/// The record headers that a topic interprets. Elsewhere they are plain data, because tools copy them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HeaderRules {
+    /// No header.
+    #[default]
+    None,
+    /// The due times of a delay topic.
+    Delay {
+        /// `ottla.delay.default.ms`
+        default_ms: i64,
+        /// `ottla.delay.max.ms`
+        max_ms: i64,
+    },
+    /// The conditions of `ottla.conditional.append.enable`.
+    Conditions,
 }
 
 /// Reason for rejecting client input. Nothing was appended.
@@ -43,6 +64,9 @@ pub enum BatchRejection {
     /// Some records lack a key: INVALID_RECORD (87).
     #[error("{} records are invalid", .0.len())]
     Records(Vec<RejectedRecord>),
+    /// A record has an invalid queue header: INVALID_RECORD (87).
+    #[error("{}", .0.message)]
+    Header(RejectedRecord),
     /// A compressed batch whose offset deltas do not count up from 0: INVALID_RECORD (87). Kafka 4.3.1 fails
     /// on it.
     #[error("the offset deltas of a compressed batch must be consecutive from 0")]
@@ -71,9 +95,10 @@ impl From<&BatchRejection> for ErrorCode {
     fn from(rejection: &BatchRejection) -> Self {
         match rejection {
             BatchRejection::Timestamps(_) => Self::INVALID_TIMESTAMP,
-            BatchRejection::Records(_) | BatchRejection::Offsets | BatchRejection::DependentBlocks => {
-                Self::INVALID_RECORD
-            }
+            BatchRejection::Records(_)
+            | BatchRejection::Header(_)
+            | BatchRejection::Offsets
+            | BatchRejection::DependentBlocks => Self::INVALID_RECORD,
             BatchRejection::Batch(error) => error.into(),
         }
     }
@@ -98,6 +123,10 @@ pub fn validate<'a>(
         return Err(BatchRejection::DependentBlocks);
     }
     let mut valid = validate::validate(batch, &policy, now)?;
+    let conditions = match rules.headers {
+        HeaderRules::None => None,
+        _ => check_headers(&batch, &valid.header, rules, now)?,
+    };
     if valid.needs_rebuild {
         let keeps_codec = rules.compression.codec().is_none_or(|target| codec == Ok(target));
         if keeps_codec {
@@ -105,7 +134,66 @@ pub fn validate<'a>(
         }
         valid = validate::rebuild(&valid, &policy)?;
     }
-    Ok(LeaderBatch::from_parts(valid.header, valid.records))
+    let mut batch = LeaderBatch::from_parts(valid.header, valid.records);
+    batch.conditions = conditions;
+    Ok(batch)
+}
+
+/// Checks the queue headers of a well-formed batch, which will be stored with the header `stamped`.
+fn check_headers(
+    batch: &BatchView<'_>,
+    stamped: &BatchHeader,
+    rules: &BatchRules,
+    now: Timestamp,
+) -> Result<Option<Box<Conditions>>, BatchRejection> {
+    let plain = batch.uncompressed_records(rules.decompressed_bytes_max).map_err(ValidationError::from)?;
+    let mut conditions = ConditionsBuilder::default();
+    for (record, batch_index) in records(&plain, stamped.record_count).flatten().zip(0..) {
+        let checked = match rules.headers {
+            // Kafka stores any offset deltas of an uncompressed batch.
+            _ if record.offset_delta != batch_index => {
+                Err("the offset deltas must be consecutive from 0".to_owned())
+            }
+            HeaderRules::Delay { default_ms, max_ms } => {
+                queue_headers::due_time(record.headers, record.timestamp(stamped), default_ms)
+                    .map_err(|error| error.to_string())
+                    .and_then(|due| {
+                        check_delay(&record, due.0.saturating_sub(now.0), max_ms, rules.batch_bytes_max)
+                    })
+            }
+            HeaderRules::Conditions | HeaderRules::None => conditions.add(batch_index, &record),
+        };
+        checked.map_err(|message| BatchRejection::Header(RejectedRecord { batch_index, message }))?;
+    }
+    Ok((rules.headers == HeaderRules::Conditions).then(|| Box::new(conditions.build())))
+}
+
+/// Checks a record of a delay topic that is due in `delay_ms`.
+fn check_delay(
+    record: &RecordView<'_>,
+    delay_ms: i64,
+    max_ms: i64,
+    batch_bytes_max: u32,
+) -> Result<(), String> {
+    if delay_ms > max_ms {
+        return Err(format!(
+            "the record is due in {delay_ms} ms, but the topic's ottla.delay.max.ms is {max_ms}"
+        ));
+    }
+    queue_headers::number(record.headers, EXPIRES_AT).map_err(|error| error.to_string())?;
+    let is_condition = |name: &&str| record.headers.into_iter().any(|header| header.key == name.as_bytes());
+    if let Some(name) = [EXPECTED_OFFSET, KEY_UNCHANGED_SINCE].into_iter().find(is_condition) {
+        return Err(format!("a delayed record cannot have a condition, but this one has the header {name}"));
+    }
+    let size =
+        queue_headers::batch_size(queue_headers::delayed_size(record.key, record.value, record.headers));
+    if size > batch_bytes_max as usize {
+        return Err(format!(
+            "a copy of the record needs up to {size} bytes, but the topic's max.message.bytes is \
+             {batch_bytes_max}"
+        ));
+    }
+    Ok(())
 }
 
 /// Returns `true` if the flags of an lz4 frame, which follow its magic number, declare dependent blocks.
@@ -147,6 +235,7 @@ mod tests {
             timestamp_after_max: Some(Duration::from_secs(3600)),
             keys_required: false,
             decompressed_bytes_max: 1 << 20,
+            headers: HeaderRules::None,
         }
     }
 

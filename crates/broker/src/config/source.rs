@@ -10,14 +10,18 @@ use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_metadata::topic_name::{REMOTE_LOG_METADATA, is_internal};
 use ottla_protocol::record::Compression;
 use ottla_protocol::record::validate::TargetCompression;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, CleanupPolicy};
 use ottla_storage::config::{CompactionConfig, LogConfig, TieringConfig};
-use ottla_storage::validation::BatchRules;
+use ottla_storage::validation::{BatchRules, HeaderRules};
 
 use crate::config::log_levels::LogLevels;
 
 /// Maximum decompressed size of a produced batch, in bytes. Kafka has no such limit.
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
+/// The same for a delay topic. A batch is decompressed again for each block of its records.
+const DELAY_DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
+/// Maximum default segment size of a delay topic, in bytes.
+const DELAY_SEGMENT_BYTES: i32 = 64 << 20;
 
 /// Resolver of a node's configs. It holds the static layers; the metadata image supplies the dynamic ones.
 #[derive(Clone, Debug)]
@@ -104,6 +108,16 @@ impl EffectiveTopicConfig {
         if is_remote_metadata && !overrides.contains_key("retention.bytes") {
             topic.retention_bytes = -1;
         }
+        topic.delay_target = topic.delay_target.trim().to_owned();
+        if !topic.delay_target.is_empty() {
+            // Only their release deletes delayed records. Small segments then free the disk soon.
+            (topic.retention_ms, topic.retention_bytes) = (-1, -1);
+            topic.cleanup_policy = CleanupPolicy { compact: false, delete: true };
+            if !overrides.contains_key("segment.bytes") {
+                topic.segment_bytes =
+                    topic.segment_bytes.min(DELAY_SEGMENT_BYTES.max(topic.max_message_bytes));
+            }
+        }
         // Source: Kafka `UnifiedLog.isRemoteLogEnabled`.
         topic.remote_storage_enable &=
             !(topic.cleanup_policy.compact || is_internal(name) || is_remote_metadata);
@@ -185,6 +199,17 @@ fn batch_rules(topic: &TopicConfig) -> BatchRules {
         };
         TargetCompression::Fixed { compression, level }
     });
+    let headers = match topic {
+        _ if !topic.delay_target.is_empty() => {
+            HeaderRules::Delay { default_ms: topic.delay_default_ms, max_ms: topic.delay_max_ms }
+        }
+        _ if topic.conditional_append_enable => HeaderRules::Conditions,
+        _ => HeaderRules::None,
+    };
+    let decompressed_bytes_max = match headers {
+        HeaderRules::Delay { .. } => DELAY_DECOMPRESSED_BYTES_MAX,
+        _ => DECOMPRESSED_BYTES_MAX,
+    };
     BatchRules {
         batch_bytes_max: non_negative(topic.max_message_bytes),
         compression,
@@ -192,7 +217,8 @@ fn batch_rules(topic: &TopicConfig) -> BatchRules {
         timestamp_before_max: bound(topic.message_timestamp_before_max_ms),
         timestamp_after_max: bound(topic.message_timestamp_after_max_ms),
         keys_required: topic.cleanup_policy.compact,
-        decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
+        decompressed_bytes_max,
+        headers,
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ottla_metadata::authorizer::{self, Requester, Rule};
 pub(crate) use ottla_metadata::authorizer::{CLUSTER_NAME, ResourceType};
+use ottla_metadata::config::queues::DELAY_CLIENT_ID;
 use ottla_metadata::config::{AuthorizerConfig, BrokerConfig};
 use ottla_metadata::image::{AclsImage, MetadataImage};
 use ottla_protocol::api::ApiKey;
@@ -278,11 +279,24 @@ fn is_change_by_node(api: ApiKey) -> bool {
     matches!(api, ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter | ApiKey::IncrementalAlterConfigs)
 }
 
-/// Returns `true` for an access that a node needs to join its cluster. Granting it with ClusterAction adds no
-/// power: that permission already allows to fetch every partition, and to send an Envelope to a controller.
+/// Returns `true` for an access that a node needs to join its cluster or to release delayed records. Granting
+/// it with ClusterAction adds no power: that permission already allows to fetch every partition, and to send
+/// an Envelope to a controller.
 fn is_needed_by_node(event: &Event<'_>) -> bool {
     match event.context.api_key {
         ApiKey::DescribeTopicPartitions => event.operation == AclOperation::Describe,
+        ApiKey::Metadata
+        | ApiKey::Fetch
+        | ApiKey::OffsetForLeaderEpoch
+        | ApiKey::Produce
+        | ApiKey::AddPartitionsToTxn
+        | ApiKey::TxnOffsetCommit
+        | ApiKey::OffsetFetch
+        | ApiKey::DeleteRecords => {
+            event.resource_type == ResourceType::Topic
+                && event.operation != AclOperation::Create
+                && event.context.client_id.as_deref() == Some(DELAY_CLIENT_ID)
+        }
         api => {
             (api == ApiKey::DescribeQuorum || is_change_by_node(api))
                 && event.resource_type == ResourceType::Cluster

@@ -25,6 +25,7 @@ use log::{LogJob, LogJobDone};
 use regexes::RegexResolution;
 use remote::{RemoteJob, RemoteJobDone, RemoteReadDone, RemoteReadJob, TieredSearch};
 use replica_copy::{Copied, CopyError, CopyTask};
+use summaries::{Summarized, SummaryJob};
 use validation::{Validated, ValidationJob};
 
 pub(crate) mod dead_letters;
@@ -35,6 +36,7 @@ pub(crate) mod log;
 pub(crate) mod regexes;
 pub(crate) mod remote;
 pub(crate) mod replica_copy;
+pub(crate) mod summaries;
 pub(crate) mod validation;
 
 /// A unit of work for another thread.
@@ -106,6 +108,8 @@ pub enum Job {
         /// The records.
         copy: Box<CopyRecords>,
     },
+    /// Read the keys and expiry times of records of a share partition.
+    Summarize(Box<SummaryJob>),
     /// Search a log for a timestamp.
     Search {
         /// The delayed ListOffsets.
@@ -255,6 +259,8 @@ pub enum JobDone {
         /// `false` if the disk failed.
         is_read: bool,
     },
+    /// Records of a share partition were summarized.
+    Summarized(Box<Summarized>),
     /// Dead letters with copies of their records were built.
     DeadLettersCopied {
         /// The number of the write to the dead-letter topic.
@@ -357,6 +363,7 @@ impl Job {
             Self::Warm { read, .. } | Self::WarmShare { read, .. } => JobQueue::Read(read.path()),
             Self::Load { read, .. } => JobQueue::Read(read.path()),
             Self::CopyDeadLetters { copy, .. } => copy.queue(),
+            Self::Summarize(job) => job.queue(),
             Self::SearchTiers { .. } | Self::RemoteRead(_) | Self::ReadAhead(_) => JobQueue::RemoteRead,
             Self::Remote(job) => job.queue(),
             Self::Clean { cleaning, .. } => JobQueue::Read(cleaning.dir()),
@@ -391,6 +398,7 @@ impl Job {
             Self::CopyDeadLetters { number, copy } => {
                 JobDone::DeadLettersCopied { number, result: copy.run() }
             }
+            Self::Summarize(job) => JobDone::Summarized(Box::new(job.run())),
             Self::Search { waiter, index, lookup } => {
                 JobDone::Searched { waiter, index, result: lookup.run().map_err(|it| it.to_string()) }
             }

@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use dead_letters::DeadLetterWriter;
 use ottla_coordinator::group::{ShareJob, ShareJobToken};
 use ottla_coordinator::share_state::{ShareStateRequest, ShareStateResponse};
 use ottla_metadata::delta::MetadataChanges;
@@ -21,19 +22,19 @@ use ottla_protocol::messages::list_offsets_response::ListOffsetsResponse;
 use ottla_protocol::messages::produce_response::ProduceResponse;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, TopicId};
+use partitions::SharePartitions;
+use persister::{Call, Calls, Purpose};
+use recovery::Recovery;
 
 use crate::peer::PeerResponseBody;
 use crate::request::RequestId;
 use crate::shard::context::ShardContext;
 use crate::shard::job::dead_letters::DeadLetterBatch;
+use crate::shard::job::summaries::Summarized;
 use crate::shard::purgatory::{DelayedOperationId, Purgatory};
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::fan_out::SubResponse;
 use crate::shard::rpc::share::{Acknowledge, CallPart, Member, SharePartitionId, ShareReadRequest};
-use dead_letters::DeadLetterWriter;
-use partitions::SharePartitions;
-use persister::{Call, Calls, Purpose};
-use recovery::Recovery;
 
 mod config;
 mod dead_letters;
@@ -42,6 +43,10 @@ mod partitions;
 mod persister;
 mod read;
 mod recovery;
+mod status;
+mod summaries;
+
+pub use status::SharePartitionStatus;
 
 /// An operation of the [`SharePartitionManager`] that waits.
 enum Delayed {
@@ -71,6 +76,7 @@ pub(crate) struct SharePartitionManager {
     calls: Calls,
     dead_letters: DeadLetterWriter,
     recovery: Recovery,
+    summary_jobs: summaries::SummaryJobs,
     delayed: Purgatory<Delayed>,
     events: VecDeque<ShareEvent>,
 }
@@ -92,7 +98,9 @@ impl SharePartitionManager {
     /// Handles a new metadata image.
     pub(crate) fn on_metadata(&mut self, cx: &ShardContext, changes: &MetadataChanges, now: Now) {
         if changes.features
-            || changes.configs.iter().any(|resource| resource.kind == ConfigResourceType::Group)
+            || changes.configs.iter().any(|resource| {
+                matches!(resource.kind, ConfigResourceType::Group | ConfigResourceType::Broker)
+            })
         {
             self.apply_group_configs(cx);
         }
@@ -110,6 +118,11 @@ impl SharePartitionManager {
         now: Now,
     ) {
         dead_letters::on_batch(self, cx, number, result, now);
+    }
+
+    /// Handles the result of a job that summarizes records.
+    pub(crate) fn on_summarized(&mut self, cx: &mut ShardContext, done: Summarized) {
+        summaries::on_done(self, cx, done);
     }
 
     /// Handles the response of a dead-letter topic's leader; `None` if the request failed.

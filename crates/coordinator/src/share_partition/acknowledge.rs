@@ -1,5 +1,7 @@
 //! Acknowledgement and release of acquired records, and expiry of acquisition locks.
 
+use std::time::Duration;
+
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
@@ -7,6 +9,9 @@ use ottla_protocol::types::Offset;
 use super::batch::{InFlightBatch, RecordState, Run, Transition};
 use super::{DeadLetterCause, Limits, SharePartition, Write, WriteToken};
 use crate::share_state::StateBatch;
+
+/// Time after which the expiry of a lock is written again, if it must be persisted.
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The acknowledgement type for a range of records. Source: Kafka `AcknowledgeType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,6 +151,7 @@ impl SharePartition {
                     _ => RecordState::Archived,
                 };
                 run.begin(state, write);
+                self.events.backed_off += run.back_off(self.limits.backoff, now);
                 changed.push(run.to_state());
                 if state.is_terminal() {
                     self.complete_count += super::count(run.first, run.last);
@@ -166,28 +172,33 @@ impl SharePartition {
     pub fn release(&mut self, member: &str) -> Option<Write> {
         let write = WriteToken(self.write_count);
         let is_match = |run: &Run| run.holder.as_ref().is_some_and(|holder| **holder == *member);
-        let changed = self.release_runs(Some(write), |run| run.transition.is_none() && is_match(run));
+        let changed = self.release_runs(Some(write), None, |run| run.transition.is_none() && is_match(run));
         self.write(changed)
     }
 
     /// Releases records whose acquisition lock has expired. They become available, or archived if they have
-    /// reached the delivery limit. The change takes effect at once, whatever the result of the write. Source:
-    /// Kafka `releaseAcquisitionLockOnTimeout`.
+    /// reached the delivery limit. The change takes effect at once, whatever the result of the write, except
+    /// with per-key order: a record that ends here unblocks its key, and a new leader must not deliver it
+    /// again. Source: Kafka `releaseAcquisitionLockOnTimeout`.
     pub fn expire(&mut self, now: Monotonic) -> Option<Write> {
         if self.deadline > now {
             return None;
         }
-        let changed = self.release_runs(None, |run| run.transition.is_none() && run.locked_until <= now);
+        let write = self.limits.is_key_ordered.then_some(WriteToken(self.write_count));
+        let changed =
+            self.release_runs(write, Some(now), |run| run.transition.is_none() && run.locked_until <= now);
         let locks =
             self.batches.values().flat_map(InFlightBatch::runs).filter(|run| run.transition.is_none());
-        self.deadline = locks.map(|run| run.locked_until).min().unwrap_or(Monotonic::NEVER);
+        self.deadline = locks.map(Run::deadline).min().unwrap_or(Monotonic::NEVER);
         self.write(changed)
     }
 
     /// Releases the acquired runs that satisfy `is_wanted`: when `write` completes, or at once for `None`.
+    /// Their backoff begins at `failed_at`, if their delivery has failed.
     fn release_runs(
         &mut self,
         write: Option<WriteToken>,
+        failed_at: Option<Monotonic>,
         is_wanted: impl Fn(&Run) -> bool,
     ) -> Vec<StateBatch> {
         let start_offset = self.start_offset;
@@ -209,6 +220,7 @@ impl SharePartition {
                     Some(write) => run.begin(state, write),
                     None => run.set_state(state),
                 }
+                self.events.backed_off += failed_at.map_or(0, |now| run.back_off(self.limits.backoff, now));
                 changed.push(run.to_state());
                 if state.is_terminal() && !is_lost {
                     self.complete_count += super::count(run.first, run.last);
@@ -245,16 +257,23 @@ impl SharePartition {
                 };
                 if outcome == WriteOutcome::Written {
                     run.locked_until = Monotonic::NEVER;
+                    self.deadline = self.deadline.min(run.deadline());
                     continue;
                 }
                 let was_terminal = run.state.is_terminal();
-                if state == RecordState::Acquired && run.locked_until <= now {
+                let is_unlocked = state == RecordState::Acquired && run.locked_until <= now;
+                run.backoff_until = None;
+                if is_unlocked && !self.limits.is_key_ordered {
                     // The lock expired while the write was in flight.
                     run.set_state(run.released(&self.limits));
+                    run.back_off(self.limits.backoff, now);
                 } else {
                     (run.state, run.holder) = (state, holder);
-                    self.deadline = self.deadline.min(run.locked_until);
+                    if is_unlocked {
+                        run.locked_until = now + WRITE_RETRY_DELAY;
+                    }
                 }
+                self.deadline = self.deadline.min(run.deadline());
                 let change = i64::from(run.state.is_terminal()) - i64::from(was_terminal);
                 self.complete_count += change * super::count(run.first.max(self.start_offset), run.last);
             }
@@ -267,7 +286,8 @@ impl SharePartition {
 
 impl Run {
     /// Starts a transition to `state`, which completes with `write`.
-    fn begin(&mut self, state: RecordState, write: WriteToken) {
+    pub(super) fn begin(&mut self, state: RecordState, write: WriteToken) {
+        self.backoff_until = None;
         let (before, holder) = (self.state, self.holder.take());
         self.transition = Some(Transition { write, state: before, holder });
         self.state = state;

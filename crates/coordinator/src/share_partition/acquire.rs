@@ -140,7 +140,7 @@ impl SharePartition {
 
     /// Archives available records from `fetch_offset` up to `first`, which compaction has removed from the
     /// log.
-    fn archive_lost(&mut self, fetch_offset: Offset, first: Offset) {
+    pub(super) fn archive_lost(&mut self, fetch_offset: Offset, first: Offset) {
         if fetch_offset >= first {
             return;
         }
@@ -308,7 +308,8 @@ fn acquire_batch(
     }
     let is_inside = batch.first() >= first && batch.last() <= last;
     let exceeds_limit = acquisition.request.is_record_limit_strict && batch.len() > acquisition.left();
-    if is_inside && !batch.is_divided && !exceeds_limit && !is_throttled {
+    let is_whole = is_inside && !batch.is_divided && batch.runs().iter().all(Run::is_available);
+    if is_whole && !exceeds_limit && !is_throttled {
         for run in batch.runs_mut() {
             run.acquire(&acquisition.request.member, acquisition.until);
             acquisition.push(Acquired {
@@ -387,7 +388,7 @@ fn acquire_subset(acquisition: &mut Acquisition<'_>, batch: &mut InFlightBatch, 
 }
 
 /// Returns the delivery count from which records are throttled. Source: Kafka `throttleRecordsDeliveryLimit`.
-fn throttled_from(delivery_count_max: i16) -> i16 {
+pub(super) fn throttled_from(delivery_count_max: i16) -> i16 {
     (delivery_count_max / 2 + delivery_count_max % 2).max(THROTTLED_FROM_MIN)
 }
 

@@ -53,6 +53,7 @@ impl RecordState {
             0 | 1 => Some(Self::Available),
             2 => Some(Self::Acknowledged),
             3 if has_bug(Bug::ForgetDeadLetters) => Some(Self::Archived),
+            3 if batch.delivery_count == 0 => Some(Self::Archiving(DeadLetterCause::Expired)),
             3 if batch.delivery_count >= limits.delivery_count_max => {
                 Some(Self::Archiving(DeadLetterCause::Exhausted))
             }
@@ -82,18 +83,20 @@ pub(super) struct Run {
     pub(super) holder: Option<Arc<str>>,
     /// The expiry of the acquisition lock.
     pub(super) locked_until: Monotonic,
+    /// The end of the backoff. Invariant: it is set only in the state `Available`.
+    pub(super) backoff_until: Option<Monotonic>,
     pub(super) transition: Option<Transition>,
 }
 
 impl Run {
     pub(super) fn new(first: Offset, last: Offset, state: RecordState, delivery_count: i16) -> Self {
         let (holder, locked_until, transition) = (None, Monotonic::NEVER, None);
-        Self { first, last, state, delivery_count, holder, locked_until, transition }
+        Self { first, last, state, delivery_count, holder, locked_until, backoff_until: None, transition }
     }
 
     /// Returns `true` if the records can be acquired now.
     pub(super) fn is_available(&self) -> bool {
-        self.state == RecordState::Available && self.transition.is_none()
+        self.state == RecordState::Available && self.transition.is_none() && self.backoff_until.is_none()
     }
 
     /// Returns `true` if the state is terminal and no write is in flight.
@@ -114,6 +117,7 @@ impl Run {
         self.state = RecordState::Archived;
         self.holder = None;
         self.locked_until = Monotonic::NEVER;
+        self.backoff_until = None;
         if let Some(transition) = &mut self.transition {
             transition.state = RecordState::Archived;
             transition.holder = None;
@@ -144,6 +148,7 @@ impl Run {
             && self.delivery_count == next.delivery_count
             && self.holder == next.holder
             && self.locked_until == next.locked_until
+            && self.backoff_until == next.backoff_until
             && self.transition == next.transition
     }
 }

@@ -15,6 +15,8 @@ pub enum DeadLetterCause {
     Rejected,
     /// The record reached `share.delivery.count.limit`.
     Exhausted,
+    /// The time in its header `ottla-expires-at` has passed.
+    Expired,
 }
 
 impl DeadLetterCause {
@@ -24,6 +26,7 @@ impl DeadLetterCause {
         match self {
             Self::Rejected => "Offset rejected by client.",
             Self::Exhausted => "Offset delivery count exceeded the threshold.",
+            Self::Expired => "Offset expired before delivery.",
         }
     }
 }

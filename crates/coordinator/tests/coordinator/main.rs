@@ -1,5 +1,6 @@
 //! Tests of the coordinators, through their inputs and effects.
 
+mod delay;
 mod group;
 mod host;
 mod script;

@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
+use Acknowledgement::{Accept, Gap, Reject, Release, Renew};
+use DeadLetterCause::{Exhausted, Rejected};
 use ottla_coordinator::share_partition::{
-    Acknowledgement, Acquire, DeadLetterCause, FetchedBatch, Limits, SharePartition, Write, WriteOutcome,
+    Acknowledgement, Acquire, DeadLetterCause, Expiry, FetchedBatch, Limits, SharePartition, Write,
+    WriteOutcome,
 };
 use ottla_coordinator::share_state::{PartitionState, StateBatch};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-use Acknowledgement::{Accept, Gap, Reject, Release, Renew};
-use DeadLetterCause::{Exhausted, Rejected};
+mod queues;
 
 const LIMITS: Limits = Limits {
     delivery_count_max: 5,
@@ -19,6 +21,9 @@ const LIMITS: Limits = Limits {
     in_flight_max: 2_000,
     is_renew_enabled: true,
     has_dead_letter_queue: false,
+    backoff: None,
+    is_key_ordered: false,
+    expiry: Expiry::Deliver,
 };
 
 /// Acquired ranges: first offset, last offset and delivery count.

@@ -17,7 +17,7 @@ use super::{ConfigDef, Listener, TokenSecret, TopicConfig};
 use crate::topic_name::INTERNAL_TOPICS;
 
 /// The keys that the sections declare.
-pub(super) const SECTION_KEYS: [&[ConfigDef]; 21] = [
+pub(super) const SECTION_KEYS: [&[ConfigDef]; 22] = [
     BalancerConfig::KEYS,
     MonitorConfig::KEYS,
     NodeConfig::KEYS,
@@ -37,6 +37,7 @@ pub(super) const SECTION_KEYS: [&[ConfigDef]; 21] = [
     StreamsGroupConfig::KEYS,
     ShareGroupConfig::KEYS,
     DeadLetterConfig::KEYS,
+    DelayConfig::KEYS,
     ShareCoordinatorConfig::KEYS,
     TransactionConfig::KEYS,
 ];
@@ -84,6 +85,8 @@ pub struct BrokerConfig {
     pub share_groups: ShareGroupConfig,
     /// Dead-letter topics of share groups.
     pub dead_letters: DeadLetterConfig,
+    /// Delay topics.
+    pub delays: DelayConfig,
     /// The share coordinator.
     pub share_coordinator: ShareCoordinatorConfig,
     /// Transactions and producer ids.
@@ -790,10 +793,19 @@ section! {
             let max: i32 = key("group.share.max.partition.max.record.locks", Int, Text("4000"), Between(2000.0, 10000.0), ReadOnly, "upper bound for group config", Implemented);
             => Bounded { default, min, max }
         };
+        release_backoff_ms_max: i32 = key("group.share.max.release.backoff.ms", Int, Text("60000"), AtLeast(1.0), ClusterWide, "upper bound for the time before a redelivery", Implemented);
         /// In members.
         size_max: usize = key("group.share.max.size", Int, Text("200"), Between(1.0, 1000.0), ReadOnly, "maximum number of members in a group", Implemented);
         sessions_max: i32 = key("group.share.max.share.sessions", Int, Text("2000"), AtLeast(1.0), ReadOnly, "share session cache size", Implemented);
         initialize_retry_interval_ms: i64 = internal("group.share.initialize.retry.interval.ms", Int, Text("30000"), AtLeast(1.0), ReadOnly, "retry interval of share-partition initialization", Implemented);
+    }
+}
+
+section! {
+    /// The release of delayed records (docs/decisions/0061).
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct DelayConfig from keys {
+        cache_bytes_max: i64 = key("ottla.delay.cache.bytes", Long, Text("67108864"), AtLeast(1048576.0), ClusterWide, "memory for the delayed records that are due next, which the delay topics of a broker share equally", Implemented);
     }
 }
 

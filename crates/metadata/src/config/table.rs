@@ -321,13 +321,15 @@ static OTHER_TOPIC_KEYS: &[ConfigDef] = &[
 
 /// Kafka's group keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static GROUP_CONFIGS: [ConfigDef; 27] = [
+pub(super) static GROUP_CONFIGS: [ConfigDef; 32] = [
     key("consumer.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),
     internal("consumer.assignor.offload.enable", Boolean, Text("true"), Any, OnResource, "compute the assignments of consumer groups on a background thread", NotApplicable(SHARDS)),
     key("consumer.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), OnResource, "heartbeat interval", Implemented),
     key("consumer.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), OnResource, "session timeout", Implemented),
     key("errors.deadletterqueue.copy.record.enable", Boolean, Text("false"), Any, OnResource, "copy the key and value of a record into its dead letter", Implemented),
     key("errors.deadletterqueue.topic.name", String, Text(""), Any, OnResource, "dead-letter topic of a share group; needs share.version 2", Implemented),
+    key("ottla.share.expired", String, Text("deliver"), OneOf(&["deliver", "drop", "dead-letter"]), OnResource, "treatment of a record whose header ottla-expires-at has passed: deliver, drop or dead-letter", Implemented),
+    key("ottla.share.ordering", String, Text("none"), OneOf(&["none", "key"]), OnResource, "key = deliver a record only after all earlier records with its key are complete", Implemented),
     key("share.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),
     internal("share.assignor.offload.enable", Boolean, Text("true"), Any, OnResource, "compute the assignments of share groups on a background thread", NotApplicable(SHARDS)),
     key("share.auto.offset.reset", String, Text("latest"), OffsetReset, OnResource, "initial offset of a new share-partition: latest, earliest, by_duration:ISO8601", Implemented),
@@ -336,6 +338,9 @@ pub(super) static GROUP_CONFIGS: [ConfigDef; 27] = [
     key("share.isolation.level", String, Text("read_uncommitted"), OneOf(&["read_committed", "read_uncommitted"]), OnResource, "read_committed or read_uncommitted", Implemented),
     key("share.partition.max.record.locks", Int, Text("2000"), AtLeast(100.0), OnResource, "maximum number of in-flight records per share-partition", Implemented),
     key("share.record.lock.duration.ms", Int, Text("30000"), AtLeast(1000.0), OnResource, "acquisition lock duration", Implemented),
+    key("share.release.backoff.max.ms", Int, Text("60000"), AtLeast(1.0), OnResource, "maximum time before a redelivery; group.share.max.release.backoff.ms limits it", Implemented),
+    key("share.release.backoff.mode", String, Text("off"), OneOf(&["off", "fixed", "exponential"]), OnResource, "wait before a released or timed-out record is delivered again: off, fixed, or exponential = twice as long after each delivery", Implemented),
+    key("share.release.backoff.ms", Int, Text("2000"), AtLeast(1.0), OnResource, "time before the first redelivery", Implemented),
     key("share.renew.acknowledge.enable", Boolean, Text("true"), Any, OnResource, "allow Renew acks", Implemented),
     key("share.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), OnResource, "session timeout", Implemented),
     internal("streams.acceptable.recovery.lag", Long, Text("10000"), AtLeast(0.0), OnResource, "lag in offsets up to which a member considers a task caught up", Implemented),
@@ -434,7 +439,7 @@ pub(super) static BROKER_SYNONYMS: [&[&str]; 4] = [
 /// Group keys, each with the broker key that provides its default.
 ///
 /// Source: Kafka `GroupConfig.brokerSynonym`.
-pub(super) static GROUP_SYNONYMS: [(&str, &str); 22] = [
+pub(super) static GROUP_SYNONYMS: [(&str, &str); 23] = [
     ("consumer.assignment.interval.ms", "group.consumer.assignment.interval.ms"),
     ("consumer.assignor.offload.enable", "group.consumer.assignor.offload.enable"),
     ("consumer.heartbeat.interval.ms", "group.consumer.heartbeat.interval.ms"),
@@ -445,6 +450,7 @@ pub(super) static GROUP_SYNONYMS: [(&str, &str); 22] = [
     ("share.heartbeat.interval.ms", "group.share.heartbeat.interval.ms"),
     ("share.partition.max.record.locks", "group.share.partition.max.record.locks"),
     ("share.record.lock.duration.ms", "group.share.record.lock.duration.ms"),
+    ("share.release.backoff.max.ms", "group.share.max.release.backoff.ms"),
     ("share.session.timeout.ms", "group.share.session.timeout.ms"),
     ("streams.acceptable.recovery.lag", "group.streams.acceptable.recovery.lag"),
     ("streams.assignment.interval.ms", "group.streams.assignment.interval.ms"),

@@ -103,6 +103,12 @@ topic_config! {
     min_compaction_lag_ms: i64 = key("min.compaction.lag.ms", Long, Text("0"), AtLeast(0.0), OnResource, "records younger than this stay uncompacted", Implemented);
     min_insync_replicas: i32 = key("min.insync.replicas", Int, Text("1"), AtLeast(1.0), OnResource, "minimum ISR size for acks=all writes (with ELR enabled, the broker default is cluster-wide only)", Implemented);
     pinned_partitions: NumberSet = key("ottla.balancer.pinned.partitions", List, Text(""), Numbers, OnResource, "partitions that the balancer leaves alone; while it is enabled, a manual assignment adds its partition", Implemented);
+    conditional_append_enable: bool = key("ottla.conditional.append.enable", Boolean, Text("false"), Any, OnResource, "reject records whose header ottla-expected-offset or ottla-key-unchanged-since does not hold", Implemented);
+    delay_default_ms: i64 = key("ottla.delay.default.ms", Long, Text("0"), AtLeast(0.0), OnResource, "delay of the records of a delay topic that have no header ottla-deliver-at or ottla-delay-ms", Implemented);
+    delay_max_ms: i64 = key("ottla.delay.max.ms", Long, Text("604800000"), AtLeast(1000.0), OnResource, "maximum time from the append of a record to a delay topic until it is due", Implemented);
+    delay_source: Vec<String> = key("ottla.delay.source", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "delay topics whose records this topic accepts", Implemented);
+    /// It is empty unless this is a delay topic.
+    delay_target: String = key("ottla.delay.target", String, Text(""), Any, OnResource, "makes this a delay topic, whose records are moved to the named topic when they are due", Implemented);
     preallocate: bool = key("preallocate", Boolean, Text("false"), Any, OnResource, "allocate segment file up front", NotYet(PREALLOCATE));
     remote_copy_lag_bytes: i64 = key("remote.copy.lag.bytes", Long, Text("-1"), AtLeast(-1.0), OnResource, "size of newer local data after which a segment is copied to remote storage; -1 = the local retention size", Implemented);
     remote_copy_lag_ms: i64 = key("remote.copy.lag.ms", Long, Text("0"), AtLeast(-1.0), OnResource, "age at which a segment is copied to remote storage; -1 = the local retention time", Implemented);

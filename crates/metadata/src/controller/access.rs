@@ -27,6 +27,11 @@ pub trait TopicAccess {
         true
     }
 
+    /// Returns `true` if the principal may read the topic `source` and write to the topic `target`.
+    fn may_copy(&self, _source: &str, _target: &str) -> bool {
+        true
+    }
+
     /// Returns `true` if the principal may create topics with the identities that they had in another
     /// cluster.
     fn may_restore(&self) -> bool {

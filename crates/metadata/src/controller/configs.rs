@@ -24,7 +24,7 @@ use ottla_protocol::types::BrokerId;
 
 use super::{Controller, Outcome, RequestContext};
 use crate::api_error::{ApiError, code_and_message};
-use crate::config::{ConfigLayers, describe, validate};
+use crate::config::{ConfigLayers, describe, queues, validate};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
 use crate::topic_name::REMOTE_LOG_METADATA;
@@ -154,12 +154,12 @@ impl Controller {
         &self,
         resource: &ConfigResource,
         changes: &[ConfigChange],
-        is_forwarded: bool,
+        context: &RequestContext<'_>,
         layers: &ConfigLayers,
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let existing = ConfigMap::new();
         let values = new_values(resource, changes, &existing)?;
-        self.check(resource, &existing, &values, is_forwarded, layers)?;
+        self.check(resource, &existing, &values, context, layers)?;
         Ok(to_records(resource, values))
     }
 
@@ -188,7 +188,7 @@ impl Controller {
         let changes = changes_of(request)?;
         let existing = self.latest.configs.get_or_empty(&resource);
         let values = new_values(&resource, &changes, &existing)?;
-        self.check(&resource, &existing, &values, context.is_forwarded, layers)?;
+        self.check(&resource, &existing, &values, context, layers)?;
         self.check_exists(&resource)?;
         Ok(self.change_records(&resource, &existing, values))
     }
@@ -218,7 +218,7 @@ impl Controller {
             .map(|name| (name.to_string(), None));
         let mut values: NewValues = deleted.collect();
         values.extend(requested.into_iter().filter(|(name, value)| !unchanged(name, value)));
-        self.check(resource, &existing, &values, context.is_forwarded, layers)?;
+        self.check(resource, &existing, &values, context, layers)?;
         self.check_exists(resource)?;
         Ok(self.change_records(resource, &existing, values))
     }
@@ -261,7 +261,7 @@ impl Controller {
         resource: &ConfigResource,
         existing: &ConfigMap,
         values: &NewValues,
-        is_forwarded: bool,
+        context: &RequestContext<'_>,
         layers: &ConfigLayers,
     ) -> Result<(), ApiError> {
         // Metadata written by an older Kafka may contain configs that no longer exist, and values that are no
@@ -274,7 +274,10 @@ impl Controller {
         let mut all: validate::Configs =
             validated.map(|(name, value)| (name.to_string(), value.to_string())).collect();
         for (name, value) in values {
-            self.check_value(resource, existing, name, value.as_deref(), is_forwarded)?;
+            self.check_value(resource, existing, name, value.as_deref(), context.is_forwarded)?;
+            if let Some(value) = value.as_deref().filter(|it| queues::needs_ottla(resource.kind, name, it)) {
+                self.check_queue_config(resource, existing, (name, value), context)?;
+            }
             match value {
                 Some(value) => all.insert(name.clone(), value.clone()),
                 None => all.remove(name),
@@ -288,6 +291,7 @@ impl Controller {
                     validate::remote_log_metadata_change(&all, existing)?;
                 }
                 validate::topic_configs(&all, existing, layers)?;
+                queues::check_topic(name, &all, existing).map_err(ApiError::invalid_config)?;
                 validate::topic_tiering(name, &all, existing)
             }
             ConfigResourceType::Broker => {
@@ -306,6 +310,40 @@ impl Controller {
                 Err(ApiError::invalid_request("Unknown resource type BROKER_LOGGER"))
             }
         }
+    }
+
+    /// Checks a changed config that turns a queue feature on.
+    fn check_queue_config(
+        &self,
+        resource: &ConfigResource,
+        existing: &ConfigMap,
+        (key, value): (&str, &str),
+        context: &RequestContext<'_>,
+    ) -> Result<(), ApiError> {
+        if let Some(broker) = self.latest.cluster.brokers.values().find(|broker| !broker.is_ottla()) {
+            return Err(ApiError::invalid_config(format!(
+                "{key} needs the feature ottla.version on all brokers, but broker {} runs Apache Kafka, which would \
+                 ignore it. Migrate or unregister that broker first.",
+                broker.id
+            )));
+        }
+        // The nodes copy delayed records with their own rights.
+        let known =
+            |other: &&str| existing.get(key).is_some_and(|it| queues::topic_names(it).any(|it| it == *other));
+        for other in queues::topic_names(value).filter(|other| !known(other)) {
+            let (source, target) = match key {
+                queues::DELAY_TARGET => (&*resource.name, other),
+                queues::DELAY_SOURCE => (other, &*resource.name),
+                _ => break,
+            };
+            if !context.access.may_copy(source, target) {
+                let reason = format!(
+                    "To set {key}, the user must be allowed to read {source} and to write to {target}."
+                );
+                return Err(ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, reason));
+            }
+        }
+        Ok(())
     }
 
     fn check_value(

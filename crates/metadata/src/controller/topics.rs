@@ -280,7 +280,7 @@ impl Creation<'_> {
         let records = if is_restored {
             self.controller.restore_configs(&resource, &changes)?
         } else {
-            self.controller.alter_new_resource(&resource, &changes, context.is_forwarded, self.layers)?
+            self.controller.alter_new_resource(&resource, &changes, context, self.layers)?
         };
         Ok((overrides, records))
     }

@@ -7,6 +7,7 @@ use imbl::OrdMap;
 use ottla_protocol::types::BrokerId;
 
 use crate::config::NumberSet;
+use crate::config::queues::DELAY_TARGET;
 
 /// The topic config that lists the partitions that the balancer leaves alone.
 pub const PINNED_PARTITIONS: &str = "ottla.balancer.pinned.partitions";
@@ -117,6 +118,8 @@ pub type ConfigMap = OrdMap<Arc<str>, Arc<str>>;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConfigsImage {
     resources: OrdMap<ConfigResource, ConfigMap>,
+    /// The target of each delay topic. It repeats `resources`, for the path of a Produce.
+    delay_targets: OrdMap<Arc<str>, Arc<str>>,
 }
 
 impl ConfigsImage {
@@ -139,6 +142,19 @@ impl ConfigsImage {
         NumberSet::parse(list.into_iter().flat_map(|list| list.split(',')))
     }
 
+    /// Returns the name in a share group's `errors.deadletterqueue.topic.name`.
+    #[must_use]
+    pub fn dead_letter_topic(&self, group: &str) -> Option<&str> {
+        let name = self.get(&ConfigResource::group(group))?.get(crate::config::DEAD_LETTER_TOPIC)?;
+        Some(name.trim()).filter(|name| !name.is_empty())
+    }
+
+    /// Returns the `ottla.delay.target` of each delay topic. The target may not exist, or not accept it.
+    #[must_use]
+    pub const fn delay_targets(&self) -> &OrdMap<Arc<str>, Arc<str>> {
+        &self.delay_targets
+    }
+
     /// Returns every resource that has configs, sorted by type and name.
     pub fn iter(&self) -> impl Iterator<Item = (&ConfigResource, &ConfigMap)> {
         self.resources.iter()
@@ -146,6 +162,12 @@ impl ConfigsImage {
 
     /// Sets one value, or deletes it if `value` is `None`.
     pub(crate) fn set(&mut self, resource: ConfigResource, key: &str, value: Option<&str>) {
+        if resource.kind == ConfigResourceType::Topic && key == DELAY_TARGET {
+            match value.map(str::trim).filter(|target| !target.is_empty()) {
+                Some(target) => self.delay_targets.insert(Arc::clone(&resource.name), target.into()),
+                None => self.delay_targets.remove(&resource.name),
+            };
+        }
         let mut configs = self.get_or_empty(&resource);
         match value {
             Some(value) => configs.insert(key.into(), value.into()),
@@ -160,6 +182,9 @@ impl ConfigsImage {
 
     /// Deletes all configs of a resource. Returns `true` if it had any.
     pub(crate) fn remove_resource(&mut self, resource: &ConfigResource) -> bool {
+        if resource.kind == ConfigResourceType::Topic {
+            self.delay_targets.remove(&resource.name);
+        }
         self.resources.remove(resource).is_some()
     }
 }

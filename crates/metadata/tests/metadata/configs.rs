@@ -339,7 +339,7 @@ fn describe_configs_errors_match_kafka() {
     assert_eq!(describe(BROKER, "x", None).1, "Broker id must be an integer, but it is: x");
     assert_eq!(describe(16, "", None).1, "Client metrics subscription name must not be empty");
     assert_eq!(describe(16, "unknown", None), (0, String::new(), 3));
-    assert_eq!(describe(32, "unknown", None), (0, String::new(), 21));
+    assert_eq!(describe(32, "unknown", None), (0, String::new(), 26));
     assert_eq!(describe(8, "1", None).0, 42);
 }
 

@@ -15,13 +15,17 @@ use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
-/// The config keys that the fixtures lack, because Kafka 4.4 has added them.
-const NEW_IN_4_4: &[&str] = &[
+/// The config keys that the fixtures lack, because Kafka 4.4 or KIP-1395 has added them.
+const NEWER_KEYS: &[&str] = &[
     "errors.deadletterqueue.auto.create.topics.enable",
     "errors.deadletterqueue.copy.record.enable",
     "errors.deadletterqueue.group.enable",
     "errors.deadletterqueue.topic.name",
     "errors.deadletterqueue.topic.name.prefix",
+    "group.share.max.release.backoff.ms",
+    "share.release.backoff.max.ms",
+    "share.release.backoff.mode",
+    "share.release.backoff.ms",
     "group.streams.assignors",
     "group.streams.rack.aware.assignment.tags",
     "group.streams.topology.description.plugin.class",
@@ -202,7 +206,7 @@ fn described(entries: Vec<ConfigEntry>, dynamic: &str) -> Vec<String> {
     let null = || "null".to_string();
     let mut lines: Vec<_> = entries
         .into_iter()
-        .filter(|entry| !describe::is_ottla_key(&entry.name) && !NEW_IN_4_4.contains(&&*entry.name))
+        .filter(|entry| !describe::is_ottla_key(&entry.name) && !NEWER_KEYS.contains(&&*entry.name))
         .map(|entry| {
             let synonyms: Vec<_> = entry
                 .synonyms

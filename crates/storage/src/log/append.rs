@@ -128,6 +128,11 @@ impl Log {
             marker,
             SequenceValidation::Enforce { origin, transaction_version },
         ) {
+            Ok(Ok(_)) if batch.conflict.is_some() => {
+                self.producers.undo_last();
+                batch.outcome = batch.conflict.take().map(|conflict| Err(AppendError::Conflict(conflict)));
+                false
+            }
             Ok(Ok(change)) => {
                 self.changes.extend(change);
                 batch.outcome = None;

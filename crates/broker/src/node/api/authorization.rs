@@ -139,6 +139,10 @@ impl TopicAccess for ClientAccess {
         self.on_topic(AclOperation::Alter, topic)
     }
 
+    fn may_copy(&self, source: &str, target: &str) -> bool {
+        self.on_topic(AclOperation::Read, source) && self.on_topic(AclOperation::Write, target)
+    }
+
     /// A restore creates the old cluster's ACLs first, which could lock any other principal out.
     fn may_restore(&self) -> bool {
         self.authorizer.is_super_user(&self.context)

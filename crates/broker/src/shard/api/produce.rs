@@ -390,20 +390,27 @@ fn find_topic(cx: &ShardContext, access: Access<'_>, topic: &ProduceTopic<'_>) -
     if access.context.api_version >= TOPIC_IDS_FROM {
         let id = TopicId(topic.topic_id);
         let topic = topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID).and_then(|found| {
-            check_write(access, &found.name)?;
+            check_write(cx, access, &found.name)?;
             Ok((id, Arc::clone(&found.name)))
         });
         return ResolvedTopic { key: TopicKey::Id(id), topic };
     }
     let found = topics.by_name(&topic.name);
     let name = found.map_or_else(|| Arc::from(&*topic.name), |found| Arc::clone(&found.name));
-    let topic = check_write(access, &name)
+    let topic = check_write(cx, access, &name)
         .and_then(|()| Ok((found.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.id, Arc::clone(&name))));
     ResolvedTopic { key: TopicKey::Name(name), topic }
 }
 
-fn check_write(access: Access<'_>, topic: &str) -> Result<(), ErrorCode> {
+fn check_write(cx: &ShardContext, access: Access<'_>, topic: &str) -> Result<(), ErrorCode> {
     access.check_topic(AclOperation::Write, topic)?;
+    // The records of a delay topic are written to its target later.
+    let delay_targets = cx.image.configs.delay_targets();
+    if !delay_targets.is_empty()
+        && let Some(target) = delay_targets.get(topic)
+    {
+        access.check_topic(AclOperation::Write, target)?;
+    }
     // Their records decide about the groups, transactions and remote segments of all users, which a wildcard
     // ACL must not allow. Any other client gets Kafka's error for an internal topic.
     if topic == topic_name::REMOTE_LOG_METADATA

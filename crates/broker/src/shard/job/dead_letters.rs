@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ottla_coordinator::share_partition::DeadLetterRange;
-use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
-use ottla_protocol::record::{BatchBuilder, BatchOptions, BatchView, RecordHeader, records};
+use ottla_protocol::record::visit::{StoredRecord, complete_batches, visit_records};
+use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
@@ -122,37 +122,17 @@ impl DeadLetterBuilder {
         }
     }
 
-    /// Visits the records of the batch at the start of `bytes`. Returns `None` if they cannot be decoded.
-    fn visit_batch(&mut self, header: &AnyHeader, bytes: &[u8], decompressed_max: usize) -> Option<()> {
-        match header {
-            AnyHeader::Current(header) if header.attributes.is_control() || header.record_count == 0 => {}
-            AnyHeader::Current(header) => {
-                let plain = BatchView::first_of(bytes).ok()?.uncompressed_records(decompressed_max).ok()?;
-                for record in records(&plain, header.record_count) {
-                    let record = record.ok()?;
-                    self.visit(record.offset(header), record.key, record.value);
-                }
-            }
-            AnyHeader::Legacy(_) => {
-                let set = LegacyView::first_of(bytes).ok()?.records(decompressed_max).ok()?;
-                set.iter().for_each(|record| self.visit(record.offset, record.key, record.value));
-            }
-        }
-        Some(())
-    }
-
     /// Appends the dead letters of the pending offsets up to the last complete batch in `bytes`.
-    fn visit_batches(&mut self, mut bytes: &[u8], decompressed_max: usize) {
-        while let Some(next) = self.next_offset()
-            && let Ok(header) = AnyHeader::parse(bytes)
-            && let Some((batch, rest)) = bytes.split_at_checked(header.size_bytes())
-        {
-            let is_wanted = next <= header.last_offset();
-            if is_wanted && self.visit_batch(&header, batch, decompressed_max).is_none() {
+    fn visit_batches(&mut self, bytes: &[u8], decompressed_max: usize) {
+        for (header, batch) in complete_batches(bytes) {
+            let Some(next) = self.next_offset() else { break };
+            let mut visit = |record: StoredRecord<'_>| self.visit(record.offset, record.key, record.value);
+            if next <= header.last_offset()
+                && visit_records(&header, batch, decompressed_max, &mut visit).is_err()
+            {
                 self.uncopied_count += 1;
             }
             self.append_empty(header.next_offset());
-            bytes = rest;
         }
     }
 }
@@ -167,19 +147,25 @@ pub struct CopyRecords {
     pub(crate) decompressed_max: usize,
 }
 
-/// The read of the records to copy.
+/// The read of a share partition's records into memory.
 #[derive(Debug)]
 pub(crate) enum SourceRead {
     Local(LoadRead),
     Remote(PermittedRead),
 }
 
+impl SourceRead {
+    pub(super) fn queue(&self) -> JobQueue<'_> {
+        match self {
+            Self::Local(read) => JobQueue::Read(read.path()),
+            Self::Remote(_) => JobQueue::RemoteRead,
+        }
+    }
+}
+
 impl CopyRecords {
     pub(super) fn queue(&self) -> JobQueue<'_> {
-        match &self.read {
-            SourceRead::Local(read) => JobQueue::Read(read.path()),
-            SourceRead::Remote(_) => JobQueue::RemoteRead,
-        }
+        self.read.queue()
     }
 
     /// Returns the batch, or `None` if only the index was read. Blocks on I/O. Errors: a description.

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use ottla_metadata::config::{AckDurability, BrokerConfig};
 use ottla_metadata::image::PartitionRegistration;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Timestamp};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
+use ottla_storage::conditions::KeyWrites;
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::log::{FlushTicket, Flushed, JournalTicket, Log, LogFence, OpenContext};
 use ottla_storage::recovery::unsynced_size;
@@ -25,6 +27,7 @@ use crate::shard::log_manager::ManagedLog;
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::fetch::ReaderKind;
 
+mod key_writes;
 mod log_check;
 mod log_job;
 pub(crate) mod remote;
@@ -131,6 +134,8 @@ pub(crate) struct Partition {
     has_lost_log: bool,
     /// The verification state of producers that are about to begin a transaction.
     verifications: Verifications,
+    /// The keys that this leader has appended to a topic with conditional append.
+    key_writes: Option<Box<(KeyWrites, Reservation)>>,
     /// During a move to another log directory, the offset up to which the copy is flushed. Later records are
     /// not acknowledged.
     copied_up_to: Option<Offset>,
@@ -183,6 +188,7 @@ impl Partition {
             is_log_validated: false,
             has_lost_log: false,
             verifications: Verifications::default(),
+            key_writes: None,
             copied_up_to: None,
             fetch_paused_until: Monotonic(0),
             leader_high_watermark: Offset::ZERO,
@@ -194,6 +200,11 @@ impl Partition {
     /// Returns the topic id and the index.
     pub fn id(&self) -> PartitionId {
         self.id
+    }
+
+    /// Returns `true` if the topic has an `ottla.delay.target`.
+    pub fn is_delay_topic(&self) -> bool {
+        !self.topic_config.topic.delay_target.is_empty()
     }
 
     /// Returns the name of the topic.
@@ -470,6 +481,7 @@ impl Partition {
         // verified producer may have ended its transaction there.
         if !self.is_leader || epoch.0 > self.leader_epoch.0 + 1 {
             self.verifications.clear();
+            self.forget_key_writes();
         }
         self.is_leader = true;
         self.is_log_validated = true;
@@ -480,6 +492,7 @@ impl Partition {
     /// Makes the replica a follower in `epoch`, which may have no leader.
     pub fn become_follower(&mut self, epoch: LeaderEpoch) {
         self.is_leader = false;
+        self.forget_key_writes();
         self.leader_epoch = self.leader_epoch.max(epoch);
         if let Some(replicas) = &mut self.replicas {
             replicas.resign();
@@ -596,7 +609,7 @@ impl Partition {
     /// Returns `true` if the high watermark covers everything that earlier leaders committed. A new leader
     /// must wait for its followers' fetches first.
     pub fn is_high_watermark_current(&self) -> bool {
-        if self.commits_only_flushed() {
+        if self.commits_only_flushed() && !self.is_delay_topic() {
             // The checkpointed recovery point may be below the one from before a crash.
             return self.high_watermark >= self.readable_end(ReaderKind::Follower);
         }

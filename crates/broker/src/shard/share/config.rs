@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use ottla_coordinator::share_partition::Limits;
+use ottla_coordinator::share_partition::{Backoff, Expiry, Limits};
 use ottla_metadata::config::Bounded;
+use ottla_metadata::config::queues::{BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING};
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::ConfigResource;
 
-use crate::shard::context::ShardContext;
+use crate::shard::context::{ShardContext, millis};
+
+/// The default of `share.release.backoff.ms`.
+const BACKOFF_MS_DEFAULT: i32 = 2000;
 
 /// The start offset of a group in a partition without state. Source: Kafka
 /// `ShareGroupAutoOffsetResetStrategy`.
@@ -42,13 +46,34 @@ impl ShardContext {
         let lock_ms = bounded("share.record.lock.duration.ms", config.record_lock_duration_ms);
         let delivery_count_max = bounded("share.delivery.count.limit", config.delivery_count_limit);
         let renew = self.share_group_config(group, "share.renew.acknowledge.enable");
+        let has_dead_letter_queue = self.dead_letter_topic(group).is_some();
         Limits {
             delivery_count_max: i16::try_from(delivery_count_max).unwrap_or(i16::MAX),
             lock_duration: Duration::from_millis(u64::try_from(lock_ms).unwrap_or(0)),
             in_flight_max: bounded("share.partition.max.record.locks", config.partition_record_locks).into(),
             is_renew_enabled: renew.is_none_or(|value| !value.eq_ignore_ascii_case("false")),
-            has_dead_letter_queue: self.dead_letter_topic(group).is_some(),
+            has_dead_letter_queue,
+            backoff: self.share_backoff(group),
+            is_key_ordered: self.share_group_config(group, SHARE_ORDERING).is_some_and(|it| it == "key"),
+            expiry: match self.share_group_config(group, SHARE_EXPIRED).as_deref() {
+                Some("drop") => Expiry::Drop,
+                Some("dead-letter") if has_dead_letter_queue => Expiry::DeadLetter,
+                _ => Expiry::Deliver,
+            },
         }
+    }
+
+    fn share_backoff(&self, group: &str) -> Option<Backoff> {
+        let mode = self.share_group_config(group, BACKOFF_MODE).filter(|mode| mode != "off")?;
+        let own = |key| self.share_group_config(group, key).and_then(|value| value.parse::<i32>().ok());
+        let limit_ms = self.config.share_groups.release_backoff_ms_max;
+        let max_ms = own("share.release.backoff.max.ms").map_or(limit_ms, |ms| ms.min(limit_ms));
+        let first_ms = own("share.release.backoff.ms").unwrap_or(BACKOFF_MS_DEFAULT);
+        Some(Backoff {
+            first: millis(first_ms.into()),
+            max: millis(max_ms.into()),
+            is_exponential: mode == "exponential",
+        })
     }
 
     /// Returns `true` if the cluster's `share.version` has dead-letter queues (KIP-1191).

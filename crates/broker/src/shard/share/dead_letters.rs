@@ -358,6 +358,10 @@ fn retry(
 ) {
     let backoff = (BACKOFF * (1 << failures.count.min(16))).min(BACKOFF_MAX);
     let failures = Failures { count: failures.count.saturating_add(1), ..failures };
+    if let Some(entry) = share.share_partitions.entry(&key).filter(|_| failures.count >= FAILURES_LOGGED_FROM)
+    {
+        entry.dead_letter_failure = Some(reason.to_owned());
+    }
     if failures.count >= FAILURES_LOGGED_FROM && share.dead_letters.failure_warnings.is_due(&key.group, now) {
         tracing::warn!(
             group = &*key.group,

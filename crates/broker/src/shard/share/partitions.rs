@@ -1,5 +1,6 @@
 //! The lifecycle of this shard's share partitions, from a member's first fetch to the end of the last
-//! member's session. A share partition also stays loaded while it has dead letters to write.
+//! member's session. A share partition also stays loaded while it has dead letters to write, or records that
+//! back off.
 //!
 //! ```text
 //!   first fetch ──► loading ──► starting: start offset is written ──► active ──► idle: removed
@@ -20,6 +21,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
 use super::config::OffsetReset;
+use super::summaries::Summarizer;
 use super::{SharePartitionManager, persister};
 use crate::request::{RequestId, ShardId};
 use crate::shard::context::ShardContext;
@@ -44,7 +46,7 @@ pub(super) enum EntryState {
 }
 
 pub(super) struct Entry {
-    generation: u64,
+    pub generation: u64,
     pub state: EntryState,
     /// The members that fetch from this share partition.
     pub members: BTreeSet<Arc<str>>,
@@ -56,6 +58,11 @@ pub(super) struct Entry {
     writes: BTreeMap<WriteToken, Option<RequestId>>,
     /// `true` while the dead-letter writer has this share partition queued, in flight or in backoff.
     has_dead_letters: bool,
+    /// The reason why the last attempts to write the dead letters have failed.
+    pub dead_letter_failure: Option<String>,
+    pub summarizer: Summarizer,
+    /// While it loads, the state that it has replaced.
+    previous: Option<Box<SharePartition>>,
 }
 
 /// Keyed by partition and group.
@@ -65,7 +72,7 @@ pub(super) type Entries = BTreeMap<(PartitionId, Arc<str>), Entry>;
 pub(crate) struct SharePartitions {
     pub(super) entries: Entries,
     generation_count: u64,
-    /// No acquisition lock expires before this time.
+    /// No acquisition lock or backoff ends before this time.
     pub deadline: Monotonic,
 }
 
@@ -76,7 +83,7 @@ impl Default for SharePartitions {
 }
 
 impl SharePartitions {
-    fn entry(&mut self, key: &SharePartitionId) -> Option<&mut Entry> {
+    pub(super) fn entry(&mut self, key: &SharePartitionId) -> Option<&mut Entry> {
         let entry = self.entries.get_mut(&(key.id, Arc::clone(&key.group)))?;
         (entry.generation == key.generation).then_some(entry)
     }
@@ -115,6 +122,10 @@ impl SharePartitions {
 }
 
 impl Entry {
+    fn has_backoffs(&self) -> bool {
+        matches!(&self.state, EntryState::Active(active) if active.record_counts().backing_off > 0)
+    }
+
     /// Registers a fetch that acquired nothing, to be notified when records may be available.
     pub fn watch(
         &mut self,
@@ -138,10 +149,13 @@ pub(super) fn open(
     let Member { group, id: member } = member;
     let entry = share.share_partitions.entries.get(&(id, Arc::clone(group)));
     // The offsets of a group without members can be reset, so a state that was kept only for its dead letters
-    // may be stale. Reloading during a write would duplicate dead letters, and that write detects a reset.
+    // or backoffs may be stale. Reloading during a write would duplicate dead letters, and that write detects
+    // a reset.
     let is_usable = entry.is_some_and(|entry| {
         let key = || SharePartitionId { id, group: Arc::clone(group), generation: entry.generation };
-        let is_kept = entry.has_dead_letters && entry.members.is_empty() && entry.writes.is_empty();
+        let is_kept = (entry.has_dead_letters || entry.has_backoffs())
+            && entry.members.is_empty()
+            && entry.writes.is_empty();
         !is_kept || share.dead_letters.is_writing(&key())
     });
     if !is_usable {
@@ -179,7 +193,12 @@ fn load(
     let partitions = &mut share.share_partitions;
     partitions.generation_count += 1;
     let generation = partitions.generation_count;
+    let previous = match partitions.entries.remove(&(id, Arc::clone(group))).map(|entry| entry.state) {
+        Some(EntryState::Active(active)) => Some(active),
+        _ => None,
+    };
     let entry = Entry {
+        previous,
         generation,
         state: EntryState::Loading,
         members: BTreeSet::new(),
@@ -187,6 +206,8 @@ fn load(
         seen: Offset::UNKNOWN,
         writes: BTreeMap::new(),
         has_dead_letters: false,
+        dead_letter_failure: None,
+        summarizer: Summarizer::default(),
     };
     partitions.entries.insert((id, Arc::clone(group)), entry);
     let key = SharePartitionId { id, group: Arc::clone(group), generation };
@@ -233,12 +254,12 @@ pub(super) fn archive_dead_letters(
     key: &SharePartitionId,
     ranges: &[DeadLetterRange],
 ) {
-    let Some(Entry { state: EntryState::Active(active), has_dead_letters, .. }) =
+    let Some(Entry { state: EntryState::Active(active), has_dead_letters, dead_letter_failure, .. }) =
         share.share_partitions.entry(key)
     else {
         return;
     };
-    *has_dead_letters = false;
+    (*has_dead_letters, *dead_letter_failure) = (false, None);
     if let Some(write) = active.archive_dead_letters(ranges) {
         persist(share, cx, key, write, None);
     }
@@ -340,7 +361,12 @@ fn start(
     let is_new = state.start_offset == Offset::UNKNOWN;
     let write = is_new.then(|| active.write_start());
     let Some(entry) = share.share_partitions.entry(key) else { return };
+    if let Some(previous) = entry.previous.take() {
+        active.inherit_backoffs(&previous);
+    }
+    let deadline = active.poll_deadline();
     entry.state = if is_new { EntryState::Starting(active) } else { EntryState::Active(active) };
+    share.share_partitions.deadline = share.share_partitions.deadline.min(deadline);
     match write {
         Some(write) => persist(share, cx, key, write, None),
         None => notify(share, cx, key),
@@ -348,7 +374,7 @@ fn start(
 }
 
 /// Writes a state change. `waiter` gets its response when the write has ended.
-fn persist(
+pub(super) fn persist(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
     key: &SharePartitionId,
@@ -357,6 +383,11 @@ fn persist(
 ) {
     if let Some(entry) = share.share_partitions.entry(key) {
         entry.writes.insert(write.token, waiter);
+        if let EntryState::Active(active) = &mut entry.state {
+            let events = active.take_events();
+            cx.metrics.backed_off_records += events.backed_off;
+            cx.metrics.expired_records += events.expired;
+        }
         persister::write(share, cx, key, write);
     }
 }
@@ -466,12 +497,12 @@ pub(super) fn end_session(share: &mut SharePartitionManager, cx: &mut ShardConte
     }
 }
 
-/// Removes a share partition that has no members, no writes in flight and no dead letters. One that is
-/// loading may have dead letters.
+/// Removes a share partition that has no members, no writes in flight, no backoffs and no dead letters. One
+/// that is loading may have dead letters.
 fn forget_idle(share: &mut SharePartitionManager, key: &SharePartitionId) {
     let is_idle = |entry: &mut Entry| {
         let is_busy = entry.has_dead_letters || matches!(entry.state, EntryState::Loading);
-        entry.members.is_empty() && entry.writes.is_empty() && !is_busy
+        entry.members.is_empty() && entry.writes.is_empty() && !is_busy && !entry.has_backoffs()
     };
     if share.share_partitions.entry(key).is_some_and(is_idle) {
         share.share_partitions.entries.remove(&(key.id, Arc::clone(&key.group)));
@@ -497,7 +528,7 @@ fn fail(
 }
 
 /// Notifies the delayed fetches of a share partition that records may be available.
-fn notify(share: &mut SharePartitionManager, cx: &mut ShardContext, key: &SharePartitionId) {
+pub(super) fn notify(share: &mut SharePartitionManager, cx: &mut ShardContext, key: &SharePartitionId) {
     let Some(entry) = share.share_partitions.entry(key) else { return };
     for (watcher, waiter) in std::mem::take(&mut entry.watchers).into_values() {
         cx.rpc.send_to_shard(watcher, InterShardMessage::ShareRecordsAvailable { waiter });
@@ -514,7 +545,7 @@ impl SharePartitionManager {
         }
     }
 
-    /// Expires the acquisition locks that are due.
+    /// Ends the acquisition locks and the backoffs that are due.
     pub(super) fn expire_locks(&mut self, cx: &mut ShardContext, now: Now) {
         if self.share_partitions.deadline > now.mono {
             return;
@@ -523,11 +554,13 @@ impl SharePartitionManager {
         for key in self.share_partitions.keys() {
             let Some(entry) = self.share_partitions.entry(&key) else { continue };
             let EntryState::Active(active) = &mut entry.state else { continue };
+            let has_available = active.end_backoffs(now.mono);
             let write = active.expire(now.mono);
             deadline = deadline.min(active.poll_deadline());
-            if let Some(write) = write {
-                persist(self, cx, &key, write, None);
+            if has_available || write.is_some() {
+                write.into_iter().for_each(|write| persist(self, cx, &key, write, None));
                 notify(self, cx, &key);
+                forget_idle(self, &key);
             }
         }
         self.share_partitions.deadline = deadline;

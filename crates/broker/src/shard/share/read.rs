@@ -19,16 +19,19 @@ use ottla_storage::log::{AbortedTransaction, CachedRead, ColdRead, Log, ReadErro
 use ottla_storage::remote::RemoteRecords;
 
 use super::partitions::{self, EntryState};
-use super::{Delayed, SharePartitionManager};
+use super::{Delayed, SharePartitionManager, summaries};
 use crate::request::RequestId;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::job::remote::RemoteReader;
+use crate::shard::job::summaries::is_aborted;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::remote::RemoteAccess;
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::fan_out::SubResponse;
-use crate::shard::rpc::share::{AcquiredPartition, ShareError, ShareReadRequest, share_error};
+use crate::shard::rpc::share::{
+    AcquiredPartition, ShareError, SharePartitionId, ShareReadRequest, share_error,
+};
 
 /// Maximum number of bytes read from one partition at once, unless a single batch is larger. Every batch
 /// header in them is parsed.
@@ -235,14 +238,37 @@ fn read_one(
             return Ok(Read::Nothing);
         }
     };
+    // A successor may have delivered later records of the same keys.
+    if active.is_key_ordered() && partition.replicas().is_some() && !cx.has_lease(now) {
+        return Ok(Read::Nothing);
+    }
     // Opening the log initializes the high watermark.
     partition.get_or_open_log(cx, now).map_err(share_error)?;
     let high_watermark = partition.high_watermark();
+    let (start_offset, skips_markers) = (
+        active.start_offset(),
+        active.needs_summaries() || !partition.topic_config().topic.delay_source.is_empty(),
+    );
     let log = partition.get_or_open_log(cx, now).map_err(share_error)?;
     let bound = if is_committed { log.last_stable_offset(high_watermark) } else { high_watermark };
-    let read = acquire(active, log, request, &Bounds { id, bound, is_committed }, now);
+    let (key, member_count) =
+        (SharePartitionId { id, group: entry_key.1, generation: entry.generation }, entry.members.len());
+    if active.needs_summaries() {
+        active.log_start_moved(log.log_start_offset());
+        if let Some(write) = active.admit_summarized(now.wall) {
+            partitions::persist(share, cx, &key, write, None);
+        }
+        summaries::request(share, cx, partition, &key, bound, now).map_err(share_error)?;
+    }
+    let Some(active) = share.share_partitions.active(&key) else { return Ok(Read::Nothing) };
+    let log = partition.get_or_open_log(cx, now).map_err(share_error)?;
+    let read =
+        acquire(active, log, request, &Bounds { id, bound, is_committed, skips_markers, member_count }, now);
     let deadline = active.poll_deadline();
+    // No acknowledgement follows a skipped marker, which would otherwise count as lag.
+    let write = (skips_markers && active.start_offset() > start_offset).then(|| active.write_start());
     share.share_partitions.deadline = share.share_partitions.deadline.min(deadline);
+    write.into_iter().for_each(|write| partitions::persist(share, cx, &key, write, None));
     read.map_err(|error| {
         if !error.is_would_block() {
             tracing::error!(partition = partition.name(), %error, "read for a share group failed");
@@ -256,6 +282,11 @@ struct Bounds {
     /// Exclusive: the last stable offset, or the high watermark.
     bound: Offset,
     is_committed: bool,
+    /// `true` if transaction markers are archived like aborted records. Kafka lets a member acquire them, but
+    /// librdkafka does not acknowledge them, and a delay topic writes one for each release.
+    skips_markers: bool,
+    /// Number of members that fetch from the share partition.
+    member_count: usize,
 }
 
 /// Reads the log, and acquires the available records for the member.
@@ -268,10 +299,9 @@ fn acquire(
 ) -> Result<Read, StorageError> {
     for _ in 0..READS_MAX {
         active.log_start_moved(log.log_start_offset());
-        let fetch_offset = active.next_fetch_offset();
-        if !active.can_acquire() || fetch_offset >= bounds.bound {
+        let Some(fetch_offset) = next_offset(active).filter(|offset| *offset < bounds.bound) else {
             return Ok(Read::Nothing);
-        }
+        };
         let log_read = ReadRequest {
             offset: fetch_offset,
             upper_bound: bounds.bound,
@@ -330,9 +360,9 @@ fn acquire(
             None if bounds.is_committed => log.aborted_transactions(fetch_offset, region.end_offset)?,
             None => Vec::new(),
         };
-        let batches = batches(&region, &aborted)?;
+        let batches = batches(&region, &aborted, bounds.skips_markers)?;
         let fetched: Vec<FetchedBatch> = batches.iter().map(|(batch, _)| *batch).collect();
-        let acquired = active.acquire(&Acquire {
+        let acquire = Acquire {
             member: Arc::clone(&request.member.id),
             is_record_limit_strict: request.is_record_limit_strict,
             batch_size: request.batch_size,
@@ -340,23 +370,37 @@ fn acquire(
             fetch_offset,
             fetched: &fetched,
             now: now.mono,
-        });
+        };
+        let acquired = match active.needs_summaries() {
+            true => active.acquire_unblocked(&acquire, bounds.member_count),
+            false => active.acquire(&acquire),
+        };
         if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
             let region = slice(region, &batches, first.first, last.last);
             return Ok(result(region.size.into(), acquired, Some(region)));
         }
         // All those records were aborted or deleted; the following ones may be available.
-        if active.next_fetch_offset() == fetch_offset {
+        if next_offset(active) == Some(fetch_offset) {
             return Ok(Read::Nothing);
         }
     }
     Ok(Read::Nothing)
 }
 
+/// Returns the offset from which to read, if a record may be acquired.
+fn next_offset(active: &mut SharePartition) -> Option<Offset> {
+    if active.needs_summaries() {
+        return active.first_unblocked();
+    }
+    let offset = active.next_fetch_offset();
+    active.can_acquire().then_some(offset)
+}
+
 /// Returns the batches of a region with their sizes in bytes. A partial batch at the end is omitted.
 fn batches(
     region: &Region,
     aborted: &[AbortedTransaction],
+    skips_markers: bool,
 ) -> Result<Vec<(FetchedBatch, u32)>, StorageError> {
     let mut batches = Vec::new();
     let (mut position, mut next) = (0_u32, region.base_offset);
@@ -382,19 +426,12 @@ fn batches(
             break;
         }
         let (first, last) = (header.base_offset().unwrap_or(next), header.last_offset());
-        let is_aborted = match &header {
-            AnyHeader::Current(header) => {
-                let attributes = header.attributes;
-                attributes.is_transactional()
-                    && !attributes.is_control()
-                    && aborted.iter().any(|transaction| {
-                        transaction.producer_id == header.producer_id
-                            && (transaction.first_offset..=transaction.last_offset).contains(&first)
-                    })
-            }
-            AnyHeader::Legacy(_) => false,
-        };
-        batches.push((FetchedBatch { first, last, is_aborted }, size));
+        let is_skipped =
+            skips_markers && matches!(&header, AnyHeader::Current(it) if it.attributes.is_control());
+        batches.push((
+            FetchedBatch { first, last, is_aborted: is_skipped || is_aborted(&header, aborted) },
+            size,
+        ));
         next = header.next_offset();
         position += size;
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_protocol::types::BrokerId;
 
 use super::{
-    AuthorizerConfig, BalancerConfig, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig,
+    AuthorizerConfig, BalancerConfig, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelayConfig,
     DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig,
     MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig,
     RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig,
@@ -53,6 +53,7 @@ impl BrokerConfig {
             streams_groups: StreamsGroupConfig::read(layers)?,
             share_groups: ShareGroupConfig::read(layers)?,
             dead_letters: DeadLetterConfig::read(layers)?,
+            delays: DelayConfig::read(layers)?,
             share_coordinator: ShareCoordinatorConfig::read(layers)?,
             transactions: TransactionConfig::read(layers)?,
         })

@@ -47,6 +47,7 @@ pub fn group_configs(name: &str, configs: &Configs, layers: &ConfigLayers) -> Re
             )));
         }
     }
+    crate::config::queues::check_group(configs, layers).map_err(ApiError::invalid_config)?;
     check_streams_configs(configs, layers)
 }
 

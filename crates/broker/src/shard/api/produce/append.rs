@@ -10,7 +10,8 @@ use ottla_protocol::record::validate::ValidationError;
 use ottla_protocol::record::{BatchHeader, Compression, TimestampType};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
-use ottla_storage::append::{AppendContext, AppendError, AppendOrigin};
+use ottla_storage::append::{AppendContext, AppendError, AppendOrigin, LeaderBatch};
+use ottla_storage::conditions::Conditions;
 use ottla_storage::validation::{BatchRejection, RejectedRecord};
 
 use super::Pending;
@@ -138,6 +139,11 @@ fn append_to(
         return Err(Rejection::Code(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
     }
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
+    let conditions = batch.take_conditions();
+    match &conditions {
+        Some(conditions) => check_conditions(apis.cx, partition, &mut batch, conditions, acks, now)?,
+        None => partition.forget_key_writes(),
+    }
     let log = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
     let rolled = match log.append_as_leader(std::slice::from_mut(&mut batch), &context) {
         Ok(written) => written.rolled,
@@ -149,6 +155,9 @@ fn append_to(
     let log_start_offset = log.log_start_offset();
     let is_stamped = topic_config.rules.timestamp_type == TimestampType::LogAppendTime;
     let appended = batch.into_outcome().map_err(Rejection::Append)?;
+    if let Some(conditions) = conditions.filter(|_| !appended.is_duplicate) {
+        partition.key_writes(apis.cx, appended.base_offset).record(&conditions, appended.base_offset);
+    }
     partition.verifications_mut().appended(&header);
     partition.advance_high_watermark(now.mono);
     let end = appended.last_offset.next();
@@ -170,6 +179,30 @@ fn append_to(
         ..PartitionProduceResponse::default()
     };
     Ok((response, pending))
+}
+
+/// Decides the conditions of a batch. The append fails if one does not hold, unless the batch is a duplicate.
+fn check_conditions(
+    cx: &mut ShardContext,
+    partition: &mut Partition,
+    batch: &mut LeaderBatch<'_>,
+    conditions: &Conditions,
+    acks: i16,
+    now: Now,
+) -> Result<(), Rejection> {
+    // Otherwise a retry would conflict with its own record, or a winner could be lost with its leader.
+    if let Some(batch_index) =
+        conditions.any_index().filter(|_| acks != -1 || !batch.header().has_producer_id())
+    {
+        let message =
+            "a record with a condition needs a producer with enable.idempotence=true and acks=all".to_owned();
+        return Err(Rejection::Batch(BatchRejection::Header(RejectedRecord { batch_index, message })));
+    }
+    let end = partition.get_or_open_log(cx, now).map_err(Rejection::Code)?.log_end_offset();
+    if let Some(conflict) = partition.key_writes(cx, end).find_conflict(conditions, end) {
+        batch.set_conflict(conflict);
+    }
+    Ok(())
 }
 
 /// Returns `true` if this leader has lost both the controller and its in-sync followers. One of them has
@@ -232,6 +265,8 @@ impl Rejection {
             Self::Batch(BatchRejection::Batch(ValidationError::Crc(_))) => {
                 cx.metrics.invalid_crc_batches += 1
             }
+            // A conflict is a result of a conditional append, and no fault.
+            Self::Append(AppendError::Conflict(_)) => return cx.metrics.append_conflicts += 1,
             Self::Code(_) | Self::Batch(_) | Self::Append(_) => {}
         }
         cx.count_append(id.topic_id, size, Err(self.error()));
@@ -289,6 +324,8 @@ impl Rejection {
                     format!("Compacted topic cannot accept message without key in topic partition {name}")
                 });
             }
+            Self::Batch(BatchRejection::Header(record)) => reject_record(&mut response, record),
+            Self::Append(AppendError::Conflict(record)) => reject_record(&mut response, record),
             // The error code is enough: the client has its own message for it.
             Self::Code(_) | Self::Batch(_) | Self::Append(_) | Self::RefreshHint => {}
         }
@@ -318,4 +355,12 @@ fn reject_records(
         response.record_errors.len(),
         shown.collect::<Vec<_>>().join(", ")
     ));
+}
+
+/// Names the one record that has caused the rejection. Some clients show only the error message.
+fn reject_record(response: &mut PartitionProduceResponse, record: &RejectedRecord) {
+    let (batch_index, message) = (record.batch_index, Some(record.message.clone()));
+    response.record_errors =
+        vec![BatchIndexAndErrorMessage { batch_index, batch_index_error_message: message.clone() }];
+    response.error_message = message;
 }

@@ -15,7 +15,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::{BatchHeader, Compression};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::PartitionId;
-use ottla_storage::validation::{BatchRejection, BatchRules};
+use ottla_storage::validation::{BatchRejection, BatchRules, HeaderRules};
 
 use super::append::append;
 use super::{Pending, respond_if_done, update_outcome};
@@ -35,6 +35,8 @@ pub(super) const INLINE_WORK_MAX: usize = 2 << 20;
 const INLINE_RATIO_MAX: usize = 32;
 /// The work of formatting the error message for one rejected record, in compressed bytes.
 const WORK_PER_REJECTED_RECORD: usize = 64;
+/// The factor on the work for a batch whose headers and keys are interpreted.
+const HEADERS_WORK_FACTOR: usize = 64;
 /// Maximum number of batches in one job.
 const JOB_BATCHES_MAX: usize = 16;
 /// Other shards release memory without notifying this one, so a large batch polls for its reservation.
@@ -84,6 +86,7 @@ impl ValidationQueue {
         }
         let is_plain = codec == Some(Compression::None);
         let work = if is_plain { records.len() / INLINE_RATIO_MAX } else { records.len() };
+        let work = if rules.headers == HeaderRules::None { work } else { work * HEADERS_WORK_FACTOR };
         params.inline_work_left = params.inline_work_left.checked_sub(work)?;
         let result = validate_within(records, rules, records.len() * INLINE_RATIO_MAX, now)?;
         if let Err(BatchRejection::Records(rejected) | BatchRejection::Timestamps(rejected)) = &result {
@@ -155,10 +158,11 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
             continue;
         }
         let (count, reservation) = if batches[0].is_large {
-            // The decoder's window; for recompression also the growing buffers of decompressed and rebuilt
-            // records.
+            // The decoder's window; for recompression or queue headers also the growing buffers of
+            // decompressed and rebuilt records.
             let rules = &batches[0].topic_config.rules;
-            let copies = if rules.compression.codec().is_some() { 5 } else { 2 };
+            let copies =
+                if rules.compression.codec().is_some() || rules.headers != HeaderRules::None { 5 } else { 2 };
             let bytes_max = rules.decompressed_bytes_max.min(request_bytes_max / copies);
             let Some(reservation) = apis
                 .cx

@@ -127,10 +127,11 @@ impl Partition {
             && matches!(&self.log, LogState::Open(log) if log.log_end_offset() == log.log_start_offset())
     }
 
-    /// Returns `true` for the only replica of a partition of `__remote_log_metadata`. Its readers delete
-    /// local segments, so they must see no record that a power loss could remove.
+    /// Returns `true` for the only replica of a partition of `__remote_log_metadata` or of a delay topic.
+    /// Their readers delete local segments or release records, so they must see no record that a power loss
+    /// could remove.
     pub fn commits_only_flushed(&self) -> bool {
-        self.replicas.is_none() && &*self.topic == REMOTE_LOG_METADATA
+        self.replicas.is_none() && (&*self.topic == REMOTE_LOG_METADATA || self.is_delay_topic())
     }
 
     /// Returns the remote part of the log, or `None` unless the log is tiered and open.

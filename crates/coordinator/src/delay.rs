@@ -1,0 +1,477 @@
+//! The scheduler of one partition of a delay topic: it decides which records to read and to release
+//! (docs/decisions/0061).
+//!
+//! ```text
+//!  delay topic   │ block │   │ block │ block │ not scanned yet
+//!                ▲ start                     ▲ scanned end
+//!  cache         the pending records that are due first, up to a budget
+//! ```
+//!
+//! The host reads with `read_committed`, and commits each [`Release`] with its [`Checkpoint`] in one
+//! transaction. The scheduler assumes that every release is committed, in order. If one is not, the host must
+//! repeat it, or start a new scheduler from the committed checkpoint.
+//!
+//! Memory does not grow with the number of pending records. A block knows only the first of its records that
+//! is not cached, and is read again before that one is due.
+
+mod checkpoint;
+mod committed;
+mod record;
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::key_hash::partition_for_key;
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::record::queue_headers::{DELAY_FORWARDED, DELAY_ORIGIN, DELIVER_AT, batch_size};
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{LeaderEpoch, Offset};
+
+pub use checkpoint::Checkpoint;
+use checkpoint::Rank;
+pub use committed::CorruptBatch;
+use committed::visit_committed;
+use record::PendingRecord;
+pub use record::RecordCopy;
+
+/// Time for which a record that its target would reject waits for the next attempt, in milliseconds.
+const REFUSAL_DELAY_MS: i64 = 10_000;
+/// Minimum time between two checkpoints that release nothing, in milliseconds.
+const IDLE_CHECKPOINT_INTERVAL_MS: i64 = 10_000;
+
+/// The settings of a scheduler. Sizes are in bytes, and times in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// The index of the delay topic's partition.
+    pub partition: i32,
+    /// `ottla.delay.default.ms`. A change needs a new scheduler.
+    pub default_ms: i64,
+    /// `ottla.delay.max.ms`
+    pub max_ms: i64,
+    /// The delay topic's `max.message.bytes`.
+    pub batch_size_max: usize,
+    /// The topic that receives the records.
+    pub target: Target,
+    /// The budget of the cache. A single record may exceed it once it is due.
+    pub cache_size_max: usize,
+    /// The size of a block, and of a release.
+    pub block_size: usize,
+    /// The size of released records that pending ones may keep in the log, beyond their own size.
+    pub slack_size: usize,
+    /// A block is copied forward only if it would otherwise stay for this long.
+    pub forward_after_ms: i64,
+}
+
+/// The properties of a target topic that decide about a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Target {
+    /// Number of its partitions, at least 1.
+    pub partition_count: i32,
+    /// `true` if the delay topic has as many.
+    pub has_same_partitions: bool,
+    /// Its `max.message.bytes`.
+    pub batch_size_max: usize,
+    /// `true` if it is compacted, and so rejects records without a key.
+    pub needs_keys: bool,
+}
+
+/// The records and the checkpoint of one transaction.
+#[derive(Clone, Debug)]
+pub struct Release {
+    /// The records that are due, each with its partition of the target, in the order of their due times.
+    pub due: Vec<(i32, RecordCopy)>,
+    /// The records to append to the delay topic's own partition again.
+    pub forwarded: Vec<RecordCopy>,
+    /// Number of those that are due, but which the target would reject.
+    pub refused_count: usize,
+    /// The estimated memory of all those records, in bytes.
+    pub size: usize,
+    /// The checkpoint after the release. Once it is committed, the records before its start can be deleted.
+    pub checkpoint: Checkpoint,
+}
+
+/// The pending records of a scheduler.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// Their number, as far as the log is scanned.
+    pub count: u64,
+    /// The first due time.
+    pub next_due: Option<Timestamp>,
+}
+
+/// A range of records, which begins at its key in [`Scheduler::blocks`].
+#[derive(Clone, Copy, Debug, Default)]
+struct Block {
+    end: Offset,
+    /// The size of all its records, without compression.
+    size: usize,
+    pending_count: u64,
+    pending_size: usize,
+    /// An upper bound of its due times.
+    last_due: Timestamp,
+    /// Invariant: exactly the block's pending records below this rank are cached. `None` if all are.
+    uncached_from: Option<Rank>,
+}
+
+/// The schedule of one partition of a delay topic.
+#[derive(Debug)]
+pub struct Scheduler {
+    settings: Settings,
+    /// The checkpoint of the last release.
+    checkpoint: Checkpoint,
+    checkpoint_at: Timestamp,
+    /// `true` if the next checkpoint must be committed even if it releases nothing.
+    needs_checkpoint: bool,
+    /// The first offset that was not read, and the leader epoch of the batch before it.
+    position: (Offset, LeaderEpoch),
+    /// The last stable offset of the partition.
+    stable_end: Offset,
+    /// Contiguous blocks up to `position`.
+    blocks: BTreeMap<Offset, Block>,
+    cache: BTreeMap<Rank, PendingRecord>,
+    cache_size: usize,
+    /// The result of `first_uncached` that a read could not cache, because the record is too large.
+    oversized: Option<(Rank, Offset)>,
+    /// New records that the checkpoint's rank has passed. The next release must include them all.
+    overdue: Vec<(Rank, PendingRecord)>,
+    /// The pending records of blocks that were dropped. The next release must append them all again.
+    forwarded: Vec<(Rank, PendingRecord)>,
+    /// The size of `overdue` and `forwarded`.
+    held_size: usize,
+}
+
+impl Scheduler {
+    /// Creates a scheduler that continues from the committed `checkpoint`.
+    ///
+    /// `log_start` is the log start offset; earlier records were deleted by a command or after their release.
+    /// `epoch_end` is the end offset of the checkpoint's leader epoch. If that is before the checkpoint, the
+    /// log has lost records, and their offsets belong to new ones.
+    #[must_use]
+    pub fn new(mut checkpoint: Checkpoint, log_start: Offset, epoch_end: Offset, settings: Settings) -> Self {
+        let needs_checkpoint = epoch_end < checkpoint.scanned_end;
+        checkpoint.restrict(log_start, epoch_end);
+        checkpoint.set_default(settings.default_ms);
+        Self {
+            settings,
+            position: (checkpoint.start, checkpoint.leader_epoch),
+            stable_end: checkpoint.start,
+            checkpoint,
+            checkpoint_at: Timestamp::NONE,
+            needs_checkpoint,
+            blocks: BTreeMap::new(),
+            cache: BTreeMap::new(),
+            cache_size: 0,
+            oversized: None,
+            overdue: Vec::new(),
+            forwarded: Vec::new(),
+            held_size: 0,
+        }
+    }
+
+    /// Applies changed settings, except for `default_ms`.
+    pub fn set_settings(&mut self, settings: Settings, now: Timestamp) {
+        self.settings = settings;
+        self.evict(now);
+    }
+
+    /// Returns the estimated memory of the records, in bytes. Only large records bring it above the cache's
+    /// budget plus two blocks.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.cache_size + self.held_size
+    }
+
+    /// Sets the partition's last stable offset.
+    pub fn set_stable_end(&mut self, stable_end: Offset) {
+        self.stable_end = stable_end;
+    }
+
+    /// Returns the first offset that the scheduler may still need. If the log starts later, a new scheduler
+    /// must take over.
+    #[must_use]
+    pub fn first_needed(&self) -> Offset {
+        self.blocks.keys().next().copied().unwrap_or(self.position.0)
+    }
+
+    /// Counts the pending records. O(blocks).
+    #[must_use]
+    pub fn backlog(&self) -> Backlog {
+        let held = self.overdue.iter().chain(&self.forwarded).map(|(rank, _)| *rank);
+        let count =
+            self.blocks.values().map(|block| block.pending_count).sum::<u64>() + held.clone().count() as u64;
+        let firsts =
+            held.chain(self.cache.keys().next().copied()).chain(self.first_uncached().map(|it| it.0));
+        Backlog { count, next_due: firsts.min().map(|rank| rank.due) }
+    }
+
+    /// Returns the offset to fetch from next, if a read is useful now.
+    #[must_use]
+    pub fn next_read(&self, now: Timestamp) -> Option<Offset> {
+        let is_free = self.held_size < self.settings.block_size;
+        let scan = (is_free && self.position.0 < self.stable_end).then_some(self.position.0);
+        if self.is_loading() {
+            return scan;
+        }
+        let first_cached = self.cache.keys().next();
+        let uncached = self.first_uncached();
+        let blocking =
+            uncached.filter(|(rank, _)| rank.due <= now && first_cached.is_none_or(|first| rank <= first));
+        let ahead =
+            || uncached.filter(|(rank, _)| uncached != self.oversized && self.is_worth_caching(*rank, now));
+        let forward = || self.block_to_forward(now).filter(|_| is_free);
+        blocking.map(|(_, first)| first).or(scan).or_else(|| ahead().map(|(_, first)| first)).or_else(forward)
+    }
+
+    /// Handles the response to a `read_committed` fetch from `offset`, which [`Self::next_read`] has
+    /// returned. Releases may have been taken since, but no other response. Returns `false` if it had no
+    /// batch.
+    ///
+    /// Errors: a batch is corrupt. The scheduler must then be dropped.
+    pub fn on_read(
+        &mut self,
+        offset: Offset,
+        data: &PartitionData,
+        now: Timestamp,
+    ) -> Result<bool, CorruptBatch> {
+        let has_read = match self.blocks.get(&offset) {
+            _ if offset == self.position.0 => self.scan(data, now)?,
+            Some(block) => self.reread(offset, *block, data, now)?,
+            // A release has dropped the block.
+            None => true,
+        };
+        self.drop_released_blocks();
+        Ok(has_read)
+    }
+
+    /// Returns the time at which [`Self::take_release`] has work, unless a read comes first.
+    #[must_use]
+    pub fn next_release(&self) -> Option<Timestamp> {
+        if self.is_loading() {
+            return None;
+        }
+        if self.needs_checkpoint || !self.overdue.is_empty() || !self.forwarded.is_empty() {
+            return Some(Timestamp::NONE);
+        }
+        let limit = self.first_uncached().map(|(rank, _)| rank);
+        let due = self.cache.keys().next().filter(|first| limit.is_none_or(|limit| **first < limit));
+        let idle = Timestamp(self.checkpoint_at.0 + IDLE_CHECKPOINT_INTERVAL_MS);
+        due.map(|rank| rank.due)
+            .into_iter()
+            .chain((self.first_needed() > self.checkpoint.start).then_some(idle))
+            .min()
+    }
+
+    /// Returns the next transaction, if there is work at `now`.
+    pub fn take_release(&mut self, now: Timestamp) -> Option<Release> {
+        self.next_release().filter(|at| *at <= now)?;
+        let (mut records, mut size) =
+            (std::mem::take(&mut self.overdue), std::mem::take(&mut self.held_size));
+        records.sort_by_key(|(rank, _)| *rank);
+        let limit = self.first_uncached().map(|(rank, _)| rank);
+        while size < self.settings.block_size
+            && let Some(first) = self.cache.first_entry()
+            && first.key().due <= now
+            && limit.is_none_or(|limit| *first.key() < limit)
+        {
+            let (rank, record) = first.remove_entry();
+            assert!(rank > self.checkpoint.released, "a released record was cached");
+            let block = self.block_of(rank.offset);
+            block.pending_count -= 1;
+            block.pending_size -= record.size();
+            (self.cache_size, size) = (self.cache_size - record.size(), size + record.size());
+            self.checkpoint.released = rank;
+            records.push((rank, record));
+        }
+        self.drop_released_blocks();
+        self.checkpoint.advance(self.first_needed(), self.position);
+        (self.checkpoint_at, self.needs_checkpoint) = (now, false);
+        let mut release = Release {
+            due: Vec::new(),
+            forwarded: Vec::new(),
+            refused_count: 0,
+            size,
+            checkpoint: self.checkpoint.clone(),
+        };
+        for (rank, record) in std::mem::take(&mut self.forwarded) {
+            release.forwarded.push(self.forward(rank, &record));
+        }
+        for (rank, record) in records {
+            self.add_due(&mut release, rank, &record, now);
+        }
+        Some(release)
+    }
+
+    fn add_due(&self, release: &mut Release, rank: Rank, record: &PendingRecord, now: Timestamp) {
+        let Settings { partition, target, max_ms, .. } = self.settings;
+        let copy = record.copy(DELAY_ORIGIN, (partition, rank.offset), rank.due);
+        let size = batch_size(record.copy_size());
+        let is_refused = size > target.batch_size_max || (target.needs_keys && copy.key.is_none());
+        let fits = size <= self.settings.batch_size_max;
+        if rank.due > now && fits {
+            // The clock has gone back since this record was found overdue.
+            return release.forwarded.push(self.forward(rank, record));
+        }
+        if is_refused && fits {
+            // It must not hold up the records after it.
+            let due = Timestamp(now.0.max(rank.due.0) + REFUSAL_DELAY_MS.min(max_ms));
+            release.forwarded.push(self.forward(Rank { due, ..rank }, record));
+            release.refused_count += 1;
+            return;
+        }
+        let index = match &copy.key {
+            Some(key) if !target.has_same_partitions => partition_for_key(key, target.partition_count),
+            _ => partition % target.partition_count,
+        };
+        release.due.push((index, copy));
+    }
+
+    fn forward(&self, rank: Rank, record: &PendingRecord) -> RecordCopy {
+        let mut copy = record.copy(DELAY_FORWARDED, (self.settings.partition, rank.offset), rank.due);
+        copy.headers.push((DELIVER_AT.into(), Some(rank.due.0.to_string().into())));
+        copy
+    }
+
+    /// Returns `true` until the records that the checkpoint covers are read. Any of them may be due first.
+    fn is_loading(&self) -> bool {
+        self.position.0 < self.checkpoint.scanned_end
+    }
+
+    /// Returns the first rank that is pending but not cached, with the first offset of its block.
+    fn first_uncached(&self) -> Option<(Rank, Offset)> {
+        self.blocks.iter().filter_map(|(first, block)| Some((block.uncached_from?, *first))).min()
+    }
+
+    /// Returns `true` if the cache is half empty, or holds records that are due much later than `rank`.
+    fn is_worth_caching(&self, rank: Rank, now: Timestamp) -> bool {
+        self.cache.last_key_value().is_none_or(|(last, _)| {
+            let (ahead_ms, behind_ms) =
+                (rank.due.0.saturating_sub(now.0), last.due.0.saturating_sub(rank.due.0));
+            let has_space = self.cache_size + self.settings.block_size <= self.settings.cache_size_max / 2;
+            has_space || behind_ms > ahead_ms.max(0) / 2
+        })
+    }
+
+    /// Returns the first block if its pending records should be copied to the end of the log: released
+    /// records take most of the log, and the block keeps them there. On average, this copies at most one byte
+    /// for each that it frees.
+    fn block_to_forward(&self, now: Timestamp) -> Option<Offset> {
+        let Settings { slack_size, forward_after_ms, max_ms, .. } = self.settings;
+        let (first, block) = self.blocks.first_key_value()?;
+        let sizes = self.blocks.values().map(|block| (block.size, block.pending_size));
+        let (size, pending_size) = sizes.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+        // The topic rejects a copy that is due after its `ottla.delay.max.ms`, which may have been lowered.
+        let stays = (forward_after_ms..=max_ms).contains(&block.last_due.0.saturating_sub(now.0));
+        (stays && size > 2 * pending_size + slack_size).then_some(*first)
+    }
+
+    /// Adds the batches at the position to the last block, or to a new one.
+    fn scan(&mut self, data: &PartitionData, now: Timestamp) -> Result<bool, CorruptBatch> {
+        let from = self.position.0;
+        let open = self.blocks.last_key_value().filter(|(_, block)| block.size < self.settings.block_size);
+        let first = open.map_or(from, |(first, _)| *first);
+        self.blocks.entry(first).or_insert(Block { end: from, ..Block::default() });
+        let read = visit_committed(data, from..Offset(i64::MAX), self.settings.block_size, &mut |record| {
+            let rank = self.checkpoint.rank_of(&record);
+            let is_new = rank.offset >= self.checkpoint.scanned_end && !has_bug(Bug::SkipOverdueRecords);
+            if is_new && rank.due > now && self.checkpoint.has_passed(rank) {
+                self.checkpoint.go_back(rank.offset, now);
+            }
+            if !self.checkpoint.has_passed(rank) {
+                self.add_pending(rank, PendingRecord::new(&record), now);
+            } else if is_new {
+                let record = PendingRecord::new(&record);
+                self.held_size += record.size();
+                self.overdue.push((rank, record));
+            }
+        })?;
+        let Some(read) = read else { return Ok(false) };
+        let block = self.block_of(first);
+        (block.end, block.size) = (read.end, block.size + read.size);
+        self.position = (read.end, read.leader_epoch);
+        Ok(true)
+    }
+
+    /// Caches more of a block, or copies it forward. If the response has only its start, the block is split.
+    fn reread(
+        &mut self,
+        first: Offset,
+        old: Block,
+        data: &PartitionData,
+        now: Timestamp,
+    ) -> Result<bool, CorruptBatch> {
+        let is_forwarded =
+            self.block_to_forward(now) == Some(first) && self.held_size < self.settings.block_size;
+        let mut records = Vec::new();
+        let read = visit_committed(data, first..old.end, usize::MAX, &mut |record| {
+            let rank = self.checkpoint.rank_of(&record);
+            // The checkpoint has passed the overdue records too.
+            if !self.checkpoint.has_passed(rank) {
+                records.push((rank, PendingRecord::new(&record)));
+            }
+        })?;
+        let Some(read) = read else { return Ok(false) };
+        let (count, size) = (records.len() as u64, records.iter().map(|(_, it)| it.size()).sum::<usize>());
+        if read.end < old.end {
+            let pending_count = old.pending_count.saturating_sub(count);
+            let (size, pending_size) =
+                (old.size.saturating_sub(read.size), old.pending_size.saturating_sub(size));
+            let uncached_from = old.uncached_from.filter(|_| pending_count > 0);
+            self.blocks.insert(read.end, Block { size, pending_count, pending_size, uncached_from, ..old });
+        }
+        self.blocks.insert(first, Block { end: read.end.min(old.end), size: read.size, ..Block::default() });
+        for (rank, _) in &records {
+            self.cache_size -= self.cache.remove(rank).map_or(0, |record| record.size());
+        }
+        if is_forwarded
+            && records.iter().all(|(_, it)| batch_size(it.copy_size()) <= self.settings.batch_size_max)
+        {
+            self.held_size += size;
+            self.forwarded.append(&mut records);
+        }
+        for (rank, record) in records {
+            self.add_pending(rank, record, now);
+        }
+        if self.block_of(first).uncached_from == old.uncached_from {
+            self.oversized = old.uncached_from.map(|rank| (rank, first));
+        }
+        if is_forwarded {
+            // A block whose records no longer fit the topic is not read again for this.
+            self.block_of(first).last_due = Timestamp::NONE;
+        }
+        Ok(true)
+    }
+
+    /// Counts a pending record in its block, and caches it if it is among the first.
+    fn add_pending(&mut self, rank: Rank, record: PendingRecord, now: Timestamp) {
+        let (block, size) = (self.block_of(rank.offset), record.size());
+        block.pending_count += 1;
+        block.pending_size += size;
+        block.last_due = block.last_due.max(rank.due);
+        if block.uncached_from.is_none_or(|from| rank < from) {
+            self.cache.insert(rank, record);
+            self.cache_size += size;
+            self.evict(now);
+        }
+    }
+
+    /// Removes the records that are due last, until the cache fits its budget.
+    fn evict(&mut self, now: Timestamp) {
+        while self.cache_size > self.settings.cache_size_max
+            && (self.cache.len() > 1 || self.cache.keys().any(|first| first.due > now))
+            && let Some((rank, record)) = self.cache.pop_last()
+        {
+            self.cache_size -= record.size();
+            self.block_of(rank.offset).uncached_from = Some(rank);
+        }
+    }
+
+    fn drop_released_blocks(&mut self) {
+        while let Some(first) = self.blocks.first_entry().filter(|block| block.get().pending_count == 0) {
+            first.remove();
+        }
+    }
+
+    fn block_of(&mut self, offset: Offset) -> &mut Block {
+        self.blocks.range_mut(..=offset).next_back().expect("a pending record is in a block").1
+    }
+}

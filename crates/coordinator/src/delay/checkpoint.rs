@@ -1,0 +1,148 @@
+//! The durable state of a partition of a delay topic, which is stored as a group's committed offset.
+
+use std::fmt::Write;
+
+use ottla_protocol::record::queue_headers::due_time;
+use ottla_protocol::record::visit::StoredRecord;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
+
+/// The first word of the metadata.
+const VERSION: &str = "delay1";
+/// Maximum number of default delays, so that the metadata stays small. A further change applies once the
+/// records of the oldest are released and the scheduler is started again.
+const DEFAULTS_MAX: usize = 64;
+
+/// Maximum number of earlier ranks, for the same reason. Each needs a clock to go further back than the last.
+const EARLIER_RANKS_MAX: usize = 16;
+
+/// The position of a record in the order of release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    pub due: Timestamp,
+    pub offset: Offset,
+}
+
+/// The set of released records: those before `start`, and those before `scanned_end` whose rank is at most
+/// `released`, or at most one of the earlier ranks that cover them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Checkpoint {
+    /// The offset to commit. No pending record precedes it.
+    pub start: Offset,
+    /// The leader epoch to commit: that of the last scanned batch.
+    pub leader_epoch: LeaderEpoch,
+    pub(super) scanned_end: Offset,
+    pub(super) released: Rank,
+    /// Higher values that `released` had before a clock went back, each with the end of the offsets it
+    /// covers.
+    earlier_ranks: Vec<(Offset, Rank)>,
+    /// The `ottla.delay.default.ms` from each offset on. A change must not alter the rank of a scanned
+    /// record.
+    defaults: Vec<(Offset, i64)>,
+}
+
+impl Default for Checkpoint {
+    /// Returns the checkpoint of a partition that has released nothing.
+    fn default() -> Self {
+        Self {
+            start: Offset::ZERO,
+            leader_epoch: LeaderEpoch::UNKNOWN,
+            scanned_end: Offset::ZERO,
+            released: Rank { due: Timestamp::NONE, offset: Offset::UNKNOWN },
+            earlier_ranks: Vec::new(),
+            defaults: Vec::new(),
+        }
+    }
+}
+
+impl Checkpoint {
+    /// Parses a committed offset of the topic `topic_id`. Returns `None` if it is no evidence of a release: a
+    /// reset of the group has committed it, or it belongs to a deleted topic with the same name.
+    #[must_use]
+    pub fn parse(
+        topic_id: TopicId,
+        start: Offset,
+        leader_epoch: LeaderEpoch,
+        metadata: &str,
+    ) -> Option<Self> {
+        let (head, earlier) = metadata.strip_prefix(&format!("{VERSION} {topic_id}"))?.split_once(';')?;
+        let numbers =
+            |text: &str| -> Option<Vec<i64>> { text.split_whitespace().map(|it| it.parse().ok()).collect() };
+        let (head, earlier) = (numbers(head)?, numbers(earlier)?);
+        let [own_start, scanned_end, due, offset, defaults @ ..] = &head[..] else { return None };
+        let rank = |due, offset| Rank { due: Timestamp(due), offset: Offset(offset) };
+        (*own_start == start.0 && start.0 <= *scanned_end).then(|| Self {
+            start,
+            leader_epoch,
+            scanned_end: Offset(*scanned_end),
+            released: rank(*due, *offset),
+            earlier_ranks: earlier.chunks_exact(3).map(|it| (Offset(it[0]), rank(it[1], it[2]))).collect(),
+            defaults: defaults.chunks_exact(2).map(|pair| (Offset(pair[0]), pair[1])).collect(),
+        })
+    }
+
+    /// Returns the metadata to commit with [`Self::start`].
+    #[must_use]
+    pub fn metadata(&self, topic_id: TopicId) -> String {
+        let Self { start, scanned_end, released: Rank { due, offset }, .. } = self;
+        let mut text = format!("{VERSION} {topic_id} {start} {scanned_end} {due} {offset}");
+        for (from, default_ms) in &self.defaults {
+            let _ = write!(text, " {from} {default_ms}");
+        }
+        text.push(';');
+        for (end, Rank { due, offset }) in &self.earlier_ranks {
+            let _ = write!(text, " {end} {due} {offset}");
+        }
+        text
+    }
+
+    /// Returns `true` if a scanned record of this rank counts as released.
+    pub(super) fn has_passed(&self, rank: Rank) -> bool {
+        rank <= self.released || self.earlier_ranks.iter().any(|(end, it)| rank.offset < *end && rank <= *it)
+    }
+
+    /// Lowers the released rank to `now` for the records from `first` on, so that a clock that was ahead does
+    /// not make them early. All records before `first` must have been scanned.
+    pub(super) fn go_back(&mut self, first: Offset, now: Timestamp) {
+        self.earlier_ranks.retain(|(_, rank)| *rank > self.released);
+        if self.earlier_ranks.len() < EARLIER_RANKS_MAX {
+            self.earlier_ranks.push((first, self.released));
+            self.released = Rank { due: now, offset: Offset::UNKNOWN };
+        }
+    }
+
+    /// Returns the rank of a record. One that preceded the topic's validation may have no valid due time, and
+    /// is due at once.
+    pub(super) fn rank_of(&self, record: &StoredRecord<'_>) -> Rank {
+        let default = self.defaults.iter().rfind(|(from, _)| *from <= record.offset);
+        let due =
+            due_time(record.headers, record.timestamp, default.map_or(0, |(_, default_ms)| *default_ms));
+        Rank { due: due.unwrap_or(Timestamp(0)), offset: record.offset }
+    }
+
+    /// Limits the checkpoint to the records that the log still has.
+    pub(super) fn restrict(&mut self, log_start: Offset, epoch_end: Offset) {
+        self.scanned_end = self.scanned_end.min(epoch_end).max(log_start);
+        self.start = self.start.clamp(log_start, self.scanned_end);
+        self.earlier_ranks.iter_mut().for_each(|(end, _)| *end = self.scanned_end.min(*end));
+    }
+
+    /// Sets the default delay of the records that are not scanned yet.
+    pub(super) fn set_default(&mut self, default_ms: i64) {
+        self.defaults.retain(|(from, _)| *from < self.scanned_end);
+        if self.defaults.last().map_or(0, |(_, last)| *last) != default_ms
+            && self.defaults.len() < DEFAULTS_MAX
+        {
+            self.defaults.push((self.scanned_end, default_ms));
+        }
+    }
+
+    pub(super) fn advance(&mut self, start: Offset, (scanned_end, leader_epoch): (Offset, LeaderEpoch)) {
+        assert!(start >= self.start, "the start of a delay checkpoint decreased: {} -> {start}", self.start);
+        assert!(scanned_end >= self.scanned_end);
+        (self.start, self.scanned_end, self.leader_epoch) = (start, scanned_end, leader_epoch);
+        self.earlier_ranks.retain(|(end, rank)| *end > start && *rank > self.released);
+        let passed = self.defaults.partition_point(|(from, _)| *from <= start);
+        self.defaults.drain(..passed.saturating_sub(1));
+    }
+}

@@ -1,0 +1,88 @@
+//! A delayed record in memory, and its copies.
+
+use bytes::Bytes;
+use ottla_protocol::record::queue_headers::{self, DELAY_FORWARDED};
+use ottla_protocol::record::visit::StoredRecord;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::Offset;
+
+/// Estimated bytes of a cached record beyond its contents: its entry in the tree, and the allocator's.
+const OVERHEAD: usize = 112;
+/// The length of a null field in [`PendingRecord`].
+const NULL: u32 = u32::MAX;
+/// Maximum size of a `PARTITION:OFFSET`, in bytes.
+const ORIGIN_SIZE_MAX: usize = 31;
+
+/// A record to produce. It gets the current time as its timestamp.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordCopy {
+    /// The time at which it is due.
+    pub due: Timestamp,
+    /// The key, or null.
+    pub key: Option<Bytes>,
+    /// The value, or null.
+    pub value: Option<Bytes>,
+    /// The names and values of the headers.
+    pub headers: Vec<(String, Option<Bytes>)>,
+}
+
+/// A record that is not released yet.
+#[derive(Debug)]
+pub(super) struct PendingRecord {
+    /// The origin of a forwarded record, the key, the value, and the name and value of each header that a
+    /// copy keeps. Each follows its length, so that a record takes one allocation.
+    fields: Box<[u8]>,
+    /// The result of [`queue_headers::delayed_size`].
+    copy_size: usize,
+}
+
+/// Returns the [`PendingRecord::size`] that `record` would have.
+pub(super) fn size_of_stored(record: &StoredRecord<'_>) -> usize {
+    OVERHEAD + queue_headers::delayed_size(record.key, record.value, record.headers)
+}
+
+impl PendingRecord {
+    pub fn new(record: &StoredRecord<'_>) -> Self {
+        let copy_size = queue_headers::delayed_size(record.key, record.value, record.headers);
+        let origin =
+            record.headers.filter(|it| it.key == DELAY_FORWARDED.as_bytes()).last().and_then(|it| it.value);
+        let origin = origin.filter(|origin| origin.len() <= ORIGIN_SIZE_MAX);
+        let kept = record.headers.filter(|header| !queue_headers::is_omitted_from_copy(header.key));
+        let mut fields = Vec::with_capacity(copy_size + 12 + origin.map_or(0, <[u8]>::len));
+        for field in
+            [origin, record.key, record.value].into_iter().chain(kept.flat_map(|it| [Some(it.key), it.value]))
+        {
+            fields.extend(field.map_or(NULL, |bytes| bytes.len() as u32).to_le_bytes());
+            fields.extend_from_slice(field.unwrap_or_default());
+        }
+        Self { fields: fields.into(), copy_size }
+    }
+
+    /// Returns the estimated memory in bytes.
+    pub const fn size(&self) -> usize {
+        OVERHEAD + self.copy_size
+    }
+
+    pub const fn copy_size(&self) -> usize {
+        self.copy_size
+    }
+
+    /// Returns a copy with the header `origin_name`. Its value is `position`, unless the record was
+    /// forwarded.
+    pub fn copy(&self, origin_name: &str, position: (i32, Offset), due: Timestamp) -> RecordCopy {
+        let mut rest = Bytes::copy_from_slice(&self.fields);
+        let mut next = || {
+            let length = u32::from_le_bytes(*rest.first_chunk()?);
+            let mut field = rest.split_to(4 + if length == NULL { 0 } else { length as usize });
+            Some((length != NULL).then(|| field.split_off(4)))
+        };
+        let (origin, key, value) = (next().flatten(), next().flatten(), next().flatten());
+        let mut headers = Vec::new();
+        while let Some(name) = next().flatten() {
+            headers.push((String::from_utf8_lossy(&name).into_owned(), next().flatten()));
+        }
+        let origin = origin.unwrap_or_else(|| format!("{}:{}", position.0, position.1).into());
+        headers.push((origin_name.to_owned(), Some(origin)));
+        RecordCopy { due, key, value, headers }
+    }
+}

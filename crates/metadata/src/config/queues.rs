@@ -1,0 +1,128 @@
+//! The configs of the queue features, which Apache Kafka would ignore (docs/decisions/0061 and 0062).
+
+use super::{ConfigLayers, ConfigValue, DEAD_LETTER_TOPIC, broker_def, group_def, topic_def};
+use crate::config::validate::{Configs, is_true};
+use crate::image::{ConfigMap, ConfigResourceType};
+use crate::topic_name;
+
+/// The topic config that makes a delay topic, and names its target.
+pub const DELAY_TARGET: &str = "ottla.delay.target";
+/// The topic config with which a target accepts delay topics.
+pub const DELAY_SOURCE: &str = "ottla.delay.source";
+/// The topic config for the delay of records without a due time.
+pub const DELAY_DEFAULT_MS: &str = "ottla.delay.default.ms";
+/// The topic config for the longest delay.
+pub const DELAY_MAX_MS: &str = "ottla.delay.max.ms";
+/// The topic config that enables conditional append.
+pub const CONDITIONAL_APPEND: &str = "ottla.conditional.append.enable";
+/// The group config for per-key order.
+pub const SHARE_ORDERING: &str = "ottla.share.ordering";
+/// The group config for expired records.
+pub const SHARE_EXPIRED: &str = "ottla.share.expired";
+/// The group config that enables retry backoff. Source: KIP-1395.
+pub const BACKOFF_MODE: &str = "share.release.backoff.mode";
+
+/// The prefix of the group and the transactional ids that hold the progress of a delay topic. The topic's
+/// name follows.
+pub const DELAY_ID_PREFIX: &str = "__ottla.delay.";
+/// The client id with which a node releases delayed records.
+pub const DELAY_CLIENT_ID: &str = "ottla-delay";
+
+/// The topic configs that turn a feature on.
+pub const TOPIC_KEYS: [&str; 3] = [CONDITIONAL_APPEND, DELAY_SOURCE, DELAY_TARGET];
+/// The group configs that turn a feature on.
+pub const GROUP_KEYS: [&str; 3] = [BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING];
+
+/// Returns `true` if this config turns a queue feature on, so that all brokers must run Ottla.
+#[must_use]
+pub fn needs_ottla(kind: ConfigResourceType, key: &str, value: &str) -> bool {
+    let def = match kind {
+        ConfigResourceType::Topic if TOPIC_KEYS.contains(&key) => topic_def(key),
+        ConfigResourceType::Group if GROUP_KEYS.contains(&key) => group_def(key),
+        _ => None,
+    };
+    def.and_then(|def| def.default_text()).is_some_and(|default| !value.trim().eq_ignore_ascii_case(default))
+}
+
+/// Returns the names in a value of [`DELAY_SOURCE`] or [`DELAY_TARGET`].
+pub fn topic_names(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|name| !name.is_empty())
+}
+
+/// Checks the complete proposed configs of the topic `name`. Errors: the conflict, with its remedy.
+pub(crate) fn check_topic(name: &str, configs: &Configs, existing: &ConfigMap) -> Result<(), String> {
+    let value = |key: &str| configs.get(key).map(|it| it.trim()).filter(|it| !it.is_empty());
+    let sources = value(DELAY_SOURCE).into_iter().flat_map(topic_names);
+    for other in value(DELAY_TARGET).into_iter().chain(sources) {
+        topic_name::validate(other)?;
+        if other == name {
+            return Err(format!("The topic {name} cannot be its own delay topic."));
+        }
+        if let Some(internal) = [name, other].into_iter().find(|it| it.starts_with("__")) {
+            return Err(format!("The internal topic {internal} cannot be a delay topic or its target."));
+        }
+    }
+    let is_conditional = value(CONDITIONAL_APPEND).is_some_and(is_true);
+    if is_conditional && (topic_name::is_internal(name) || name == topic_name::REMOTE_LOG_METADATA) {
+        return Err(format!("The internal topic {name} cannot use {CONDITIONAL_APPEND}."));
+    }
+    if value(DELAY_TARGET).is_none() {
+        // The legacy AlterConfigs removes every config that it omits.
+        if existing.get(DELAY_TARGET).is_some_and(|it| !it.trim().is_empty())
+            && value("retention.ms").is_none()
+        {
+            return Err(format!(
+                "Without {DELAY_TARGET}, the default retention would delete the pending records: set \
+                 retention.ms in the same request."
+            ));
+        }
+        return match [DELAY_DEFAULT_MS, DELAY_MAX_MS].into_iter().find(|key| value(key).is_some()) {
+            Some(key) => Err(format!("{key} applies only to a delay topic, which has {DELAY_TARGET}.")),
+            None => Ok(()),
+        };
+    }
+    let is_limited = |key| value(key).is_some_and(|limit| !limit.starts_with('-'));
+    let conflicts = [
+        // This also rules out cycles.
+        (value(DELAY_SOURCE).is_some(), "be the target of another delay topic"),
+        (is_conditional, "use conditional append"),
+        (
+            configs.get("cleanup.policy").is_some_and(|it| it.trim() != "delete"),
+            "have a cleanup.policy other than delete",
+        ),
+        (value("remote.storage.enable").is_some_and(is_true), "use remote storage"),
+        (
+            is_limited("retention.ms") || is_limited("retention.bytes"),
+            "limit retention.ms or retention.bytes: its records are deleted once they are released",
+        ),
+    ];
+    if let Some((_, conflict)) = conflicts.into_iter().find(|(applies, _)| *applies) {
+        return Err(format!("A delay topic ({DELAY_TARGET}) cannot {conflict}."));
+    }
+    let millis = |key| value(key).or_else(|| topic_def(key)?.default_text())?.parse::<i64>().ok();
+    if millis(DELAY_DEFAULT_MS) > millis(DELAY_MAX_MS) {
+        return Err(format!("{DELAY_DEFAULT_MS} must not exceed {DELAY_MAX_MS}."));
+    }
+    Ok(())
+}
+
+/// Checks the complete proposed configs of a group. Errors: the conflict, with its remedy.
+pub(crate) fn check_group(configs: &Configs, layers: &ConfigLayers) -> Result<(), String> {
+    const LIMIT: &str = "group.share.max.release.backoff.ms";
+    let value = |key: &str| configs.get(key).map(|it| it.trim()).filter(|it| !it.is_empty());
+    if value(SHARE_EXPIRED) == Some("dead-letter") && value(DEAD_LETTER_TOPIC).is_none() {
+        return Err(format!("{SHARE_EXPIRED}=dead-letter needs {DEAD_LETTER_TOPIC}"));
+    }
+    let Some(ConfigValue::Int(limit)) = broker_def(LIMIT).and_then(|def| layers.value(def)) else {
+        return Ok(());
+    };
+    let (first_key, max_key) = ("share.release.backoff.ms", "share.release.backoff.max.ms");
+    let millis = |key| value(key)?.parse::<i32>().ok();
+    if let Some(key) = [first_key, max_key].into_iter().find(|key| millis(key) > Some(limit)) {
+        return Err(format!("{key} must be less than or equal to {LIMIT}, which is {limit}"));
+    }
+    if millis(first_key).zip(millis(max_key)).is_some_and(|(first, max)| first > max) {
+        return Err(format!("{first_key} must be less than or equal to {max_key}"));
+    }
+    Ok(())
+}
