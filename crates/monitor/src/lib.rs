@@ -32,6 +32,8 @@ mod partitions;
 pub mod probes;
 mod process;
 pub mod queue;
+mod queue_state;
+pub mod queues;
 pub mod recent_lines;
 pub mod report;
 mod result_size;

@@ -21,7 +21,10 @@ use crate::report::{
 use crate::result_size::{RESULT_SIZE_MAX, to_json};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
-use crate::{balancer, budgets, clients, events, fences, groups, logged_errors, partitions, probes, traffic};
+use crate::{
+    balancer, budgets, clients, events, fences, groups, logged_errors, partitions, probes, queue_state,
+    traffic,
+};
 
 /// The samples of a node. Each part replaces its own state when it has taken a sample.
 pub struct Monitor {
@@ -31,6 +34,7 @@ pub struct Monitor {
     pub(crate) partitions: partitions::Partitions,
     pub(crate) groups: groups::Groups,
     pub(crate) clients: clients::Clients,
+    pub(crate) queues: queue_state::QueueState,
     pub(crate) balancer: Mutex<Option<BalancerReport>>,
 }
 
@@ -43,6 +47,7 @@ impl Monitor {
             partitions: Default::default(),
             groups: Default::default(),
             clients: Default::default(),
+            queues: Default::default(),
             balancer: Mutex::default(),
         })
     }
@@ -57,6 +62,7 @@ impl Monitor {
             }),
             repeat(interval, async || self.partitions.sample(&self).await),
             repeat(interval, async || self.groups.sample(&self).await),
+            repeat(interval.min(queue_state::INTERVAL_MAX), async || self.queues.sample(&self.sources).await),
             self.traffic.run(&self.sources),
             self.serve(queries),
         );
@@ -67,6 +73,7 @@ impl Monitor {
     pub(crate) fn write_sampled_metrics(&self, out: &mut Writer) {
         self.partitions.write_metrics(self, out);
         self.clients.write_metrics(self, out);
+        self.queues.write_metrics(self, out);
         // Any client can add series of groups, so they are the first that a full scrape omits.
         self.groups.write_metrics(self, out);
     }
@@ -132,6 +139,7 @@ impl Monitor {
 
             AnyQuery::Groups(query) => json(query, &groups.list(viewer, query)),
             AnyQuery::Group(query) => json(query, &groups.describe(viewer, query)),
+            AnyQuery::Queues(query) => json(query, &self.queues.report(viewer, query)),
             AnyQuery::LogRanges(query) => json(query, &groups::Groups::log_ranges(self, viewer, query)?),
 
             AnyQuery::Clients(query) => json(query, &clients.list(viewer, query)?),
@@ -141,6 +149,7 @@ impl Monitor {
                 let findings = [
                     partitions.findings(self, viewer),
                     groups.findings(self, viewer),
+                    self.queues.findings(self, viewer),
                     clients.findings(self, viewer),
                     budgets::findings(&self.sources, viewer),
                     balancer::findings(self, viewer),

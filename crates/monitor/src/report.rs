@@ -11,6 +11,7 @@ mod findings;
 mod groups;
 mod health;
 mod node;
+mod queues;
 mod tiering;
 mod topics;
 
@@ -24,6 +25,7 @@ pub use findings::*;
 pub use groups::*;
 pub use health::*;
 pub use node::*;
+pub use queues::*;
 pub use tiering::*;
 pub use topics::*;
 
@@ -77,6 +79,7 @@ queries! {
     CorruptRanges(CorruptRangesQuery) -> Vec<CorruptRangeReport>;
     Groups(GroupsQuery) -> Listing<GroupSummary>;
     Group(GroupQuery) -> Option<GroupReport>;
+    Queues(QueuesQuery) -> QueuesReport;
     LogRanges(LogRangesQuery) -> Vec<Option<LogRange>>;
     Clients(ClientsQuery) -> Listing<ClientReport>;
     Client(ClientQuery) -> Listing<ClientDetails>;

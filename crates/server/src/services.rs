@@ -5,6 +5,7 @@
 //! repeated.
 
 mod balancer;
+mod delays;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,7 +28,7 @@ struct Service {
     run: fn(Arc<Monitor>) -> LocalBoxFuture<'static, ()>,
 }
 
-const SERVICES: [Service; 1] = [balancer::SERVICE];
+const SERVICES: [Service; 2] = [balancer::SERVICE, delays::SERVICE];
 
 /// Starts and stops the services with their roles, until the future is dropped, which stops them all.
 pub(crate) async fn run(monitor: &Arc<Monitor>) {

@@ -11,6 +11,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_coordinator::group::MemberLabel;
+use ottla_metadata::config::queues::DELAY_ID_PREFIX;
+use ottla_metadata::config::validate::is_true;
+use ottla_metadata::image::ConfigResource;
 
 use super::Groups;
 use super::group::{Group, TotalLag};
@@ -32,6 +35,8 @@ struct GroupView<'a> {
     partitions: Vec<&'a Partition>,
     /// `true` if the viewer may see the reasons that clients send, which can name any topic.
     shows_reasons: bool,
+    /// `true` if its dead-letter topic does not exist or does not accept dead letters, which stops a group.
+    lacks_dead_letter_topic: bool,
     interval: Duration,
 }
 
@@ -40,12 +45,26 @@ impl Groups {
         let Some(sample) = self.latest() else { return Vec::new() };
         // The number of findings of each kind, and the first ones with their lag. Each has a copy of an id.
         let mut by_kind = BTreeMap::<String, (usize, Vec<(Finding, Option<u64>)>)>::new();
-        for group in
-            sample.coordinated(&viewer.image).filter(|it| !it.is_outdated && viewer.sees_group(&it.id))
+        for group in sample
+            .coordinated(&viewer.image)
+            .filter(|it| !it.is_outdated && !it.id.starts_with(DELAY_ID_PREFIX) && viewer.sees_group(&it.id))
         {
             let partitions = visible_partitions(group, viewer);
-            let view =
-                GroupView { group, partitions, shows_reasons: viewer.sees_all(), interval: sample.interval };
+            let is_enabled = |topic| {
+                let configs = viewer.image.configs.get(&ConfigResource::topic(topic));
+                configs
+                    .and_then(|it| it.get("errors.deadletterqueue.group.enable"))
+                    .is_some_and(|it| is_true(it))
+            };
+            let lacks_dead_letter_topic = group.kind == "share"
+                && viewer.image.configs.dead_letter_topic(&group.id).is_some_and(|it| !is_enabled(it));
+            let view = GroupView {
+                group,
+                partitions,
+                shows_reasons: viewer.sees_all(),
+                lacks_dead_letter_topic,
+                interval: sample.interval,
+            };
             for finding in view.findings() {
                 let lag = TotalLag::of(view.partitions.iter().copied(), group.at).records;
                 let (count, first) = by_kind.entry(finding.kind.clone()).or_default();
@@ -121,7 +140,7 @@ fn list(partitions: &[&Partition], describe: impl Fn(&Partition) -> String) -> V
 }
 
 /// Returns a client's text in quotes, shortened, and without control characters or markup.
-fn quote(text: &str) -> String {
+pub(crate) fn quote(text: &str) -> String {
     let safe =
         ottla_coordinator::group::shorten(text, 255).replace(|it: char| it.is_control() || it == '`', "?");
     format!("\"{safe}\"")

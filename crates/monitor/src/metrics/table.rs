@@ -50,6 +50,24 @@ metrics! {
         InvalidMessageCrcRecords: Counter "kafka_server_brokertopicmetrics_invalidmessagecrcrecords_total" []
             "kafka.server:type=BrokerTopicMetrics,name=InvalidMessageCrcRecordsPerSec"
             "Produced batches with a wrong checksum.";
+        AppendConflicts: Counter "ottla_append_conflicts_total" []
+            ""
+            "Produced batches that were rejected because a condition did not hold.";
+        RedeliveryDelayedRecords: Counter "kafka_server_sharegroupmetrics_redeliverydelayedrecordcount_total" []
+            "kafka.server:type=ShareGroupMetrics,name=RedeliveryDelayedRecordCount"
+            "Records of share groups that have begun a retry backoff (KIP-1395).";
+        ExpiredRecords: Counter "ottla_share_expired_records_total" []
+            ""
+            "Records that share groups have dropped or dead-lettered because they had expired.";
+        DelayPendingRecords: Gauge "ottla_delay_pending_records" ["topic"]
+            ""
+            "Records that wait in the partitions of a delay topic that this broker leads.";
+        DelayReleasedRecords: Counter "ottla_delay_released_records_total" ["topic"]
+            ""
+            "Records that those partitions have released since this broker has led them.";
+        DelayLateSeconds: Gauge "ottla_delay_late_seconds" ["topic"]
+            ""
+            "Time since the first of their pending records was due, or 0.";
         RepairedRanges: Counter "ottla_repaired_ranges_total" []
             ""
             "Corrupt ranges of logs that were replaced with the batches of another replica.";

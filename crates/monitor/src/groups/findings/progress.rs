@@ -39,6 +39,10 @@ pub(super) fn stalled(view: &GroupView<'_>) -> Option<Finding> {
         evidence.push("The unread records follow the start of an open transaction.".to_owned());
         "A consumer with `isolation.level=read_committed` waits until that transaction ends. Find its \
          producer with `ottla txn list`, and let it commit or abort."
+    } else if view.lacks_dead_letter_topic {
+        evidence.push("Its dead-letter topic is missing, or does not accept dead letters.".to_owned());
+        "A share group stops once a record must go there. Create that topic with \
+         `errors.deadletterqueue.group.enable=true`, or name another with `ottla group alter`."
     } else if group.state != "Stable" {
         evidence.push(format!("The group is in the state {}.", group.state));
         "The group has not finished a rebalance. Its rebalance history shows the members that caused it; \

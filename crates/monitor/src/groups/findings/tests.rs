@@ -88,9 +88,15 @@ impl Simulation {
 
     fn findings(&self) -> Vec<Finding> {
         let partitions = self.group.partitions.iter().collect();
-        GroupView { group: &self.group, partitions, shows_reasons: true, interval: INTERVAL }
-            .findings()
-            .collect()
+        GroupView {
+            group: &self.group,
+            partitions,
+            shows_reasons: true,
+            lacks_dead_letter_topic: false,
+            interval: INTERVAL,
+        }
+        .findings()
+        .collect()
     }
 }
 

@@ -194,6 +194,10 @@ async fn busy_cluster_emits_exactly_the_documented_metrics_and_each_node_serves_
         sent += produce_and_fetch(&client, topic_id, partition).await.0;
     }
     commit(&client, "a\"} 1\n\\").await;
+    for (name, key, other) in [("due", "ottla.delay.source", "later"), ("later", "ottla.delay.target", "due")]
+    {
+        client.admin().create_topic(&ottla_client::NewTopic::new(name).config(key, other)).await.unwrap();
+    }
     let scrape_all = async || {
         let mut scrapes = Vec::new();
         for node in &nodes {

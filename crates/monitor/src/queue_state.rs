@@ -1,0 +1,225 @@
+//! The sample, the query, the metrics and the findings of the queues that this broker leads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_broker::shard::SharePartitionStatus;
+use ottla_metadata::config::queues;
+use ottla_metadata::image::{ConfigResourceType, MetadataImage};
+
+use crate::Monitor;
+use crate::format::{duration, plural};
+use crate::metrics::{Metric, Writer};
+use crate::report::{DelayReport, Finding, InFlightReport, QueuesQuery, QueuesReport, Severity, Subject};
+use crate::sources::Sources;
+use crate::viewer::Viewer;
+
+/// Maximum time between two samples. Records are in flight only briefly.
+pub(crate) const INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// Maximum time to wait for a shard.
+const SHARD_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time by which a release is late before that is reported, in milliseconds.
+const LATE_MS: i64 = 30_000;
+/// Maximum number of findings of one kind, and of the items that one lists.
+const FINDINGS_MAX: usize = 50;
+const LISTED_MAX: usize = 5;
+
+/// The latest state of this broker's queues.
+#[derive(Default)]
+pub(crate) struct QueueState {
+    in_flight: Mutex<Arc<[InFlightReport]>>,
+    delays: Mutex<Arc<[DelayReport]>>,
+}
+
+impl Monitor {
+    /// Replaces the state of the partitions of delay topics that this broker leads, in the order of their
+    /// ids.
+    pub fn set_delays(&self, reports: Vec<DelayReport>) {
+        *self.queues.delays.lock().unwrap_or_else(PoisonError::into_inner) = reports.into();
+    }
+}
+
+fn latest<T>(list: &Mutex<Arc<[T]>>) -> Arc<[T]> {
+    Arc::clone(&list.lock().unwrap_or_else(PoisonError::into_inner))
+}
+
+impl QueueState {
+    pub async fn sample(&self, sources: &Sources) {
+        let image = sources.image();
+        let has_share_groups = image.topics.by_name(ottla_broker::config::SHARE_GROUP_STATE).is_some();
+        let shards =
+            sources.data_shards().filter(|_| has_share_groups).map(|shard| read_shard(sources, shard));
+        let mut sums = BTreeMap::<_, InFlightReport>::new();
+        for SharePartitionStatus { key: (id, group), counts, dead_letter_failure } in
+            join_all(shards).await.concat()
+        {
+            let Some(topic) = image.topics.by_id(id.topic_id).filter(|_| counts != Default::default()) else {
+                continue;
+            };
+            let sum = sums.entry((Arc::clone(&group), topic.id)).or_insert_with(|| InFlightReport {
+                group: group.to_string(),
+                topic: topic.name.to_string(),
+                ..Default::default()
+            });
+            sum.acquired_count += counts.acquired;
+            sum.backing_off_count += counts.backing_off;
+            sum.archiving_count += counts.archiving;
+            sum.dead_letter_error = dead_letter_failure.or(sum.dead_letter_error.take());
+        }
+        *self.in_flight.lock().unwrap_or_else(PoisonError::into_inner) = sums.into_values().collect();
+    }
+
+    pub fn report(&self, viewer: &Viewer<'_>, query: &QueuesQuery) -> QueuesReport {
+        let groups: BTreeSet<&str> = query.groups.iter().map(String::as_str).collect();
+        let is_shown = |it: &&InFlightReport| groups.contains(&*it.group) && sees(viewer, it);
+        QueuesReport {
+            in_flight: latest(&self.in_flight).iter().filter(is_shown).cloned().collect(),
+            delays: latest(&self.delays).iter().filter(|it| sees_delay(viewer, it)).cloned().collect(),
+        }
+    }
+
+    pub fn write_metrics(&self, monitor: &Monitor, out: &mut Writer) {
+        let now = monitor.sources.host.now().wall.0;
+        for of_topic in latest(&self.delays).chunk_by(|a, b| a.topic == b.topic) {
+            let labels: [&dyn std::fmt::Display; 1] = [&of_topic[0].topic];
+            if let Some(pending) = of_topic.iter().map(|it| it.pending_count).sum::<Option<u64>>() {
+                out.add(Metric::DelayPendingRecords, &labels, pending);
+            }
+            out.add(
+                Metric::DelayReleasedRecords,
+                &labels,
+                of_topic.iter().map(|it| it.released_count).sum::<u64>(),
+            );
+            out.add(Metric::DelayLateSeconds, &labels, late_ms(of_topic, now) as f64 / 1e3);
+        }
+    }
+
+    pub fn findings(&self, monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
+        let (in_flight, delays, now) =
+            (latest(&self.in_flight), latest(&self.delays), monitor.sources.host.now().wall.0);
+        let dead_letters = in_flight
+            .iter()
+            .filter(|it| sees(viewer, it))
+            .filter_map(|it| blocked_dead_letters(it, &viewer.image));
+        let topics = delays.chunk_by(|a, b| a.topic == b.topic).filter(|it| sees_delay(viewer, &it[0]));
+        let delays = topics.filter_map(|of_topic| delay_finding(of_topic, now));
+        dead_letters
+            .take(FINDINGS_MAX)
+            .chain(delays.take(FINDINGS_MAX))
+            .chain(ignored_by_kafka(viewer))
+            .collect()
+    }
+}
+
+async fn read_shard(sources: &Sources, shard: usize) -> Vec<SharePartitionStatus> {
+    let mut all = Vec::<SharePartitionStatus>::new();
+    loop {
+        let after = all.last().map(|last| last.key.clone());
+        let page = sources.on_shard(shard, move |shard, _| shard.share_partitions(after.as_ref()));
+        match tokio::time::timeout(SHARD_TIMEOUT, page).await {
+            Ok(Some(page)) if !page.is_empty() => all.extend(page),
+            _ => return all,
+        }
+    }
+}
+
+fn sees(viewer: &Viewer<'_>, report: &InFlightReport) -> bool {
+    viewer.sees_group(&report.group) && viewer.sees_topic(&report.topic)
+}
+
+fn sees_delay(viewer: &Viewer<'_>, report: &DelayReport) -> bool {
+    viewer.sees_topic(&report.topic) && viewer.sees_topic(&report.target)
+}
+
+/// Returns the time by which the first pending record is late, in milliseconds.
+fn late_ms(partitions: &[DelayReport], now: i64) -> i64 {
+    partitions.iter().filter_map(|it| it.next_due_at).min().map_or(0, |due| now.saturating_sub(due).max(0))
+}
+
+fn blocked_dead_letters(report: &InFlightReport, image: &MetadataImage) -> Option<Finding> {
+    let (error, topic) =
+        (report.dead_letter_error.as_ref()?, image.configs.dead_letter_topic(&report.group)?);
+    let (group, topic) = (crate::groups::quote(&report.group), crate::groups::quote(topic));
+    Some(Finding::new(
+        "dead_letters_blocked",
+        Severity::Warning,
+        Subject::Group(report.group.clone()),
+        format!(
+            "Group {group} cannot write to its dead-letter topic {topic}, and stops when its window is full."
+        ),
+        vec![
+            format!("The last attempt failed, because {}.", error.trim_end_matches('.')),
+            format!(
+                "That holds back {} of topic {}.",
+                plural(report.archiving_count, "record"),
+                report.topic
+            ),
+        ],
+        "Correct the dead-letter topic, or name another with `ottla group alter GROUP --set \
+         errors.deadletterqueue.topic.name=TOPIC`. No record is lost meanwhile, and the workers are not the cause.",
+    ))
+}
+
+fn delay_finding(partitions: &[DelayReport], now: i64) -> Option<Finding> {
+    let DelayReport { topic, target, .. } = &partitions[0];
+    let finding = |kind, summary: String, evidence, remedy: String| {
+        Some(Finding::new(kind, Severity::Warning, Subject::Topic(topic.clone()), summary, evidence, remedy))
+    };
+    let errors: BTreeSet<_> = partitions.iter().filter_map(|it| it.error.as_deref()).collect();
+    if !errors.is_empty() {
+        return finding(
+            "delay_blocked",
+            format!("The delay topic {topic} cannot release its records to {target}."),
+            errors.into_iter().take(LISTED_MAX).map(|error| format!("The reason: {error}.")).collect(),
+            "Remove that cause; the records wait meanwhile. The target needs a leader, enough in-sync replicas, and a \
+             max.message.bytes that fits every pending record. The nodes' user needs the rights to read and \
+             delete in the delay topic, and to write to both topics."
+                .to_owned(),
+        );
+    }
+    if partitions.iter().any(|it| it.has_refused_records) {
+        return finding(
+            "delay_refused",
+            format!("The topic {target} would reject records of its delay topic {topic} that are due."),
+            vec!["They exceed its max.message.bytes, or have no key although it is compacted. Other records are released.".to_owned()],
+            format!("Change that with `ottla topic alter {target} --set KEY=VALUE`. They are tried again every 10 seconds."),
+        );
+    }
+    let late_ms = late_ms(partitions, now);
+    (late_ms >= LATE_MS).then_some(())?;
+    finding(
+        "delay_late",
+        format!("The delay topic {topic} releases its records late."),
+        vec![format!("The first pending record was due {} ago.", duration(late_ms as f64 / 1e3))],
+        "This ends once the backlog is released. If it recurs, add partitions to both topics, or raise \
+         `ottla.delay.cache.bytes`."
+            .to_owned(),
+    )
+}
+
+/// Finds a broker that runs Apache Kafka, and has joined after a queue feature was turned on.
+fn ignored_by_kafka(viewer: &Viewer<'_>) -> Option<Finding> {
+    let broker = viewer.image.cluster.unfenced_brokers().find(|broker| !broker.is_ottla())?.id;
+    let visible = viewer.image.configs.iter().filter(|(resource, _)| match resource.kind {
+        ConfigResourceType::Topic => viewer.sees_topic(&resource.name),
+        _ => viewer.sees_group(&resource.name),
+    });
+    let configs = visible.flat_map(|(resource, configs)| {
+        let used = configs.iter().filter(|(key, value)| queues::needs_ottla(resource.kind, key, value));
+        let kind = if resource.kind == ConfigResourceType::Topic { "Topic" } else { "Group" };
+        used.map(move |(key, _)| format!("{kind} {} has {key}.", crate::groups::quote(&resource.name)))
+    });
+    let evidence: Vec<_> = configs.take(LISTED_MAX).collect();
+    (!evidence.is_empty()).then(|| {
+        Finding::new(
+            "queue_configs_ignored",
+            Severity::Critical,
+            Subject::Broker(broker.0),
+            format!("Broker {broker} runs Apache Kafka, which ignores delays, conditions, order, expiry and backoff."),
+            evidence,
+            "Run Ottla on that broker, or remove these configs. `ottla migrate status` lists them all.",
+        )
+    })
+}

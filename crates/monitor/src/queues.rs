@@ -1,0 +1,173 @@
+//! Queues as the command line and the console show them: a queue is a share group's view of its topics.
+
+mod dead_letters;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use ottla_client::{ConfigResource, Error};
+use ottla_metadata::config::DEAD_LETTER_TOPIC;
+use ottla_metadata::config::queues::{BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING};
+use ottla_protocol::error::ErrorCode;
+use serde::Serialize;
+
+pub use self::dead_letters::{DeadLetter, DeadLetterError, DeadLetters, Redriven, check_dead_letter_topic};
+use crate::report::{DelayReport, GroupQuery, InFlightReport, QueuesQuery};
+use crate::{Cluster, QueryError, Unavailable};
+
+/// Share groups, and the delay topics of the cluster.
+#[derive(Debug, Default, Serialize)]
+pub struct Queues {
+    /// The requested groups.
+    pub queues: Vec<Queue>,
+    /// All delay topics that the user may describe, by name.
+    pub delay_topics: Vec<DelayTopic>,
+    /// The brokers whose part of the numbers is missing.
+    pub unavailable: Vec<Unavailable>,
+}
+
+/// One share group. A number is `None` if it is unknown.
+#[derive(Debug, Default, Serialize)]
+pub struct Queue {
+    /// The group id.
+    pub group: String,
+    /// The topics that it reads.
+    pub topics: Vec<String>,
+    /// Number of members.
+    pub workers: usize,
+    /// Number of records that wait for a worker, or for an earlier record of their key.
+    pub ready: Option<u64>,
+    /// Number of records that workers hold.
+    pub in_flight: Option<u64>,
+    /// Number of records that wait for a retry.
+    pub backing_off: Option<u64>,
+    /// Number of records in the delay topics of its topics.
+    pub delayed: Option<u64>,
+    /// Number of records in its dead-letter topic that were not sent back, or that wait to be written there.
+    /// `None` without such a topic, because the dropped records are not counted.
+    pub dead: Option<u64>,
+    /// Age of the oldest record that is not complete.
+    pub oldest_seconds: Option<f64>,
+    /// Its dead-letter topic.
+    pub dead_letter_topic: Option<String>,
+    /// Its delivery limit, and the configs that turn queue features on.
+    pub configs: BTreeMap<String, String>,
+    /// The reasons why it is stuck, or why numbers are unknown.
+    pub problems: Vec<String>,
+}
+
+/// The sum over the partitions of one delay topic.
+#[derive(Debug, Default, Serialize)]
+pub struct DelayTopic {
+    /// Its name.
+    pub topic: String,
+    /// The topic that receives its records.
+    pub target: String,
+    /// Number of records that are not released yet, or `None` if it is unknown.
+    pub pending: Option<u64>,
+    /// The first due time of those, as Unix time in milliseconds.
+    pub next_due_at: Option<i64>,
+    /// The reason why records are not released.
+    pub problem: Option<String>,
+}
+
+/// Returns the sorted ids of the share groups.
+pub async fn ids(cluster: &Cluster) -> Result<Vec<String>, Error> {
+    let groups = cluster.admin().list_groups().await?.into_iter();
+    let ids: BTreeSet<_> =
+        groups.filter(|it| it.group_type.eq_ignore_ascii_case("share")).map(|it| it.id).collect();
+    Ok(ids.into_iter().collect())
+}
+
+/// Loads the share groups `ids`, and all delay topics. A group that cannot be described has a problem.
+pub async fn load(cluster: &Cluster, ids: &[String]) -> Result<Queues, QueryError> {
+    let reports = cluster.query_all(&QueuesQuery { groups: ids.to_vec() }).await?;
+    let is_complete = reports.unavailable.is_empty();
+    let (in_flight, delays): (Vec<_>, Vec<_>) =
+        reports.results.into_iter().map(|(_, it)| (it.in_flight, it.delays)).unzip();
+    let (in_flight, delay_topics) = (in_flight.concat(), delay_topics(delays.concat(), is_complete));
+    let mut queues = Vec::new();
+    for page in ids.chunks(16) {
+        let load = async |id: &String| {
+            let mut queue = Queue { group: id.clone(), ..Queue::default() };
+            let own: Vec<_> = in_flight.iter().filter(|it| it.group == *id).collect();
+            if let Err(error) = queue.fill(cluster, is_complete.then_some(&own), &delay_topics).await {
+                queue.problems.push(error.to_string());
+            }
+            queue
+        };
+        queues.extend(join_all(page.iter().map(load)).await);
+    }
+    Ok(Queues { queues, delay_topics, unavailable: reports.unavailable })
+}
+
+fn delay_topics(mut partitions: Vec<DelayReport>, is_complete: bool) -> Vec<DelayTopic> {
+    partitions.sort_by(|a, b| a.topic.cmp(&b.topic));
+    let sum = |partitions: &[DelayReport]| DelayTopic {
+        topic: partitions[0].topic.clone(),
+        target: partitions[0].target.clone(),
+        pending: partitions.iter().map(|it| it.pending_count).sum::<Option<u64>>().filter(|_| is_complete),
+        next_due_at: partitions.iter().filter_map(|it| it.next_due_at).min(),
+        problem: partitions.iter().find_map(|it| it.error.clone()).or_else(|| {
+            let is_refused = partitions.iter().any(|it| it.has_refused_records);
+            is_refused.then(|| "the target would reject some records: see `ottla diagnose`".to_owned())
+        }),
+    };
+    partitions.chunk_by(|a, b| a.topic == b.topic).map(sum).collect()
+}
+
+impl Queue {
+    /// `in_flight` is `None` if a broker has not responded.
+    async fn fill(
+        &mut self,
+        cluster: &Cluster,
+        in_flight: Option<&[&InFlightReport]>,
+        delay_topics: &[DelayTopic],
+    ) -> Result<(), Error> {
+        let admin = cluster.admin();
+        let described = admin.describe_group(&self.group).await?;
+        let offsets = admin.list_share_group_offsets(&self.group).await?;
+        let assigned = described.members.iter().flat_map(|member| &member.assignment);
+        let topics: BTreeSet<_> = offsets.keys().chain(assigned).map(|it| it.topic.to_string()).collect();
+        let sum =
+            |count: fn(&InFlightReport) -> u64| Some(in_flight?.iter().map(|it| count(it)).sum::<u64>());
+        let (acquired, backing_off, archiving) =
+            (sum(|it| it.acquired_count), sum(|it| it.backing_off_count), sum(|it| it.archiving_count));
+        let lag: Option<u64> = offsets.values().map(|it| u64::try_from(it.lag?).ok()).sum();
+        self.ready = (|| Some(lag?.saturating_sub(acquired? + backing_off? + archiving?)))();
+        (self.in_flight, self.backing_off, self.workers) = (acquired, backing_off, described.members.len());
+        let delayed = delay_topics.iter().filter(|it| topics.contains(&it.target));
+        self.delayed = in_flight.and(delayed.map(|it| it.pending).sum());
+        let failure = in_flight.into_iter().flatten().find_map(|it| it.dead_letter_error.as_ref());
+        self.problems.extend(failure.map(|error| format!("cannot write to the dead-letter topic: {error}")));
+        self.topics = topics.into_iter().collect();
+        let report = cluster.query(described.coordinator, &GroupQuery { id: self.group.clone() }).await;
+        self.oldest_seconds = if lag == Some(0) {
+            Some(0.0)
+        } else {
+            report.ok().flatten().and_then(|it| it.summary.lag_seconds)
+        };
+        let configs = match admin.describe_configs(&ConfigResource::Group(self.group.clone())).await {
+            Err(error) if error.code() == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => return Ok(()),
+            result => result?,
+        };
+        for (name, value) in configs.into_iter().filter_map(|it| Some((it.name, it.value?))) {
+            if name == DEAD_LETTER_TOPIC {
+                self.dead_letter_topic = Some(value).filter(|topic| !topic.is_empty());
+            } else if [BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING, "share.delivery.count.limit"]
+                .contains(&&*name)
+            {
+                self.configs.insert(name, value);
+            }
+        }
+        let stored = match &self.dead_letter_topic {
+            Some(topic) => match DeadLetters::of_topic(cluster.client(), &self.group, topic).await {
+                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Some(0),
+                result => result.ok().map(|letters| letters.count()),
+            },
+            None => None,
+        };
+        self.dead = stored.zip(archiving).map(|(stored, archiving)| stored + archiving);
+        Ok(())
+    }
+}

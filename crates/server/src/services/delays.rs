@@ -1,0 +1,305 @@
+//! The release of delayed records, with one task for each partition of a delay topic that this broker leads
+//! (docs/decisions/0061).
+//!
+//! The tasks do not long-poll, which would take a connection for each. This module reads the ends of their
+//! logs from the shards instead.
+
+mod partition;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_broker::config::source::EffectiveTopicConfig;
+use ottla_broker::shard::owner_of;
+use ottla_client::Client;
+use ottla_coordinator::delay::{Settings, Target};
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::config::queues::{DELAY_CLIENT_ID, DELAY_SOURCE};
+use ottla_metadata::image::{MetadataImage, TopicImage};
+use ottla_monitor::report::DelayReport;
+use ottla_monitor::{Monitor, Sources};
+use ottla_protocol::types::{LeaderEpoch, PartitionId, TopicPartition};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::{AbortHandle, LocalSet};
+use tokio::time::{Instant, sleep, timeout};
+
+use self::partition::{Clients, LogRange, Progress, Shared};
+use super::Service;
+
+pub(super) const SERVICE: Service = Service {
+    name: "delays",
+    has_role: |sources| {
+        sources.inter_broker_address.is_some() && !sources.image().configs.delay_targets().is_empty()
+    },
+    run: |monitor| Box::pin(async { LocalSet::new().run_until(run(monitor)).await }),
+};
+
+/// Time between two reads of the log ends, for each [`PAGE_PARTITIONS_MAX`] partitions.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const PAGE_PARTITIONS_MAX: usize = 250;
+/// Maximum number of reads in flight for one topic.
+const TOPIC_READS_MAX: usize = 2;
+/// Maximum time to wait for a shard.
+const SHARD_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time between two reports to the monitor, and between two attempts to connect.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+/// Size of the released records that pending ones may keep in a partition, beyond their own size.
+const SLACK_SIZE: usize = 16 << 20;
+/// Time for which records must still be pending to be copied forward, in milliseconds.
+const FORWARD_AFTER_MS: i64 = 10_000;
+
+/// The properties of a partition whose change needs a new task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Assignment {
+    name: TopicPartition,
+    leader_epoch: LeaderEpoch,
+    target: Arc<str>,
+    default_ms: i64,
+}
+
+/// A partition of a delay topic that this broker leads.
+struct Led {
+    assignment: Assignment,
+    shared: Rc<Shared>,
+    /// The reason why its records cannot be released, with the remedy.
+    obstacle: Option<String>,
+    task: Option<AbortHandle>,
+}
+
+impl Drop for Led {
+    fn drop(&mut self) {
+        self.task.iter().for_each(AbortHandle::abort);
+    }
+}
+
+/// Removes the reports when the service stops.
+struct Reporter(Arc<Monitor>);
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        self.0.set_delays(Vec::new());
+    }
+}
+
+async fn run(monitor: Arc<Monitor>) {
+    let reporter = Reporter(monitor);
+    let (monitor, sources) = (&reporter.0, &reporter.0.sources);
+    let (mut led, mut applied) = (BTreeMap::new(), None::<Arc<MetadataImage>>);
+    let (mut connection, mut report_at) = (None, Instant::now());
+    loop {
+        let image = sources.image();
+        let is_changed = applied.as_ref().is_none_or(|applied| !Arc::ptr_eq(applied, &image));
+        if is_changed && let Ok(config) = sources.config_resolver.broker(&image) {
+            assign(&mut led, &image, &config);
+            applied = Some(image);
+        }
+        read_ranges(sources, &led).await;
+        let is_report_due = report_at <= Instant::now();
+        if is_changed || is_report_due {
+            start_tasks(monitor, &mut led, &mut connection).await;
+        }
+        if is_report_due {
+            monitor.set_delays(led.values().map(report).collect());
+            report_at = Instant::now() + REPORT_INTERVAL;
+        }
+        sleep(POLL_INTERVAL * (1 + (led.len() / PAGE_PARTITIONS_MAX) as u32)).await;
+    }
+}
+
+/// Updates `led` to the partitions that this broker leads in `image`.
+fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &BrokerConfig) {
+    let topics = image.configs.delay_targets().iter().filter_map(|(name, target)| {
+        let topic = image.topics.by_name(name)?;
+        let own: Vec<_> = topic.partitions.iter().filter(|(_, it)| it.leader == config.node.id).collect();
+        (!own.is_empty()).then_some((topic, target, own))
+    });
+    let (topics, mut previous): (Vec<_>, _) = (topics.collect(), std::mem::take(led));
+    let topic_share =
+        usize::try_from(config.delays.cache_bytes_max).unwrap_or(usize::MAX) / topics.len().max(1);
+    for (topic, target_name, own) in topics {
+        let topic_config = EffectiveTopicConfig::of_topic(&topic.name, image, config).topic;
+        let (target, cache_size_max) =
+            (find_target(topic, target_name, image, config), topic_share / own.len());
+        for (index, state) in own {
+            let id = PartitionId { topic_id: topic.id, partition: *index };
+            let assignment = Assignment {
+                name: TopicPartition::new(Arc::clone(&topic.name), *index),
+                leader_epoch: state.leader_epoch,
+                target: Arc::clone(target_name),
+                default_ms: topic_config.delay_default_ms,
+            };
+            let settings = target.as_ref().ok().map(|target| Settings {
+                partition: *index,
+                default_ms: topic_config.delay_default_ms,
+                max_ms: topic_config.delay_max_ms,
+                batch_size_max: size(topic_config.max_message_bytes.min(topic_config.segment_bytes)),
+                target: *target,
+                cache_size_max,
+                block_size: (cache_size_max / 8).clamp(16 << 10, 1 << 20),
+                slack_size: SLACK_SIZE,
+                forward_after_ms: FORWARD_AFTER_MS,
+            });
+            let kept = previous.remove(&id).filter(|it| it.assignment == assignment && settings.is_some());
+            let mut partition = kept.unwrap_or_else(|| {
+                let (range, progress) = (watch::Sender::new(None), RefCell::default());
+                let shared = Rc::new(Shared { settings: Cell::new(None), range, progress });
+                Led { assignment, shared, obstacle: None, task: None }
+            });
+            partition.shared.settings.set(settings);
+            partition.obstacle = target.clone().err();
+            led.insert(id, partition);
+        }
+    }
+}
+
+/// Errors: the reason why the topic `name` does not accept the records of `source`, with the remedy.
+fn find_target(
+    source: &TopicImage,
+    name: &str,
+    image: &MetadataImage,
+    config: &BrokerConfig,
+) -> Result<Target, String> {
+    let source_name = &source.name;
+    let Some(topic) = image.topics.by_name(name).filter(|topic| !topic.partitions.is_empty()) else {
+        return Err(format!(
+            "the target does not exist: run `ottla topic create {name} --config {DELAY_SOURCE}={source_name}`"
+        ));
+    };
+    let config = EffectiveTopicConfig::of_topic(name, image, config).topic;
+    if !config.delay_source.iter().any(|it| **it == **source_name) {
+        return Err(format!(
+            "the target does not name it in {DELAY_SOURCE}: run `ottla queue delay {name} --delay-topic {source_name}`"
+        ));
+    }
+    Ok(Target {
+        partition_count: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+        has_same_partitions: topic.partitions.len() == source.partitions.len(),
+        batch_size_max: size(config.max_message_bytes.min(config.segment_bytes)),
+        needs_keys: config.cleanup_policy.compact,
+    })
+}
+
+fn size(bytes: i32) -> usize {
+    usize::try_from(bytes).unwrap_or(0)
+}
+
+/// Passes the range of each partition to its task, or `None` unless a shard confirms the leadership.
+async fn read_ranges(sources: &Sources, led: &BTreeMap<PartitionId, Led>) {
+    let shard_count = u16::try_from(sources.shard_count).unwrap_or(u16::MAX);
+    let mut by_shard = BTreeMap::<u16, Vec<PartitionId>>::new();
+    for (id, partition) in led {
+        by_shard
+            .entry(owner_of(&partition.assignment.name.topic, id.partition, shard_count).0)
+            .or_default()
+            .push(*id);
+    }
+    let read = async |(shard, ids): (u16, Vec<PartitionId>)| {
+        for page in ids.chunks(PAGE_PARTITIONS_MAX) {
+            let own = page.to_vec();
+            let reading = sources.on_shard(shard.into(), move |shard, now| {
+                let range = |id| {
+                    shard
+                        .readable_range(id, None, now)
+                        .map(|it| LogRange { start: it.log_start_offset, stable_end: it.last_stable_offset })
+                };
+                own.into_iter().map(range).collect::<Vec<_>>()
+            });
+            let ranges = timeout(SHARD_TIMEOUT, reading).await.ok().flatten().unwrap_or_default();
+            for (id, range) in page.iter().zip(ranges.into_iter().chain(std::iter::repeat(None))) {
+                led[id].shared.range.send_if_modified(|known| std::mem::replace(known, range) != range);
+            }
+        }
+    };
+    join_all(by_shard.into_iter().map(read)).await;
+}
+
+/// The clients of all tasks.
+struct Connection {
+    route: ottla_monitor::Route,
+    reads: Client,
+    deletions: Client,
+    /// Each topic writes through its own connections, so that a slow target delays no other topic, and
+    /// has its own turns to read.
+    topics: BTreeMap<Arc<str>, (Client, Rc<Semaphore>)>,
+}
+
+async fn start_tasks(
+    monitor: &Arc<Monitor>,
+    led: &mut BTreeMap<PartitionId, Led>,
+    connection: &mut Option<Connection>,
+) {
+    let sources = &monitor.sources;
+    let is_failing = |it: &Led| it.shared.progress.borrow().failure.is_some();
+    // The brokers' addresses or this node's credentials may have changed.
+    if led.values().any(is_failing) && connection.take_if(|it| it.route != sources.route()).is_some() {
+        led.values_mut().filter_map(|it| it.task.take()).for_each(|task| task.abort());
+    }
+    let is_unstarted = |it: &Led| it.task.is_none() && it.obstacle.is_none();
+    if !led.values().any(is_unstarted) {
+        return;
+    }
+    let connection = match connection {
+        Some(connection) => connection,
+        None => match connect(sources).await {
+            Ok(connected) => connection.insert(connected),
+            Err(error) => return led.values().for_each(|it| it.shared.fail(&it.assignment.name, &error)),
+        },
+    };
+    let mut topics = BTreeMap::new();
+    for (id, partition) in led {
+        let topic = &partition.assignment.name.topic;
+        let (writes, read_turns) = topics.entry(Arc::clone(topic)).or_insert_with(|| {
+            let new = || (connection.reads.with_own_connections(), Rc::new(Semaphore::new(TOPIC_READS_MAX)));
+            connection.topics.remove(topic).unwrap_or_else(new)
+        });
+        if is_unstarted(partition) {
+            let clients = Clients {
+                reads: connection.reads.clone(),
+                writes: writes.clone(),
+                read_turns: Rc::clone(read_turns),
+                deletions: connection.deletions.clone(),
+            };
+            let task = partition::run(
+                Arc::clone(monitor),
+                clients,
+                *id,
+                partition.assignment.clone(),
+                Rc::clone(&partition.shared),
+            );
+            partition.task = Some(tokio::task::spawn_local(task).abort_handle());
+        }
+    }
+    connection.topics = topics;
+}
+
+async fn connect(sources: &Sources) -> anyhow::Result<Connection> {
+    let route = sources.route();
+    let reads = sources.connect(|options| {
+        DELAY_CLIENT_ID.clone_into(&mut options.connection.client_id);
+        options.api_timeout = partition::API_TIMEOUT;
+        // A transaction is rejected until the markers of the previous one are written.
+        options.retry_backoff = Duration::from_millis(2);
+        options.retry_backoff_max = Duration::from_millis(250);
+    });
+    let reads = reads.await?;
+    Ok(Connection { route, deletions: reads.with_own_connections(), reads, topics: BTreeMap::new() })
+}
+
+fn report(partition: &Led) -> DelayReport {
+    let Progress { backlog, released_count, refused_at, failure, .. } = &*partition.shared.progress.borrow();
+    let failure = failure.as_ref().filter(|(since, _)| since.elapsed() >= partition::FAILURE_TIME_MIN);
+    DelayReport {
+        topic: partition.assignment.name.topic.to_string(),
+        partition: partition.assignment.name.partition,
+        target: partition.assignment.target.to_string(),
+        pending_count: backlog.map(|it| it.count),
+        next_due_at: backlog.and_then(|it| it.next_due).map(|due| due.0),
+        released_count: *released_count,
+        has_refused_records: refused_at.is_some_and(|at| at.elapsed() < partition::REFUSAL_REPORT_TIME),
+        error: partition.obstacle.clone().or_else(|| failure.map(|(_, error)| error.clone())),
+    }
+}
