@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
 use ottla_client::ConfigSource;
+use ottla_metadata::config::queues;
 use ottla_metadata::features::METADATA_VERSION;
 use ottla_metadata::image::{PINNED_PARTITIONS, ZOOKEEPER_ROLLBACK_ENABLE};
 use ottla_monitor::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
 
 use super::program::{Program, Release};
@@ -23,6 +25,7 @@ const FIRST_RELEASES: [(&str, &[Release]); 6] = [
     ("transaction.version", &[Release(4, 0), Release(4, 0)]),
 ];
 
+const GROUP_RESOURCE: i8 = 32;
 const ACK_DURABILITY: &str = "ack.durability";
 const SEGMENT_BYTES: &str = "segment.bytes";
 /// The minimum of `segment.bytes` in Kafka 4 (KIP-1030).
@@ -52,9 +55,13 @@ impl WayBack {
             let mut resources = vec![resource(BROKER_RESOURCE, &id.to_string(), &[])];
             if index == 0 {
                 resources.push(resource(BROKER_RESOURCE, "", &[]));
-                let topic = |name| {
-                    resource(TOPIC_RESOURCE, name, &[ACK_DURABILITY, SEGMENT_BYTES, PINNED_PARTITIONS])
-                };
+                let keys = [[ACK_DURABILITY, SEGMENT_BYTES, PINNED_PARTITIONS], queues::TOPIC_KEYS].concat();
+                let topic = |name| resource(TOPIC_RESOURCE, name, &keys);
+                let groups = ListConfigResourcesRequest { resource_types: vec![GROUP_RESOURCE] };
+                let groups =
+                    surveyor.send(broker, &groups).await.context("cannot list the groups with configs")?;
+                let group = |name| resource(GROUP_RESOURCE, name, &queues::GROUP_KEYS);
+                resources.extend(groups.config_resources.iter().map(|it| group(&it.resource_name)));
                 resources.extend(survey.topics().into_iter().map(topic));
             }
             let response = surveyor.send(broker, &configs_request(resources)).await;
@@ -62,7 +69,7 @@ impl WayBack {
             for result in response.results {
                 let code = ErrorCode(result.error_code);
                 ensure!(
-                    code == ErrorCode::NONE || result.resource_type == TOPIC_RESOURCE,
+                    code == ErrorCode::NONE || result.resource_type != BROKER_RESOURCE,
                     "cannot describe the configs of broker {id}: {}\n  The user needs the operation \
                      describe-configs on the cluster.",
                     code.message()
@@ -97,6 +104,7 @@ impl WayBack {
     fn add(&mut self, source: ConfigSource, name: &str, key: &str, value: &str) {
         let (subject, command) = match source {
             ConfigSource::Topic => (format!("topic {name}"), format!("topic alter {name}")),
+            ConfigSource::Group => (format!("group {name}"), format!("group alter {name}")),
             ConfigSource::DynamicBroker => (format!("broker {name}"), format!("broker alter {name}")),
             ConfigSource::DynamicBrokerDefault if name.is_empty() => {
                 ("the cluster".to_owned(), "broker alter --all".to_owned())
@@ -105,7 +113,12 @@ impl WayBack {
         };
         if key == ZOOKEEPER_ROLLBACK_ENABLE {
             self.is_zookeeper_rollback_enabled = value.eq_ignore_ascii_case("true");
-        } else if key == ACK_DURABILITY || key.starts_with("ottla.") {
+        } else if key == queues::DELAY_TARGET {
+            self.warnings.push(format!(
+                "{subject} is a delay topic, whose records Kafka does not release, but deletes after its retention: \
+                 wait until `ottla queue list` shows none, and delete it with `ottla topic delete {name}`"
+            ));
+        } else if key == ACK_DURABILITY || key == queues::BACKOFF_MODE || key.starts_with("ottla.") {
             self.warnings.push(format!(
                 "{subject} has {key}={value}, which Kafka does not honor: remove it with `ottla {command} \
                  --delete {key}`"
