@@ -23,7 +23,7 @@ use crate::view::{Confirmation, ListParams};
 use crate::{HttpError, Session};
 
 /// Maximum time for the requests to a coordinator, including the retries while it moves.
-const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The query parameter that names a group.
 #[derive(Deserialize)]
@@ -58,7 +58,7 @@ async fn delete(
 }
 
 /// Rejects an id that cannot exist, because it is too long or the cluster has never had a group.
-async fn check_exists(cluster: &Cluster, id: &str) -> Result<(), HttpError> {
+pub(crate) async fn check_exists(cluster: &Cluster, id: &str) -> Result<(), HttpError> {
     check_id(id)?;
     match cluster.lacks_internal_topic(|topics| topics.has_consumer_offsets).await {
         true => Err(HttpError::not_found("the cluster has no groups yet (GROUP_ID_NOT_FOUND)")),

@@ -14,6 +14,7 @@ mod diagnosis;
 mod error;
 mod groups;
 mod overview;
+mod queues;
 mod session;
 mod topics;
 mod transactions;
@@ -34,6 +35,7 @@ pub fn routes() -> Router {
         .merge(diagnosis::routes())
         .merge(topics::routes())
         .merge(groups::routes())
+        .merge(queues::routes())
         .merge(transactions::routes())
         .merge(clients::routes())
         .merge(access::routes())

@@ -18,6 +18,7 @@ pub mod migrate;
 mod perf;
 mod produce;
 mod profile;
+mod queue;
 mod quota;
 mod remote;
 mod restore;
@@ -51,6 +52,7 @@ pub use self::manual::{CompletionOptions, ManOptions};
 pub use self::perf::{LoadOptions, PerfArgs, PerfCommand, PerfConsumeOptions, PerfProduceOptions};
 pub use self::produce::{AcksOption, Codec, InputFormat, ProduceOptions};
 pub use self::profile::{ProfileArgs, ProfileCommand, ProfileOptions};
+pub use self::queue::{DelayOptions, QueueArgs, QueueCommand};
 pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
 pub use self::remote::{RemoteArgs, RemoteCommand};
 pub use self::restore::RestoreOptions;
@@ -103,6 +105,8 @@ pub enum Command {
     Consume(ConsumeOptions),
     /// List, describe, alter and delete groups of any type, show their lag, and reset their offsets.
     Group(GroupArgs),
+    /// Show the queues of share groups, delay their records, and inspect and send back dead letters.
+    Queue(QueueArgs),
     /// List and describe transactions, end them, and find and abort hanging ones.
     Txn(TxnArgs),
     /// Show the cluster status, and manage replicas, leaders, nodes, the quorum and features.

@@ -25,6 +25,7 @@ pub mod password;
 pub mod perf;
 pub mod produce;
 pub mod profile;
+pub mod queue;
 pub mod quota;
 pub mod remote;
 pub mod restore;
@@ -60,6 +61,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Produce(options) => block_on(produce::run(options)),
         Command::Consume(options) => block_on(consume::run(options)),
         Command::Group(args) => block_on(group::run(args)),
+        Command::Queue(args) => block_on(queue::run(args)),
         Command::Txn(args) => block_on(txn::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),
         Command::Broker(args) => block_on(broker::run(args)),

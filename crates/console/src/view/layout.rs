@@ -13,6 +13,7 @@ pub enum Section {
     Overview,
     Topics,
     Groups,
+    Queues,
     Transactions,
     Clients,
     Diagnosis,
@@ -23,10 +24,11 @@ pub enum Section {
 }
 
 /// The section, label, path and icon of each entry, and the heading that precedes it.
-const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 10] = [
+const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 11] = [
     (Section::Overview, "Overview", "/", Icon::Grid, None),
     (Section::Topics, "Topics", "/topics", Icon::Layers, None),
     (Section::Groups, "Groups", "/groups", Icon::People, None),
+    (Section::Queues, "Queues", "/queues", Icon::Tray, None),
     (Section::Transactions, "Transactions", "/transactions", Icon::Arrows, None),
     (Section::Clients, "Clients", "/clients", Icon::Plug, None),
     (Section::Diagnosis, "Diagnosis", "/diagnosis", Icon::Pulse, Some("Health")),

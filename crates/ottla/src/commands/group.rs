@@ -10,6 +10,9 @@ use std::process::ExitCode;
 use ottla_client::{
     Admin, ApiError, ConfigChange, ConfigResource, EachResult, Error, GroupListing, TopicPartition,
 };
+use ottla_metadata::config::DEAD_LETTER_TOPIC;
+use ottla_metadata::config::queues::BACKOFF_MODE;
+use ottla_monitor::queues::check_dead_letter_topic;
 use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
@@ -18,8 +21,6 @@ use super::output::{error_json, or_broken_pipe, print_json, print_table, table};
 use super::{listing, lookup};
 use crate::cli::{Confirmation, GroupArgs, GroupCommand, KeyValue, Mode, TopicPartitions};
 use crate::commands::terminal;
-
-const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// Runs `ottla group`.
 pub async fn run(args: GroupArgs) -> anyhow::Result<ExitCode> {
@@ -74,16 +75,20 @@ impl Groups {
         delete: Vec<String>,
         mode: Mode,
     ) -> anyhow::Result<ExitCode> {
-        if set.iter().any(|config| config.key == DEAD_LETTER_TOPIC && !config.value.is_empty()) {
-            let features = self.admin.describe_features().await?;
-            anyhow::ensure!(
-                features.iter().any(|feature| feature.name == "share.version" && feature.level >= 2),
-                "{DEAD_LETTER_TOPIC} has no effect before share.version 2: first run \
-                 `ottla cluster upgrade --release-version 4.4`"
-            );
+        for config in
+            set.iter().filter(|config| config.key == DEAD_LETTER_TOPIC && !config.value.trim().is_empty())
+        {
+            check_dead_letter_topic(self.admin.client(), config.value.trim()).await?;
         }
         let resource = ConfigResource::Group(group.to_owned());
         lookup::config_keys(self.admin.client(), &resource, &delete).await?;
+        let sets = |key: &str| set.iter().any(|config| config.key == key);
+        if sets("share.release.backoff.ms") && !sets(BACKOFF_MODE) {
+            let configs = self.admin.describe_configs(&resource).await.unwrap_or_default();
+            if configs.iter().any(|it| it.name == BACKOFF_MODE && it.value.as_deref() == Some("off")) {
+                eprintln!("note: a backoff also needs --set {BACKOFF_MODE}=fixed, or exponential");
+            }
+        }
         let mut changes: Vec<ConfigChange> =
             set.into_iter().map(|config| ConfigChange::set(config.key, config.value)).collect();
         changes.extend(delete.into_iter().map(ConfigChange::delete));

@@ -43,6 +43,7 @@ pub async fn run(mut options: ProduceOptions) -> anyhow::Result<ExitCode> {
     let linger = Duration::from_millis(options.linger_ms);
     ensure!(linger < options.cluster.timeout.0, "--timeout must be longer than --linger-ms");
     let client = super::connect(&options.cluster, super::CREATION_WAIT).await?;
+    super::queue::warn_of_headers(&client, &options.topic, &options.header).await;
     let result = produce(&client, &options).await;
     super::close(&client).await;
     result.map_err(|error| match error.chain().find_map(|cause| cause.downcast_ref()) {

@@ -30,6 +30,7 @@ mod login;
 mod migrate_check;
 mod migrate_roll;
 mod monitoring;
+mod queues;
 mod quorum_recovery;
 mod quotas;
 mod request_limits;

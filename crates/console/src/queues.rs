@@ -1,0 +1,175 @@
+//! Queues: share groups with their records by state, their dead letters, and delay topics.
+
+mod page;
+
+use std::time::Duration;
+
+use axum::extract::Query;
+use axum::routing::{get, post, put};
+use axum::{Json, Router};
+use ottla_client::{ConfigChange, ConfigResource};
+use ottla_monitor::queues::{self, DeadLetter, DeadLetterError, DeadLetters, Queue, Queues, Redriven};
+use ottla_monitor::{Cluster, Unavailable};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::error::within;
+use crate::groups::{COORDINATOR_TIMEOUT, check_exists};
+use crate::view::{Confirmation, ListParams};
+use crate::{HttpError, Session};
+
+/// Number of dead letters that a page shows, and of the bytes that it shows of a key or value.
+const DEAD_LETTERS_SHOWN: usize = 20;
+const PREVIEW_SIZE: usize = 200;
+/// Maximum number of dead letters that one request sends back, and its timeout.
+const REDRIVE_COUNT_MAX: u64 = 5_000;
+const REDRIVE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The query parameter that names a share group.
+#[derive(Deserialize)]
+struct GroupId {
+    id: String,
+}
+
+/// A page of the queues.
+#[derive(Serialize)]
+struct Listing {
+    #[serde(flatten)]
+    page: Queues,
+    /// Number of queues that match the filter.
+    total: usize,
+}
+
+/// One queue, with its first dead letters.
+#[derive(Serialize)]
+struct Detail {
+    #[serde(flatten)]
+    queue: Queue,
+    dead_letters: Vec<Letter>,
+    unavailable: Vec<Unavailable>,
+}
+
+#[derive(Serialize)]
+struct Letter {
+    topic: String,
+    partition: i32,
+    offset: i64,
+    delivery_count: i64,
+    reason: String,
+    died_at: i64,
+    /// `true` if the record is deleted, and the dead letter has no copy.
+    is_deleted: bool,
+    /// The start of the key and of the value, as text.
+    key: Option<String>,
+    value: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DeadLetterTopic {
+    topic: String,
+}
+
+pub(crate) fn routes() -> Router {
+    let list_json =
+        async |session: Session, params: ListParams| list(&session.cluster, &params).await.map(Json);
+    let view = async |session: Session, Query(GroupId { id })| load(&session.cluster, id).await.map(Json);
+    Router::new()
+        .route("/queues", get(page::list))
+        .route("/queues/view", get(page::detail))
+        .route("/api/v1/queues", get(list_json))
+        .route("/api/v1/queues/view", get(view))
+        .route("/api/v1/queues/dead-letter-topic", put(set_dead_letter_topic))
+        .route("/api/v1/queues/redrive", post(redrive))
+}
+
+impl From<DeadLetterError> for HttpError {
+    fn from(error: DeadLetterError) -> Self {
+        match error {
+            DeadLetterError::Invalid(message) => Self::bad_request(message),
+            DeadLetterError::Transfer(message) => {
+                Self::new(axum::http::StatusCode::SERVICE_UNAVAILABLE, message)
+            }
+            DeadLetterError::Client(error) => error.into(),
+        }
+    }
+}
+
+async fn list(cluster: &Cluster, params: &ListParams) -> Result<Listing, HttpError> {
+    let mut ids = within(COORDINATOR_TIMEOUT, queues::ids(cluster)).await?;
+    ids.retain(|id| params.matches(id));
+    let total = ids.len();
+    let mut page =
+        within(COORDINATOR_TIMEOUT, queues::load(cluster, &params.select(ids, total).items)).await?;
+    page.delay_topics.retain(|it| params.matches(&it.topic));
+    page.delay_topics.truncate(params.limit);
+    Ok(Listing { page, total })
+}
+
+async fn check_share_group(cluster: &Cluster, id: &str) -> Result<(), HttpError> {
+    check_exists(cluster, id).await?;
+    match within(COORDINATOR_TIMEOUT, cluster.admin().describe_group(id)).await?.group_type == "share" {
+        true => Ok(()),
+        false => Err(HttpError::not_found("this group is not a share group")),
+    }
+}
+
+async fn load(cluster: &Cluster, id: String) -> Result<Detail, HttpError> {
+    check_share_group(cluster, &id).await?;
+    let mut loaded = within(COORDINATOR_TIMEOUT, queues::load(cluster, std::slice::from_ref(&id))).await?;
+    let (mut queue, mut dead_letters) = (loaded.queues.pop().unwrap_or_default(), Vec::new());
+    if queue.dead_letter_topic.is_some() && queue.dead != Some(0) {
+        let read = async { DeadLetters::open(cluster.client(), &id).await?.read(DEAD_LETTERS_SHOWN).await };
+        match within(COORDINATOR_TIMEOUT, read).await {
+            Ok(letters) => dead_letters = letters.iter().map(letter).collect(),
+            Err(error) => queue.problems.push(format!("cannot read the dead letters: {error}")),
+        }
+    }
+    Ok(Detail { queue, dead_letters, unavailable: loaded.unavailable })
+}
+
+fn letter(it: &DeadLetter) -> Letter {
+    let preview =
+        |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(PREVIEW_SIZE)]).into_owned();
+    Letter {
+        topic: preview(it.source.topic.as_bytes()),
+        partition: it.source.partition,
+        offset: it.offset.0,
+        delivery_count: it.delivery_count,
+        reason: preview(it.short_reason().as_bytes()),
+        died_at: it.letter.timestamp.0,
+        is_deleted: it.contents().is_none(),
+        key: it.contents().and_then(|record| record.key.as_deref()).map(preview),
+        value: it.contents().and_then(|record| record.value.as_deref()).map(preview),
+    }
+}
+
+async fn set_dead_letter_topic(
+    session: Session,
+    Query(GroupId { id }): Query<GroupId>,
+    Json(DeadLetterTopic { topic }): Json<DeadLetterTopic>,
+) -> Result<Json<Value>, HttpError> {
+    let (cluster, topic) = (&session.cluster, topic.trim());
+    if !(1..=249).contains(&topic.len()) {
+        return Err(HttpError::bad_request("the name of a topic has 1 to 249 characters"));
+    }
+    check_share_group(cluster, &id).await?;
+    within(COORDINATOR_TIMEOUT, queues::check_dead_letter_topic(cluster.client(), topic)).await?;
+    let change = ConfigChange::set("errors.deadletterqueue.topic.name", topic);
+    cluster.admin().alter_configs(&ConfigResource::Group(id.clone()), &[change]).await?;
+    Ok(Json(json!({ "group": id, "dead_letter_topic": topic })))
+}
+
+async fn redrive(
+    session: Session,
+    Query(GroupId { id }): Query<GroupId>,
+    confirmation: Confirmation,
+) -> Result<Json<Redriven>, HttpError> {
+    confirmation.require(&id)?;
+    check_share_group(&session.cluster, &id).await?;
+    // Its long reads and writes must not delay the other pages of this user.
+    let client = session.cluster.client().with_own_connections();
+    let redrive =
+        async { DeadLetters::open(&client, &id).await?.redrive(REDRIVE_COUNT_MAX, false, &mut |_| {}).await };
+    within(REDRIVE_TIMEOUT, redrive).await.map(Json)
+}

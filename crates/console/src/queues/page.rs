@@ -1,0 +1,173 @@
+//! The pages of all queues, and of one.
+
+use axum::extract::Query;
+use maud::{Markup, html};
+use ottla_monitor::queues::{DelayTopic, Queue};
+
+use super::{Detail, GroupId, Letter, Listing, REDRIVE_COUNT_MAX};
+use crate::view::Column::{Number, Text};
+use crate::view::format::{self, count, duration, optional};
+use crate::view::{self, Action, FormDialog, Icon, ListParams, Page, Section, Tone};
+use crate::{HttpError, Session};
+
+pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup, HttpError> {
+    let Listing { page, total } = super::list(&session.cluster, &params).await?;
+    let queues = html! {
+        @if total > 0 {
+            (queue_table(&page.queues)) (view::pager(&params, total))
+        } @else if params.filter.is_empty() {
+            (view::empty_state(Icon::Tray, "No queues", html! {
+                "A share group reads a topic as a queue." (view::command("ottla consume jobs --share-group workers"))
+            }))
+        } @else {
+            (view::empty_state(Icon::Search, "No queue matches the filter", ""))
+        }
+    };
+    let content = html! {
+        (view::unavailable(&page.unavailable))
+        (view::card("", queues))
+        @if !page.delay_topics.is_empty() { (view::card("Delay topics", delay_table(&page.delay_topics))) }
+    };
+    Ok(Page::new(&session, Section::Queues, "Queues").render(html! {
+        (view::filter_box(&params, "Filter queues"))
+        (view::live("queues", content))
+    }))
+}
+
+pub(super) async fn detail(
+    session: Session,
+    Query(GroupId { id }): Query<GroupId>,
+) -> Result<Markup, HttpError> {
+    let Detail { queue, dead_letters, unavailable } = super::load(&session.cluster, id.clone()).await?;
+    let query = format!("?id={}", view::encode(&id));
+    let subtitle = html! {
+        span {
+            (view::link(&view::group_url(&id), "share group")) " with " (format::plural(queue.workers, "worker"))
+            @for topic in queue.topics.iter().take(5) { " · " (view::link(&view::topic_url(topic), topic)) }
+        }
+    };
+    let consequence = format!(
+        "Up to {} records are appended to their topic again. Every group that reads that topic gets them again.",
+        count(REDRIVE_COUNT_MAX)
+    );
+    let redrive = Action::new("Send back", "POST", &format!("/api/v1/queues/redrive{query}"))
+        .class("small")
+        .confirm(&consequence, &id)
+        .done("The records were sent back.");
+    let letters = match (&queue.dead_letter_topic, dead_letters.is_empty()) {
+        (None, _) => view::card(
+            "Dead letters",
+            view::empty_state(
+                Icon::Tray,
+                "No dead-letter topic",
+                "Rejected and exhausted records are dropped.",
+            ),
+        ),
+        (Some(_), true) => view::card("Dead letters", view::empty_state(Icon::Check, "No dead letters", "")),
+        (Some(_), false) => view::card_with("Oldest dead letters", redrive, letter_table(&dead_letters)),
+    };
+    let mut facts: Vec<_> =
+        queue.configs.iter().map(|(key, value)| (key.as_str(), view::name(value))).collect();
+    facts.extend(
+        queue
+            .dead_letter_topic
+            .iter()
+            .map(|topic| ("Dead-letter topic", view::link(&view::topic_url(topic), topic))),
+    );
+    let content = html! {
+        (view::unavailable(&unavailable))
+        @for problem in &queue.problems { (view::notice(Tone::Warning, view::prose(&view::sentence(problem)))) }
+        (view::tiles(html! {
+            (view::tile("Ready", optional(queue.ready, count), "Waiting for a worker"))
+            (view::tile("In flight", optional(queue.in_flight, count), "Held by workers"))
+            (view::tile("Backing off", optional(queue.backing_off, count), "Waiting for a retry"))
+            (view::tile("Delayed", optional(queue.delayed, count), "Not due yet"))
+            (view::tile("Dead", optional(queue.dead, count), "Not sent back"))
+            (view::tile("Oldest", optional(queue.oldest_seconds, duration), "Age of the oldest unfinished record"))
+        }))
+        (letters)
+        @if !facts.is_empty() { (view::card("Settings", view::facts(&facts))) }
+    };
+    let url = format!("/api/v1/queues/dead-letter-topic{query}");
+    let hint = "It needs `errors.deadletterqueue.group.enable=true`.";
+    let dialog = FormDialog::new("dead-letter-topic", "Set dead-letter topic", "PUT", &url)
+        .done("The dead-letter topic was set.")
+        .render(view::field("Topic", hint, html! { input name="topic" required placeholder="dlq.jobs"; }));
+    let actions =
+        html! { button.button.write type="button" data-open="dead-letter-topic" { "Set dead-letter topic" } };
+    let page = Page::detail(&session, Section::Queues, &id).subtitle(subtitle).actions(actions);
+    Ok(page.render(html! { (view::live("queue", content)) (dialog) }))
+}
+
+fn queue_table(queues: &[Queue]) -> Markup {
+    let numbers = ["Workers", "Ready", "In flight", "Backing off", "Delayed", "Dead", "Oldest"].map(Number);
+    let rows = html! {
+        @for queue in queues {
+            tr {
+                td {
+                    (view::link(&format!("/queues/view?id={}", view::encode(&queue.group)), &queue.group))
+                    @if !queue.problems.is_empty() { " " (view::badge(Tone::Warning, "Needs attention")) }
+                }
+                td {
+                    @for topic in queue.topics.iter().take(3) { div { (view::link(&view::topic_url(topic), topic)) } }
+                }
+                td.num { (count(queue.workers)) }
+                @for number in [queue.ready, queue.in_flight, queue.backing_off, queue.delayed, queue.dead] {
+                    td.num { (optional(number, count)) }
+                }
+                td.num { (optional(queue.oldest_seconds, duration)) }
+            }
+        }
+    };
+    view::table(&[Text("Group"), Text("Topics")].into_iter().chain(numbers).collect::<Vec<_>>(), rows)
+}
+
+fn delay_table(topics: &[DelayTopic]) -> Markup {
+    let rows = html! {
+        @for it in topics {
+            tr {
+                td { (view::link(&view::topic_url(&it.topic), &it.topic)) }
+                td { (view::link(&view::topic_url(&it.target), &it.target)) }
+                td.num { (optional(it.pending, count)) }
+                td.wrap {
+                    @if let Some(problem) = &it.problem {
+                        (view::badge(Tone::Warning, "Blocked")) " " (view::prose(problem))
+                    } @else if let Some(at) = it.next_due_at {
+                        (format::time(at))
+                    }
+                }
+            }
+        }
+    };
+    view::table(&[Text("Delay topic"), Text("Target"), Number("Pending"), Text("Next due")], rows)
+}
+
+fn letter_table(letters: &[Letter]) -> Markup {
+    let text = |it: &Letter, field: &Option<String>| match field {
+        Some(text) => html! { span.mono { (view::name(text)) } },
+        None => html! { span.muted { @if it.is_deleted { "deleted" } @else { "null" } } },
+    };
+    let rows = html! {
+        @for it in letters {
+            tr {
+                td.muted { (format::time(it.died_at)) }
+                td { (view::link(&view::topic_url(&it.topic), &format!("{}-{}", it.topic, it.partition))) }
+                td.num { (it.offset) }
+                td.num { (it.delivery_count) }
+                td { (view::name(&it.reason)) }
+                td { (text(it, &it.key)) }
+                td.wrap { (text(it, &it.value)) }
+            }
+        }
+    };
+    let columns = [
+        Text("Time"),
+        Text("Partition"),
+        Number("Offset"),
+        Number("Deliveries"),
+        Text("Reason"),
+        Text("Key"),
+        Text("Value"),
+    ];
+    view::table(&columns, rows)
+}

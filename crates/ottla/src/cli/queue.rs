@@ -1,0 +1,101 @@
+//! The command-line definition of `ottla queue`.
+
+use clap::{Args, Subcommand};
+
+use super::{ClusterOptions, Confirmation, Mode, OutputOptions, Span};
+
+/// Arguments of `ottla queue`.
+#[derive(Debug, Args)]
+pub struct QueueArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: QueueCommand,
+    /// Connection options.
+    #[command(flatten)]
+    pub cluster: ClusterOptions,
+    /// Output options.
+    #[command(flatten)]
+    pub output: OutputOptions,
+}
+
+/// Subcommands of `ottla queue`.
+#[derive(Debug, Subcommand)]
+pub enum QueueCommand {
+    /// Count the records that are ready, in flight, backing off, delayed and dead.
+    ///
+    /// A queue is a share group. It exists once a worker has joined it. READY can include transaction
+    /// markers, until a worker fetches. `ottla group alter` sets its backoff, order, expiry and dead-letter
+    /// topic.
+    #[command(after_help = "\
+Examples:
+  ottla queue list
+  ottla queue list workers --json")]
+    List {
+        /// The share groups [default: all]
+        #[arg(value_name = "GROUP")]
+        groups: Vec<String>,
+    },
+    /// Set up a delay topic, whose records appear in TOPIC when they are due.
+    ///
+    /// Both topics are created if necessary. A record's header ottla-delay-ms or ottla-deliver-at (Unix time
+    /// in milliseconds) sets its due time.
+    #[command(after_help = "\
+Examples:
+  ottla queue delay jobs
+  echo reminder | ottla produce jobs.later --header ottla-delay-ms=60000
+  ottla queue delay jobs --delay-topic jobs.retry --default 30s")]
+    Delay(DelayOptions),
+    /// Print the dead letters of a share group that were not sent back, oldest first.
+    #[command(after_help = "\
+Examples:
+  ottla queue dead-letters workers
+  ottla queue dead-letters workers --count 1000 --json")]
+    DeadLetters {
+        /// The share group
+        group: String,
+        /// Maximum number of dead letters
+        #[arg(long, short = 'n', default_value_t = 20)]
+        count: usize,
+    },
+    /// Send the records of dead letters back to their topic.
+    ///
+    /// They are appended again with their headers, but without their expiry, so every group that reads the
+    /// topic gets them again. The dead letters stay in their topic, and the group GROUP.redrive remembers
+    /// which were sent back.
+    #[command(after_help = "\
+Examples:
+  ottla queue redrive workers --dry-run
+  ottla queue redrive workers --count 1")]
+    Redrive {
+        /// The share group
+        group: String,
+        /// Maximum number of dead letters [default: all]
+        #[arg(long, short = 'n')]
+        count: Option<u64>,
+        /// Give up the dead letters that cannot be sent back, instead of stopping at the first
+        #[arg(long)]
+        skip: bool,
+        /// The confirmation.
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+/// Options of `ottla queue delay`.
+#[derive(Debug, Args)]
+pub struct DelayOptions {
+    /// The topic that receives the records
+    pub topic: String,
+    /// The name of the delay topic [default: TOPIC.later]
+    #[arg(long, value_name = "NAME")]
+    pub delay_topic: Option<String>,
+    /// The delay of records without a header, such as 30s [default: 0s]
+    #[arg(long, value_name = "DURATION")]
+    pub default: Option<Span>,
+    /// The longest delay that a record may have [default: 7d]
+    #[arg(long, value_name = "DURATION")]
+    pub max: Option<Span>,
+    /// The mode.
+    #[command(flatten)]
+    pub mode: Mode,
+}

@@ -1,0 +1,328 @@
+//! `ottla queue`: counts the records of share groups, sets up delay topics, and handles dead letters.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::ensure;
+use ottla_client::{Client, ConfigChange, ConfigResource, ConsumerRecord, NewTopic};
+use ottla_metadata::config::queues::{
+    CONDITIONAL_APPEND, DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_SOURCE, DELAY_TARGET,
+};
+use ottla_monitor::Cluster;
+use ottla_monitor::format::{self, counted};
+use ottla_monitor::queues::{self, DeadLetter, DeadLetters, Queues};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::record::queue_headers::{
+    DELAY_MS, DELIVER_AT, EXPECTED_OFFSET, EXPIRES_AT, KEY_UNCHANGED_SINCE,
+};
+use serde_json::{Value, json};
+
+use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
+use super::time::format_rfc3339;
+use super::{json_record, lookup, terminal};
+use crate::cli::{Confirmation, DelayOptions, KeyValue, QueueArgs, QueueCommand};
+
+/// Maximum number of characters of a key or value in a table.
+const PREVIEW_LENGTH: usize = 40;
+
+/// Runs `ottla queue`.
+pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
+    let (client, is_json) = (super::connect(&args.cluster, super::BRIEF_WAIT).await?, args.output.json);
+    let result = match args.command {
+        QueueCommand::List { groups } => list(&client, groups, is_json).await,
+        QueueCommand::Delay(options) => delay(&client, options, is_json).await,
+        QueueCommand::DeadLetters { group, count } => dead_letters(&client, &group, count, is_json).await,
+        QueueCommand::Redrive { group, count, skip, confirmation } => {
+            redrive(&client, &group, count, skip, confirmation, is_json).await
+        }
+    };
+    super::close(&client).await;
+    or_broken_pipe(result.map(|()| ExitCode::SUCCESS))
+}
+
+/// Warns of the queue headers among `headers` that `topic` ignores, or whose time is not in milliseconds.
+pub(super) async fn warn_of_headers(client: &Client, topic: &str, headers: &[KeyValue]) {
+    // A Unix time in seconds has at most 10 digits.
+    const SECONDS: std::ops::Range<u64> = 1_000_000_000..10_000_000_000;
+    for KeyValue { key, value } in headers {
+        if [DELIVER_AT, EXPIRES_AT].contains(&&**key)
+            && value.parse().is_ok_and(|it: u64| SECONDS.contains(&it))
+        {
+            eprintln!("warning: {key}={value} is in 1970, because its unit is milliseconds");
+        }
+        let (config, remedy) = match &**key {
+            DELIVER_AT | DELAY_MS => {
+                (DELAY_TARGET, "produce to a delay topic, see `ottla queue delay --help`")
+            }
+            EXPECTED_OFFSET | KEY_UNCHANGED_SINCE => {
+                (CONDITIONAL_APPEND, "it needs ottla.conditional.append.enable=true")
+            }
+            _ => continue,
+        };
+        let configs = client.admin().describe_topic_config(&[topic], config).await;
+        if configs.is_ok_and(|it| it.get(topic).is_none_or(|value| ["", "false"].contains(&&**value))) {
+            eprintln!("warning: topic {topic} ignores the header {key}: {remedy}");
+        }
+    }
+}
+
+/// Returns the ids of all share groups. Errors: one of `named` is not among them.
+async fn share_groups(cluster: &Cluster, named: &[String]) -> anyhow::Result<Vec<String>> {
+    let ids = queues::ids(cluster).await?;
+    match named.iter().find(|id| !ids.contains(id)) {
+        Some(id) => Err(lookup::unknown("share group", id, ids)),
+        None => Ok(ids),
+    }
+}
+
+async fn list(client: &Client, named: Vec<String>, is_json: bool) -> anyhow::Result<()> {
+    let cluster = Cluster::new(client.clone());
+    let all = share_groups(&cluster, &named).await?;
+    let mut loaded = queues::load(&cluster, if named.is_empty() { &all } else { &named }).await?;
+    let Queues { queues, delay_topics, .. } = &mut loaded;
+    delay_topics
+        .retain(|it| named.is_empty() || queues.iter().any(|queue| queue.topics.contains(&it.target)));
+    if is_json {
+        return Ok(print_json(&serde_json::to_value(&loaded)?)?);
+    }
+    let number = |count: Option<u64>| count.map_or_else(|| "?".to_owned(), |count| count.to_string());
+    if loaded.queues.is_empty() {
+        eprintln!("note: there is no share group yet; `ottla consume TOPIC --share-group NAME` starts one");
+    } else {
+        let mut table = table(&[
+            "GROUP",
+            "TOPICS",
+            "WORKERS",
+            "READY",
+            "IN FLIGHT",
+            "BACKING OFF",
+            "DELAYED",
+            "DEAD",
+            "OLDEST",
+        ]);
+        for it in &loaded.queues {
+            let counts = [it.ready, it.in_flight, it.backing_off, it.delayed].map(number);
+            let dead = if it.dead_letter_topic.is_some() { number(it.dead) } else { "-".to_owned() };
+            let oldest = it
+                .oldest_seconds
+                .map_or("?".to_owned(), |age| if age > 0.0 { format::duration(age) } else { "-".to_owned() });
+            table.add_row(
+                [it.group.clone(), it.topics.join(","), it.workers.to_string()]
+                    .into_iter()
+                    .chain(counts)
+                    .chain([dead, oldest]),
+            );
+        }
+        align_right(&mut table, &[2, 3, 4, 5, 6, 7, 8]);
+        print_table(&table)?;
+    }
+    if !loaded.delay_topics.is_empty() {
+        writeln!(terminal::stdout())?;
+        let mut table = table(&["DELAY TOPIC", "TARGET", "PENDING", "NEXT DUE"]);
+        for it in &loaded.delay_topics {
+            let due = it.next_due_at.map_or_else(|| "-".to_owned(), format_rfc3339);
+            table.add_row([it.topic.clone(), it.target.clone(), number(it.pending), due]);
+        }
+        align_right(&mut table, &[2]);
+        print_table(&table)?;
+    }
+    let of_queues = loaded
+        .queues
+        .iter()
+        .flat_map(|queue| queue.problems.iter().map(|it| format!("group {}: {it}", queue.group)));
+    let of_delays = loaded
+        .delay_topics
+        .iter()
+        .filter_map(|it| Some(format!("delay topic {}: {}", it.topic, it.problem.as_ref()?)));
+    let of_brokers = loaded.unavailable.iter().map(|it| format!("broker {}: {}", it.node, it.reason));
+    for warning in of_queues.chain(of_delays).chain(of_brokers) {
+        writeln!(terminal::stderr(), "warning: {warning}")?;
+    }
+    Ok(())
+}
+
+async fn delay(client: &Client, options: DelayOptions, is_json: bool) -> anyhow::Result<()> {
+    let DelayOptions { topic, delay_topic, default, max, mode } = options;
+    let (admin, source) = (client.admin(), delay_topic.unwrap_or_else(|| format!("{topic}.later")));
+    let find = async |name: &str| match admin.describe_topics(&[name]).await?.pop().map(|(_, result)| result)
+    {
+        Some(Err(error)) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Err(error),
+        found => Ok(found.and_then(Result::ok)),
+    };
+    let (old_target, old_source) = (find(&topic).await?, find(&source).await?);
+    if old_source.is_some() {
+        let target =
+            admin.describe_topic_config(&[&source], DELAY_TARGET).await?.remove(&source).unwrap_or_default();
+        ensure!(
+            target == topic,
+            "topic {source} exists, and is not a delay topic of {topic}\n  Choose another name with --delay-topic. Or, to \
+             move all its records to {topic}, first run `ottla topic alter {source} --set {DELAY_TARGET}={topic}`."
+        );
+    }
+    // Apache Kafka would apply its default retention to the waiting records.
+    let mut configs = vec![(DELAY_TARGET, topic.clone()), ("retention.ms", "-1".to_owned())];
+    configs.extend(
+        [(DELAY_DEFAULT_MS, default), (DELAY_MAX_MS, max)]
+            .into_iter()
+            .filter_map(|(key, span)| Some((key, span?.0.to_string()))),
+    );
+    let mut new_source = NewTopic::new(&source);
+    if let Some(target) = &old_target {
+        // With as many partitions, a record keeps its partition number.
+        let factor = target.partitions.first().and_then(|it| i16::try_from(it.replicas.len()).ok());
+        new_source = new_source.partitions(target.partition_count()).replication_factor(factor.unwrap_or(-1));
+        let inherited = admin.describe_configs(&ConfigResource::Topic(topic.clone())).await?.into_iter();
+        for config in inherited.filter(|it| {
+            it.is_override() && ["max.message.bytes", "min.insync.replicas"].contains(&&*it.name)
+        }) {
+            new_source = new_source.config(config.name, config.value.unwrap_or_default());
+        }
+    }
+    let new_source = configs.iter().fold(new_source, |new, (key, value)| new.config(*key, value));
+    let source_changes: Vec<_> = configs.iter().map(|(key, value)| ConfigChange::set(*key, value)).collect();
+    let target_changes = vec![ConfigChange::Append { name: DELAY_SOURCE.to_owned(), value: source.clone() }];
+    let steps = [
+        (&topic, old_target.is_some(), NewTopic::new(&topic).config(DELAY_SOURCE, &source), target_changes),
+        (&source, old_source.is_some(), new_source, source_changes),
+    ];
+    // Both steps are validated first, so that a mistake changes neither topic.
+    for is_validation in [true, false].into_iter().filter(|is_validation| *is_validation || !mode.is_dry_run)
+    {
+        for (name, exists, new, changes) in &steps {
+            let resource = ConfigResource::Topic((*name).clone());
+            match (exists, is_validation) {
+                (true, true) => admin.validate_configs(&resource, changes).await?,
+                (true, false) => admin.alter_configs(&resource, changes).await?,
+                (false, true) => admin
+                    .validate_topics(std::slice::from_ref(new))
+                    .await?
+                    .into_iter()
+                    .try_for_each(|(_, it)| it.map(drop))?,
+                (false, false) => admin.create_topic(new).await.map(|_| ())?,
+            }
+        }
+    }
+    let created: Vec<_> = steps.iter().filter(|step| !step.1).map(|step| step.0).collect();
+    if is_json {
+        print_json(&json!({ "topic": topic, "delay_topic": source, "created": created }))?;
+    } else {
+        let mut out = terminal::stdout();
+        created
+            .iter()
+            .try_for_each(|name| writeln!(out, "{} topic {name}", mode.select("created", "would create")))?;
+        writeln!(
+            out,
+            "the records of {source} {} in {topic} when they are due",
+            mode.select("appear", "would appear")
+        )?;
+        for (key, value) in configs.iter().filter(|(key, _)| [DELAY_DEFAULT_MS, DELAY_MAX_MS].contains(key)) {
+            writeln!(out, "{} {key}={value}", mode.select("set", "would set"))?;
+        }
+    }
+    mode.finish();
+    Ok(())
+}
+
+async fn open(client: &Client, group: &str) -> anyhow::Result<DeadLetters> {
+    share_groups(&Cluster::new(client.clone()), &[group.to_owned()]).await?;
+    Ok(DeadLetters::open(client, group).await?)
+}
+
+async fn dead_letters(client: &Client, group: &str, count: usize, is_json: bool) -> anyhow::Result<()> {
+    let mut reader = open(client, group).await?;
+    let letters = reader.read(count).await?;
+    if is_json {
+        return Ok(print_json(&letters.iter().map(letter_json).collect())?);
+    }
+    if letters.is_empty() {
+        eprintln!("note: {} has no dead letters of this group that were not sent back", reader.topic);
+        return Ok(());
+    }
+    let mut table = table(&["TIME", "PARTITION", "OFFSET", "DELIVERIES", "REASON", "KEY", "VALUE"]);
+    for it in &letters {
+        let field = |field: fn(&ConsumerRecord) -> Option<&[u8]>| match it.contents() {
+            Some(record) => field(record).map_or_else(|| "-".to_owned(), preview),
+            None => "(deleted)".to_owned(),
+        };
+        table.add_row([
+            format_rfc3339(it.letter.timestamp.0),
+            it.source.to_string(),
+            it.offset.to_string(),
+            it.delivery_count.to_string(),
+            it.short_reason().to_owned(),
+            field(|record| record.key.as_deref()),
+            field(|record| record.value.as_deref()),
+        ]);
+    }
+    align_right(&mut table, &[2, 3]);
+    print_table(&table)?;
+    if reader.count() > 0 {
+        eprintln!(
+            "note: {} has {}; raise --count to see them",
+            reader.topic,
+            counted(reader.count(), "more record")
+        );
+    }
+    Ok(())
+}
+
+fn preview(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let cut = text.char_indices().nth(PREVIEW_LENGTH).map(|(at, _)| format!("{}…", &text[..at]));
+    cut.unwrap_or_else(|| text.into_owned())
+}
+
+fn letter_json(it: &DeadLetter) -> Value {
+    json!({
+        "topic": &*it.source.topic,
+        "partition": it.source.partition,
+        "offset": it.offset.0,
+        "delivery_count": it.delivery_count,
+        "reason": it.short_reason(),
+        "died_at": it.letter.timestamp.0,
+        "record": it.contents().map(json_record::to_json),
+    })
+}
+
+async fn redrive(
+    client: &Client,
+    group: &str,
+    count: Option<u64>,
+    may_skip: bool,
+    confirmation: Confirmation,
+    is_json: bool,
+) -> anyhow::Result<()> {
+    let (mut reader, mode) = (open(client, group).await?, confirmation.mode);
+    let total = reader.count().min(count.unwrap_or(u64::MAX));
+    let mut done = queues::Redriven { sent: total, skipped: 0 };
+    if total > 0 && !mode.is_dry_run {
+        let records = counted(total, "record");
+        confirmation.confirm(&format!(
+            "Append up to {records} to their topic again, for every group that reads it?"
+        ))?;
+        let mut progress = |done: queues::Redriven| {
+            if done.sent + done.skipped < total {
+                eprintln!("{} of {total} records sent back", done.sent);
+            }
+        };
+        done = reader.redrive(total, may_skip, &mut progress).await?;
+    }
+    if is_json {
+        print_json(&json!({ "group": group, "sent": done.sent, "skipped": done.skipped }))?;
+    } else {
+        writeln!(
+            terminal::stdout(),
+            "{} {} back",
+            mode.select("sent", "would send up to"),
+            counted(done.sent, "record")
+        )?;
+    }
+    if done.skipped > 0 {
+        eprintln!(
+            "warning: skipped {} whose record is deleted and has no copy, or whose topic the group no longer reads",
+            counted(done.skipped, "dead letter")
+        );
+    }
+    mode.finish();
+    Ok(())
+}

@@ -1,0 +1,211 @@
+//! The queue features through the command line and the console, and their limits for other users.
+
+use ottla_client::{Acks, ProduceError, Producer, Record};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::admin::{Cluster, column, node};
+use crate::harness::eventually;
+use crate::secure_mode::{admin, secure_node};
+
+const WORK: &str = "consume jobs --share-group workers --count 1";
+
+async fn start() -> Cluster {
+    let node =
+        node().set("ottla.monitor.interval.ms", "200").set("transaction.state.log.num.partitions", "2");
+    let cluster = Cluster::start([node.set("share.coordinator.state.topic.num.partitions", "2")]).await;
+    cluster.run("cluster upgrade --release-version 4.4");
+    cluster
+}
+
+async fn wait_for_finding(cluster: &Cluster, kind: &str) -> Value {
+    let find = async || {
+        let findings = cluster.nodes[0].http().json("/api/v1/diagnosis").await["items"].take();
+        findings.as_array()?.iter().find(|it| it["kind"] == kind).cloned()
+    };
+    eventually(&format!("there is a finding {kind}"), find).await
+}
+
+#[tokio::test]
+async fn delay_topic_waits_for_its_target_and_releases_once_across_a_crash() {
+    let mut cluster = start().await;
+    cluster.create("jobs.later", "-c ottla.delay.target=jobs -c ottla.delay.max.ms=3600000").await;
+    let produce = |cluster: &Cluster, options: &str, value| {
+        cluster.shell.run(&format!("produce jobs.later {options}"), value)
+    };
+    produce(&cluster, "-H ottla-delay-ms=3000000", "distant\n").unwrap();
+    produce(&cluster, "-H ottla-deliver-at=5 -H trace=7", "due\n").unwrap();
+    cluster.shell.fails("produce jobs.later -H ottla-expected-offset=0", "cannot have a condition");
+    cluster
+        .shell
+        .fails("topic alter jobs.later --delete ottla.delay.target", "would delete the pending records");
+    cluster.shell.fails("produce jobs.later -H ottla-delay-ms=soon", "must be a number");
+    cluster.shell.fails("produce jobs.later -H ottla-delay-ms=9000000", "ottla.delay.max.ms is 3600000");
+    assert!(
+        wait_for_finding(&cluster, "delay_blocked").await["evidence"][0]
+            .to_string()
+            .contains("does not exist")
+    );
+
+    cluster.prints("queue delay jobs", "created topic jobs");
+    let read = "consume jobs --from beginning --read-committed --print headers";
+    cluster.shell.prints(read, "", "ottla-delay-origin").await;
+    cluster.nodes[0].stop(Signal::KILL).await;
+    cluster.nodes[0].start().await;
+    produce(&cluster, "", "after\n").unwrap();
+    cluster.shell.prints(read, "", "after").await;
+    assert_eq!(cluster.run("consume jobs --from beginning --read-committed"), "due\nafter\n");
+    cluster.wait_for("queue list", |it| column(&it["delay_topics"], "pending") == json!([1])).await;
+    assert_eq!(cluster.nodes[0].http().get("/queues").await.status, 200);
+}
+
+#[tokio::test]
+async fn release_leaves_no_marker_for_the_workers_even_under_a_quota() {
+    let cluster = start().await;
+    cluster.run("queue delay jobs");
+    cluster.run("quota set --client ottla-delay --fetch 200KB");
+    let large = format!("{}\n", "x".repeat(900_000)).repeat(3);
+    cluster.shell.run("produce jobs.later -H ottla-delay-ms=3000000", &large).unwrap();
+    cluster.shell.run("produce jobs.later", "due\n").unwrap();
+    cluster.prints(&format!("{WORK} --from beginning"), "due");
+    cluster.run("consume jobs --share-group workers --idle-timeout 3s");
+    cluster.wait_for("queue list", |it| column(&it["queues"], "ready") == json!([0])).await;
+}
+
+#[tokio::test]
+async fn configs_that_would_lose_or_ignore_something_are_refused() {
+    let cluster = start().await;
+    cluster.run("queue delay jobs");
+    cluster.create("orders", "").await;
+    for (line, error) in [
+        ("queue delay jobs --delay-topic orders", "is not a delay topic of jobs"),
+        ("queue delay jobs.later", "cannot be the target of another delay topic"),
+        ("queue delay jobs --default 8d", "must not exceed ottla.delay.max.ms"),
+        ("topic alter jobs.later --set retention.ms=1000 --yes", "cannot limit retention.ms"),
+        ("topic alter jobs.later --set cleanup.policy=compact --yes", "other than delete"),
+        ("topic alter orders --set ottla.delay.target=orders", "its own delay topic"),
+        ("topic alter orders --set ottla.delay.target=__consumer_offsets", "internal topic"),
+        ("topic alter orders --set ottla.delay.default.ms=5", "applies only to a delay topic"),
+        (
+            "group alter workers --set ottla.share.expired=dead-letter",
+            "needs errors.deadletterqueue.topic.name",
+        ),
+        ("group alter workers --set share.release.backoff.ms=60001", "group.share.max.release.backoff.ms"),
+        ("group alter workers --set errors.deadletterqueue.topic.name=typo", "must start with `dlq.`"),
+        ("group alter workers --set errors.deadletterqueue.topic.name=dlq.typo", "does not exist"),
+    ] {
+        cluster.shell.fails(line, error);
+    }
+}
+
+#[tokio::test]
+async fn queue_counts_its_records_and_sends_dead_letters_back() {
+    let cluster = start().await;
+    cluster.create("jobs", "--partitions 1").await;
+    cluster.create("dlq.jobs", "-c errors.deadletterqueue.group.enable=true").await;
+    cluster.run(
+        "group alter workers -s errors.deadletterqueue.topic.name=dlq.jobs -s ottla.share.expired=dead-letter \
+         -s share.release.backoff.mode=fixed -s share.release.backoff.ms=60000",
+    );
+    cluster.shell.run("produce jobs -H ottla-expires-at=1 -H trace=7", "stale\n").unwrap();
+    cluster.shell.run("produce jobs", "flaky\npoison\nready\n").unwrap();
+    cluster.prints(&format!("{WORK} --from beginning --release"), "flaky");
+    cluster.prints(&format!("{WORK} --reject"), "poison");
+    let counts =
+        |it: &Value| json!(["ready", "in_flight", "backing_off", "dead"].map(|name| &it["queues"][0][name]));
+    cluster.wait_for("queue list", |it| counts(it) == json!([1, 0, 1, 2])).await;
+    let letters =
+        cluster.wait_for("queue dead-letters workers", |it| it.as_array().unwrap().len() == 2).await;
+    assert_eq!(column(&letters, "reason"), json!(["expired", "rejected"]));
+
+    let http = cluster.nodes[0].http();
+    assert!(http.get("/queues/view?id=workers").await.body.contains("poison"));
+    let set =
+        http.send("PUT", "/api/v1/queues/dead-letter-topic?id=workers", json!({ "topic": "dlq.typo" })).await;
+    assert!(set.status == 400 && set.body.contains("does not exist"), "{}", set.body);
+    cluster.prints("queue redrive workers --count 1", "sent 1 record back");
+    let redriven = http.send("POST", "/api/v1/queues/redrive?id=workers&confirm=workers", Value::Null).await;
+    assert_eq!(redriven.json(), json!({ "sent": 1, "skipped": 0 }));
+    cluster.prints("queue redrive workers", "sent 0 records back");
+    let again = cluster.run("consume jobs --share-group workers --count 3 --print headers");
+    assert!(
+        ["ready", "trace", "stale", "poison"].iter().all(|it| again.contains(it)) && !again.contains("flaky"),
+        "{again}"
+    );
+
+    cluster.shell.run("produce jobs", "lost\n").unwrap();
+    cluster.run(&format!("{WORK} --reject"));
+    cluster.wait_for("queue dead-letters workers", |it| it.as_array().unwrap().len() == 1).await;
+    cluster.run("topic delete-records jobs --all --yes");
+    cluster.shell.fails("queue redrive workers", "offset 6 of jobs-0 cannot be sent back");
+    cluster.prints("queue redrive workers --skip", "skipped 1 dead letter");
+
+    cluster.run("topic delete dlq.jobs --yes");
+    cluster.shell.run("produce jobs", "poison\n").unwrap();
+    cluster.run(&format!("{WORK} --reject"));
+    assert!(
+        wait_for_finding(&cluster, "dead_letters_blocked").await["summary"].to_string().contains("dlq.jobs")
+    );
+}
+
+#[tokio::test]
+async fn condition_is_checked_against_the_log_and_the_batch() {
+    let mut cluster = start().await;
+    cluster.create("accounts", "--partitions 1 -c ottla.conditional.append.enable=true").await;
+    let produce = |cluster: &Cluster, options: &str, input| {
+        cluster.shell.run(&format!("produce accounts -K : {options}"), input)
+    };
+    let rejects = |cluster: &Cluster, options, input, expected: &str| {
+        let error = produce(cluster, options, input).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    };
+    produce(&cluster, "-H ottla-expected-offset=0", "a:1\n").unwrap();
+    rejects(&cluster, "-H ottla-expected-offset=0", "b:1\n", "would get the offset 1");
+    produce(&cluster, "-H ottla-key-unchanged-since=0 -z zstd", "b:1\n").unwrap();
+    rejects(&cluster, "-H ottla-key-unchanged-since=1", "b:2\n", "read up to the offset 2");
+    rejects(&cluster, "-H ottla-key-unchanged-since=3", "b:2\n", "the partition ends at 2");
+    rejects(
+        &cluster,
+        "-H ottla-key-unchanged-since=2 --linger-ms 1000",
+        "b:2\nb:3\n",
+        "earlier record of the same batch",
+    );
+    let producer = Producer::builder(cluster.admin.client()).acks(Acks::All).not_idempotent().start();
+    let delivery =
+        producer.send(Record::new("accounts").header("ottla-expected-offset", "2")).await.unwrap().await;
+    assert!(
+        matches!(&delivery, Err(ProduceError::Rejected(it)) if it.to_string().contains("enable.idempotence")),
+        "{delivery:?}"
+    );
+
+    cluster.nodes[0].stop(Signal::KILL).await;
+    cluster.nodes[0].start().await;
+    rejects(&cluster, "-H ottla-key-unchanged-since=0", "a:2\n", "read up to the offset 2");
+    produce(&cluster, "-H ottla-key-unchanged-since=2", "a:2\n").unwrap();
+}
+
+#[tokio::test]
+async fn delay_topic_gives_no_access_that_acls_deny() {
+    let (mut node, _) = secure_node();
+    node.start().await;
+    let admin = admin(&node);
+    for line in ["queue delay jobs", "topic create secret", "topic create own"] {
+        admin.run(line, "").unwrap();
+    }
+    admin.run("user create eve", "s3cret\n").unwrap();
+    for rights in [
+        "--topic secret --operation alter-configs --operation describe",
+        "--topic jobs.later --topic own --operation all",
+        "--group * --operation all",
+    ] {
+        admin.run(&format!("acl add eve {rights}"), "").unwrap();
+    }
+    let eve = admin.with("OTTLA_SASL_USER", "eve").with("OTTLA_SASL_PASSWORD", "s3cret");
+    eve.prints("group alter own --set ottla.share.ordering=key", "", "altered").await;
+    eve.fails("topic alter secret --set ottla.delay.target=own", "allowed to read secret");
+    eve.fails("topic alter secret --set ottla.delay.source=own", "to write to secret");
+    eve.fails("produce jobs.later", "TOPIC_AUTHORIZATION_FAILED");
+    admin.run("produce jobs.later", "due\n").unwrap();
+    admin.prints("consume jobs --from beginning --read-committed", "", "due").await;
+    eve.fails("group delete __ottla.delay.jobs.later --yes", "GROUP_AUTHORIZATION_FAILED");
+}
