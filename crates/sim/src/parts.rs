@@ -34,11 +34,17 @@ pub enum Clients {
     Replay,
     /// The balancer, in a run with several nodes.
     Balancer,
+    /// The producers and schedulers of a delay topic.
+    Delays,
+    /// A share group with per-key order, backoff and expiry, in a run with several nodes.
+    Ordered,
+    /// Writers that race with conditional appends.
+    Conditions,
 }
 
 impl Clients {
     /// All kinds.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 17] = [
         Self::Producers,
         Self::Pipeline,
         Self::Transactions,
@@ -53,6 +59,9 @@ impl Clients {
         Self::Archive,
         Self::Replay,
         Self::Balancer,
+        Self::Delays,
+        Self::Ordered,
+        Self::Conditions,
     ];
 }
 

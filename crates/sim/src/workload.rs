@@ -30,6 +30,7 @@ mod fetch;
 mod operator;
 mod pipeline;
 mod producer;
+mod queues;
 pub mod recovered;
 mod replay;
 mod share_member;
@@ -175,11 +176,19 @@ fn create(name: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopics
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() }
 }
 
-/// Draws the client kinds of a seed. It gets only one or two group types, because each one slows the run.
+/// Draws the client kinds of a seed. It gets only one or two group types and one queue feature, because each
+/// one slows the run.
 fn choose_clients(sim: &Kernel) -> Vec<Clients> {
     const GROUPS: [Clients; 4] = [Clients::Classic, Clients::Consumer, Clients::Share, Clients::Streams];
+    const QUEUES: [Clients; 3] = [Clients::Delays, Clients::Ordered, Clients::Conditions];
     let chosen = [GROUPS[sim.index(GROUPS.len())], GROUPS[sim.index(GROUPS.len())]];
-    Clients::ALL.into_iter().filter(|kind| !GROUPS.contains(kind) || chosen.contains(kind)).collect()
+    // The operator's mistakes can lose records, which only the audited topics account for.
+    let queue = Some(QUEUES[sim.index(QUEUES.len())]).filter(|_| !sim.has_operator);
+    let is_optional = |kind: &Clients| GROUPS.contains(kind) || QUEUES.contains(kind);
+    Clients::ALL
+        .into_iter()
+        .filter(|kind| !is_optional(kind) || chosen.contains(kind) || queue == Some(*kind))
+        .collect()
 }
 
 fn start_clients(context: &ClientContext, kind: Clients) {
@@ -214,7 +223,11 @@ fn start_clients(context: &ClientContext, kind: Clients) {
             }
         }
         Clients::Balancer if sim.nodes() > 1 => sim.spawn("balancer", balancer::run(context.clone())),
-        Clients::Balancer => {}
+        // With one node, workers get records before they are synced (docs/decisions/0003).
+        Clients::Ordered if sim.nodes() > 1 => sim.spawn("ordered", queues::ordered::run(context.clone())),
+        Clients::Balancer | Clients::Ordered => {}
+        Clients::Delays => sim.spawn("delays", queues::delays::run(context.clone())),
+        Clients::Conditions => sim.spawn("conditions", queues::conditions::run(context.clone())),
         Clients::Churn => sim.spawn("churn", churn::run(context.clone())),
         Clients::Admin if sim.nodes() > 1 => sim.spawn("administrator", admin::run(context.clone())),
         Clients::Admin => sim.spawn("operator", operator::run(context.clone())),

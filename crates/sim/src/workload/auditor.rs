@@ -4,6 +4,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
+use ottla_protocol::messages::offset_fetch_response::OffsetFetchResponsePartitions;
 
 use super::fetch::{Isolation, fetch};
 use super::replay::{EARLIEST, list_offset};
@@ -90,6 +91,15 @@ async fn has_no_open_transaction(client: &mut Client, topic_partition: &TopicPar
 
 /// Returns a group's committed offset for a partition, or -1. Waits until no open transaction can change it.
 pub async fn committed_offset(client: &mut Client, group: &str, topic_partition: &TopicPartition) -> i64 {
+    stable_commit(client, group, topic_partition).await.committed_offset
+}
+
+/// Like [`committed_offset`], with the commit's leader epoch and metadata.
+pub async fn stable_commit(
+    client: &mut Client,
+    group: &str,
+    topic_partition: &TopicPartition,
+) -> OffsetFetchResponsePartitions {
     loop {
         let (topic_id, _) = client.leader(&topic_partition.0, topic_partition.1).await;
         let topic = OffsetFetchRequestTopics {
@@ -116,7 +126,7 @@ pub async fn committed_offset(client: &mut Client, group: &str, topic_partition:
         });
         if let Some(partition) = partition.filter(|partition| partition.error_code == 0) {
             client.update_leader_epoch(topic_id, topic_partition.1, partition.committed_leader_epoch);
-            return partition.committed_offset;
+            return partition;
         }
         client.backoff().await;
     }

@@ -85,6 +85,24 @@ pub async fn fetch_from(
     offset: i64,
     isolation: Isolation,
 ) -> Result<Option<Fetched>, ErrorCode> {
+    let Some(partition) = fetch_batches(client, topic_partition, from, offset, isolation).await? else {
+        return Ok(None);
+    };
+    let end = match isolation {
+        Isolation::Committed => partition.last_stable_offset,
+        Isolation::Uncommitted => partition.high_watermark,
+    };
+    Ok(Some(Fetched { end, ..read(&partition, offset, isolation) }))
+}
+
+/// Like [`fetch_from`], without decoding the records.
+pub async fn fetch_batches(
+    client: &mut Client,
+    topic_partition: &TopicPartition,
+    from: Source,
+    offset: i64,
+    isolation: Isolation,
+) -> Result<Option<PartitionData>, ErrorCode> {
     let partition = FetchPartition {
         partition: topic_partition.1,
         current_leader_epoch: from.leader_epoch,
@@ -126,11 +144,7 @@ pub async fn fetch_from(
         let base_offset = first.header().base_offset;
         assert!(base_offset.0 <= offset, "a fetch of {topic_partition:?} at {offset} returned {base_offset}");
     }
-    let end = match isolation {
-        Isolation::Committed => partition.last_stable_offset,
-        Isolation::Uncommitted => partition.high_watermark,
-    };
-    Ok(Some(Fetched { end, ..read(&partition, offset, isolation) }))
+    Ok(Some(partition))
 }
 
 /// Returns the values in `batches`, by offset.

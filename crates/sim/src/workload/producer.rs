@@ -91,7 +91,7 @@ pub fn produced(response: &ProduceResponse) -> (ErrorCode, i64) {
 }
 
 /// Obtains an id and epoch for an idempotent producer.
-async fn new_producer_id(context: &ClientContext, client: &mut Client) -> (i64, i16) {
+pub async fn new_producer_id(context: &ClientContext, client: &mut Client) -> (i64, i16) {
     let request = InitProducerIdRequest {
         transactional_id: None,
         transaction_timeout_ms: 60_000,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::end_txn_request::EndTxnRequest;
 use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
@@ -68,10 +69,22 @@ impl Transactional {
         topic_partition: &TopicPartition,
         values: &[(Option<Value>, Value)],
     ) -> Result<i64, ErrorCode> {
+        let sim = client.sim.clone();
+        self.send_batch(client, topic_partition, values.len(), |sender| batch(&sim, sender, values)).await
+    }
+
+    /// Like [`Self::send`], for the batch of `count` records that `build` returns.
+    pub async fn send_batch(
+        &mut self,
+        client: &mut Client,
+        topic_partition: &TopicPartition,
+        count: usize,
+        build: impl FnOnce(Sender) -> Bytes,
+    ) -> Result<i64, ErrorCode> {
         let base_sequence = self.sequences.get(topic_partition).copied().unwrap_or(0);
         let (producer_id, producer_epoch) = (self.producer_id, self.producer_epoch);
         let sender = Sender { producer_id, producer_epoch, base_sequence, is_transactional: true };
-        let records = batch(&client.sim, sender, values);
+        let records = build(sender);
         loop {
             let (topic_id, node) = client.leader(&topic_partition.0, topic_partition.1).await;
             let request = ProduceRequest {
@@ -81,12 +94,12 @@ impl Transactional {
             let response = client.call(node, &request).await;
             let response = response.as_ref().map(produced);
             client.sim.log(|| {
-                let (name, id, value, (topic, partition)) = (&client.name, &self.id, values[0].1, topic_partition);
-                format!("{name}: {value} of {id} {producer_id}/{producer_epoch} to {topic}-{partition}: {response:?}")
+                let (name, id, (topic, partition)) = (&client.name, &self.id, topic_partition);
+                format!("{name}: sequence {base_sequence} of {id} {producer_id}/{producer_epoch} to {topic}-{partition}: {response:?}")
             });
             match response {
                 Ok((ErrorCode::NONE, offset)) => {
-                    self.sequences.insert(topic_partition.clone(), base_sequence + values.len() as i32);
+                    self.sequences.insert(topic_partition.clone(), base_sequence + count as i32);
                     return Ok(offset);
                 }
                 Ok((error, _)) if !error.is_retriable() => return Err(error),
@@ -110,6 +123,17 @@ impl Transactional {
             committed_leader_epoch: last.leader_epoch,
             ..Default::default()
         };
+        self.commit_partition(client, group, topic_partition, partition).await
+    }
+
+    /// Like [`Self::commit_offset`], for any offset and metadata.
+    pub async fn commit_partition(
+        &self,
+        client: &mut Client,
+        group: &str,
+        topic_partition: &TopicPartition,
+        partition: TxnOffsetCommitRequestPartition,
+    ) -> Result<(), ErrorCode> {
         loop {
             let (topic_id, _) = client.leader(&topic_partition.0, topic_partition.1).await;
             let topic = TxnOffsetCommitRequestTopic {

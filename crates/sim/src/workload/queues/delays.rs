@@ -1,0 +1,129 @@
+//! Producers of delayed records. Each committed record must appear in the target exactly once, and not before
+//! it is due.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use ottla_metadata::config::queues::{DELAY_MAX_MS, DELAY_SOURCE, DELAY_TARGET};
+use ottla_protocol::record::queue_headers::{DELAY_MS, DELIVER_AT};
+
+use super::super::create_topic;
+use super::super::transactions::Transactional;
+use super::scheduler::{self, DEFAULTS_MS, SOURCE, TARGET, TARGET_PARTITIONS};
+use super::{Outgoing, Writer, batch, read_rest, wall_ms};
+use crate::client::Client;
+use crate::history::{ClientContext, TransactionOutcome, Value};
+use crate::kernel::{Kernel, MS, SECOND};
+
+/// The earliest time at which each record may be released, and the outcome of its append.
+type Sent = Rc<RefCell<BTreeMap<Value, (i64, TransactionOutcome)>>>;
+
+/// Runs the producers until the workload ends, and the schedulers until all records are released.
+pub async fn run(context: ClientContext) {
+    let (sim, mut client) = (context.sim.clone(), Client::new(&context, "reminders-auditor"));
+    // The brokers' clocks may be wrong.
+    let configs = [(DELAY_TARGET, TARGET), (DELAY_MAX_MS, "1000000000000"), ("segment.ms", "10000")];
+    create_topic(&mut client, SOURCE, 1, &configs).await;
+    create_topic(&mut client, TARGET, TARGET_PARTITIONS, &[(DELAY_SOURCE, SOURCE)]).await;
+    let (sent, is_drained) = (Sent::default(), Rc::new(Cell::new(false)));
+    sim.spawn("reminder producer", produce(context.clone(), Rc::clone(&sent)));
+    for instance in 0..2 {
+        sim.spawn(
+            format!("scheduler {instance}"),
+            scheduler::run(context.clone(), instance, Rc::clone(&is_drained)),
+        );
+    }
+    while Rc::strong_count(&sent) > 1 {
+        sim.sleep(SECOND).await;
+    }
+    is_drained.set(true);
+    while Rc::strong_count(&is_drained) > 1 {
+        sim.sleep(SECOND).await;
+    }
+    let (sent, mut records, mut released) = (sent.take(), Vec::new(), BTreeSet::new());
+    let mut positions = [0; TARGET_PARTITIONS as usize];
+    // The markers of the last release may still be in flight.
+    for _ in 0..60 {
+        for (index, next) in (0..).zip(&mut positions) {
+            read_rest(&mut client, &(TARGET.to_owned(), index), next, &mut records).await;
+        }
+        for record in records.drain(..) {
+            let (due, outcome) = sent[&record.value];
+            let rule = match () {
+                () if record.timestamp < due => "no delayed record is released early",
+                () if outcome == TransactionOutcome::Aborted => "no aborted record is released",
+                () if !released.insert(record.value) => "a delayed record is released only once",
+                () => continue,
+            };
+            return context.history().fail(rule, format!("{record:?} is due at {due}"));
+        }
+        if sent.iter().all(|(value, (_, outcome))| {
+            *outcome != TransactionOutcome::Committed || released.contains(value)
+        }) {
+            context.history().count("delayed records released", released.len() as u64);
+            return client.disconnect_all();
+        }
+        sim.sleep(SECOND).await;
+    }
+    let missing =
+        sent.iter().find(|(value, it)| it.1 == TransactionOutcome::Committed && !released.contains(value));
+    context.history().fail("every delayed record is released", format!("{missing:?}"));
+}
+
+/// Sends idempotent batches, and transactions of which some are aborted.
+async fn produce(context: ClientContext, sent: Sent) {
+    let (sim, partition) = (context.sim.clone(), (SOURCE.to_owned(), 0));
+    let (mut writer, mut transactional) = (Writer::start(&context, "reminders".to_owned()).await, None);
+    while sim.is_working() {
+        let (now, values): (_, Vec<_>) =
+            (wall_ms(&sim), (0..=sim.index(6)).map(|_| writer.new_value()).collect());
+        let (dues, records): (Vec<_>, Vec<_>) = values.iter().map(|value| delayed(&sim, *value, now)).unzip();
+        let outcome = if sim.chance(700) {
+            if let Err(error) = writer.send(&partition, now, &records).await {
+                return context
+                    .history()
+                    .fail("producers get no fatal error", format!("{SOURCE}: {}", error.name()));
+            }
+            TransactionOutcome::Committed
+        } else {
+            let mut producer = match transactional.take() {
+                Some(producer) => producer,
+                None => Transactional::init(&context, &mut writer.client, "reminders").await,
+            };
+            let (client, commits) = (&mut writer.client, sim.chance(600));
+            let sent = producer
+                .send_batch(client, &partition, records.len(), |it| batch(&sim, it, now, &records))
+                .await;
+            sim.sleep(sim.range(0, 300 * MS)).await;
+            let is_ended = sent.is_ok() && producer.end(client, commits).await.is_ok();
+            // A new epoch ends a transaction that has failed.
+            transactional = Some(if is_ended {
+                producer
+            } else {
+                Transactional::init(&context, client, "reminders").await
+            });
+            match (commits && sent.is_ok(), is_ended) {
+                (true, true) => TransactionOutcome::Committed,
+                (true, false) => TransactionOutcome::Unknown,
+                (false, _) => TransactionOutcome::Aborted,
+            }
+        };
+        sent.borrow_mut().extend(values.into_iter().zip(dues).map(|(value, due)| (value, (due, outcome))));
+        sim.sleep(sim.range(0, 1500 * MS)).await;
+    }
+    writer.client.disconnect_all();
+}
+
+/// Returns a record with a random due time, after the earliest time at which it may be released.
+fn delayed(sim: &Kernel, value: Value, now: i64) -> (i64, Outgoing) {
+    let delay_ms = sim.range(0, [1, 1_000, 1_000, 25_000][sim.index(4)]) as i64;
+    let (due, header) = match sim.index(8) {
+        0 => (now + DEFAULTS_MS[0], None),
+        1 => (now - delay_ms, Some((DELIVER_AT, now - delay_ms))),
+        // Several records have the same due time.
+        2 | 3 => ((now + delay_ms) / 1000 * 1000, Some((DELIVER_AT, (now + delay_ms) / 1000 * 1000))),
+        _ => (now + delay_ms, Some((DELAY_MS, delay_ms))),
+    };
+    (due, Outgoing::new(sim.index(5) as u32, value, header))
+}
