@@ -77,6 +77,12 @@ const SUITES: &[Suite] = &[
         "the Helm chart on a real Kubernetes control plane (needs root)",
         &["pytest compat/ottla_compat/helm -m compat"],
     ),
+    Suite::new(
+        "queues",
+        15,
+        "delays, order, backoff, expiry and conditions",
+        &["pytest compat/ottla_compat/queues -m compat"],
+    ),
     Suite::new("share", 15, "share groups", &["pytest compat/ottla_compat/share -m compat"]),
     Suite::new(
         "text-matrix",

@@ -1,0 +1,1 @@
+"""Delays, backoff, per-key order, expiry and conditional append, with unchanged clients."""
