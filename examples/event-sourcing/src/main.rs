@@ -1,5 +1,5 @@
-//! The demo driver: it sends transfers to the bank, rebuilds the accounts in two ways, and compares both with
-//! a ledger that does not use Kafka.
+//! The demo driver: it sends transfers to two banks, rebuilds the accounts in two ways, and compares both
+//! with a ledger that does not use Kafka.
 
 mod account;
 mod bank;
@@ -22,7 +22,9 @@ const OPENING_BALANCE: u64 = 10_000;
 const TRANSFER_COUNT: usize = 350;
 /// Number of transfers between snapshots.
 const SNAPSHOT_INTERVAL: usize = 100;
-/// Number of transfers after which the bank restarts. It lies between two snapshots.
+/// Number of transfers after which the other bank takes the next ones, without knowing the earlier ones.
+const TURN_LENGTH: usize = 10;
+/// Number of transfers after which a bank restarts. It lies between two snapshots.
 const RESTART_AFTER: usize = 150;
 
 /// Bank accounts as events: transfers in transactions, snapshots in a compacted topic, and replay.
@@ -59,8 +61,13 @@ async fn run(options: &Options) -> anyhow::Result<()> {
     println!("Created {} and {}", topics.events, topics.snapshots);
 
     let orders = generate_orders();
-    let outcomes = run_bank(&client, &topics, &orders).await?;
-    verify(&client, &topics, &Ledger::of(&orders), &outcomes).await?;
+    let (mut banks, ledger) = (
+        [Bank::open(&client, &topics, "east").await?, Bank::open(&client, &topics, "west").await?],
+        Ledger::of(&orders),
+    );
+    let outcomes = run_banks(&client, &topics, &mut banks, &orders).await?;
+    verify(&client, &topics, &ledger, &outcomes, banks.iter().map(|bank| bank.discarded_count).sum()).await?;
+    race(banks, ledger.balances["alice"]).await?;
     client.close().await;
     Ok(())
 }
@@ -81,28 +88,50 @@ fn generate_orders() -> Vec<Order> {
     (0..TRANSFER_COUNT).map(order).collect()
 }
 
-async fn run_bank(client: &Client, topics: &Topics, orders: &[Order]) -> anyhow::Result<Vec<Outcome>> {
-    let mut bank = Bank::open(client, topics).await?;
+async fn run_banks(
+    client: &Client,
+    topics: &Topics,
+    banks: &mut [Bank; 2],
+    orders: &[Order],
+) -> anyhow::Result<Vec<Outcome>> {
     for name in ACCOUNTS {
-        bank.open_account(name, OPENING_BALANCE).await?;
+        banks[0].open_account(name, OPENING_BALANCE).await?;
     }
     println!("Opened {} accounts with {OPENING_BALANCE} cents each", ACCOUNTS.len());
     let mut outcomes = Vec::new();
     for &(transfer, is_confirmed) in orders {
-        outcomes.push(bank.transfer(transfer, || is_confirmed).await?);
+        let bank = &mut banks[outcomes.len() / TURN_LENGTH % 2];
+        outcomes.push(bank.transfer(transfer, is_confirmed).await?);
         if outcomes.len().is_multiple_of(SNAPSHOT_INTERVAL) {
             bank.snapshot().await?;
             println!("{}; wrote a snapshot", summarize(&outcomes));
         }
         if outcomes.len() == RESTART_AFTER {
-            bank.close().await;
-            bank = Bank::open(client, topics).await?;
-            println!("{}; restarted the bank", summarize(&outcomes));
+            let old = std::mem::replace(bank, Bank::open(client, topics, "east").await?);
+            (bank.conflict_count, bank.discarded_count) = (old.conflict_count, old.discarded_count);
+            old.close().await;
+            println!("{}; restarted a bank", summarize(&outcomes));
         }
     }
-    bank.close().await;
     println!("{}", summarize(&outcomes));
+    let conflicts: usize = banks.iter().map(|bank| bank.conflict_count).sum();
+    ensure!(conflicts > 0, "the banks have never conflicted");
+    println!("The broker rejected {conflicts} decisions of a bank that had missed the other's events");
     Ok(outcomes)
+}
+
+/// Lets both banks spend the whole `balance` of one account at the same time.
+async fn race([mut east, mut west]: [Bank; 2], balance: u64) -> anyhow::Result<()> {
+    tokio::try_join!(east.catch_up(), west.catch_up())?;
+    let spend = |to| Transfer { from: "alice", to, amount: balance };
+    let outcomes = tokio::try_join!(east.transfer(spend("bob"), true), west.transfer(spend("carol"), true))?;
+    tokio::join!(east.close(), west.close());
+    ensure!(
+        count(&[outcomes.0, outcomes.1], Outcome::Committed) == 1,
+        "the race has ended with {outcomes:?}"
+    );
+    println!("Verified: both banks tried to spend all of alice's money at once, and exactly one did");
+    Ok(())
 }
 
 fn count(outcomes: &[Outcome], wanted: Outcome) -> usize {
@@ -146,10 +175,16 @@ async fn verify(
     topics: &Topics,
     ledger: &Ledger,
     outcomes: &[Outcome],
+    discarded_count: usize,
 ) -> anyhow::Result<()> {
-    let stored =
-        read_to_end(client, &topics.events, &BTreeMap::new(), IsolationLevel::ReadUncommitted, |_| Ok(()))
-            .await?;
+    let stored = read_to_end(
+        client,
+        &topics.events,
+        &mut BTreeMap::new(),
+        IsolationLevel::ReadUncommitted,
+        |_| Ok(()),
+    )
+    .await?;
     let mut replayed = State::default();
     let committed = replayed.catch_up(client, topics).await?;
     println!("Full replay: applied {committed} of {stored} stored events; the others are aborted");
@@ -178,7 +213,11 @@ async fn verify(
     let expected_committed = ACCOUNTS.len() + 2 * count(&ledger.outcomes, Outcome::Committed);
     for (name, actual, expected) in [
         ("committed", committed, expected_committed),
-        ("stored", stored, expected_committed + 2 * count(&ledger.outcomes, Outcome::Aborted)),
+        (
+            "stored",
+            stored,
+            expected_committed + discarded_count + 2 * count(&ledger.outcomes, Outcome::Aborted),
+        ),
         ("tail", tail, 2 * count(after_snapshot, Outcome::Committed)),
     ] {
         ensure!(actual == expected, "found {actual} {name} events, but the ledger implies {expected}");

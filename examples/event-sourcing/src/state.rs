@@ -9,7 +9,7 @@ use ottla_client::{
     TopicPartition,
 };
 
-use crate::account::{Account, Event};
+use crate::account::Account;
 
 /// Maximum time that a read waits without receiving a record.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,7 +28,7 @@ pub struct Topics {
 pub struct State {
     /// The accounts by name.
     pub accounts: BTreeMap<String, Account>,
-    /// The offset after the last applied event, by partition.
+    /// The first offset that was not read, by partition.
     positions: BTreeMap<i32, Offset>,
 }
 
@@ -48,7 +48,8 @@ impl State {
             }
             Ok(())
         };
-        read_to_end(client, &topics.snapshots, &BTreeMap::new(), IsolationLevel::ReadCommitted, load).await?;
+        read_to_end(client, &topics.snapshots, &mut BTreeMap::new(), IsolationLevel::ReadCommitted, load)
+            .await?;
         Ok(state)
     }
 
@@ -66,28 +67,25 @@ impl State {
     /// Applies the committed events after this state's position, and returns their number. For an empty state
     /// this is a full replay.
     pub async fn catch_up(&mut self, client: &Client, topics: &Topics) -> anyhow::Result<usize> {
-        let from = self.positions.clone();
         let apply = |record: &ConsumerRecord| {
             let (name, event) = key_and_value(record)?;
-            self.apply(name, event.parse()?, record.partition, record.offset)
+            self.accounts.entry(name.to_owned()).or_default().apply(event.parse()?)
         };
-        read_to_end(client, &topics.events, &from, IsolationLevel::ReadCommitted, apply).await
+        read_to_end(client, &topics.events, &mut self.positions, IsolationLevel::ReadCommitted, apply).await
     }
 
-    /// Applies the event of the account `name` that is stored at `offset` of `partition`.
-    pub fn apply(&mut self, name: &str, event: Event, partition: i32, offset: Offset) -> anyhow::Result<()> {
-        self.accounts.entry(name.to_owned()).or_default().apply(event)?;
-        self.positions.insert(partition, offset.next());
-        Ok(())
+    /// Returns the first offset of `partition` that this state does not reflect.
+    pub fn position(&self, partition: i32) -> Offset {
+        self.positions.get(&partition).copied().unwrap_or_default()
     }
 }
 
-/// Passes the records of `topic` to `handle`, from the offsets in `from` (or else the beginning) to the
-/// current end. Returns their number.
+/// Passes the records of `topic` to `handle`, from the offsets in `positions` (or else the beginning) to the
+/// current end, and advances those. Returns their number.
 pub async fn read_to_end(
     client: &Client,
     topic: &str,
-    from: &BTreeMap<i32, Offset>,
+    positions: &mut BTreeMap<i32, Offset>,
     isolation_level: IsolationLevel,
     mut handle: impl FnMut(&ConsumerRecord) -> anyhow::Result<()>,
 ) -> anyhow::Result<usize> {
@@ -104,7 +102,7 @@ pub async fn read_to_end(
             .await?;
         consumer.assign(
             partition.clone(),
-            from.get(&index).copied().map_or(StartOffset::Earliest, StartOffset::At),
+            positions.get(&index).copied().map_or(StartOffset::Earliest, StartOffset::At),
         );
         ends.push((partition, end.offset));
     }
@@ -116,6 +114,7 @@ pub async fn read_to_end(
             (count, last_progress) = (count + 1, Instant::now());
         }
     }
+    positions.extend(ends.iter().filter_map(|(it, _)| Some((it.partition, consumer.position(it)?))));
     consumer.close().await;
     Ok(count)
 }

@@ -1,5 +1,6 @@
 package io.ottla.examples.messaging;
 
+import static java.nio.charset.StandardCharsets.US_ASCII;
 import static java.util.stream.Collectors.toMap;
 import static java.util.stream.Collectors.toSet;
 
@@ -7,6 +8,7 @@ import io.ottla.examples.messaging.Message.Kind;
 import java.net.http.HttpClient;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -39,10 +41,11 @@ import org.slf4j.LoggerFactory;
 public final class Demo {
     private static final String USAGE = """
             Usage: java -jar messaging.jar [--bootstrap-server HOST:PORT]
-            Runs a work queue with retries and a dead-letter topic. The default broker is localhost:9092.""";
+            Runs a work queue with retries, delays and dead letters. The default broker is localhost:9092.""";
     private static final int MESSAGES = 300;
     private static final int WORKERS = 4;
     private static final List<String> SUBSCRIBERS = List.of("billing", "analytics");
+    private static final Duration DELAY = Duration.ofSeconds(3);
     private static final Duration STEP_TIMEOUT = Duration.ofMinutes(2);
 
     private final String bootstrapServer;
@@ -60,6 +63,7 @@ public final class Demo {
     private final Set<DeadLetter> deadLetters = ConcurrentHashMap.newKeySet();
     private final Set<Integer> exhaustedDeliveryCounts = ConcurrentHashMap.newKeySet();
     private volatile long deadLetterPosition;
+    private long dueAtMillis;
 
     private Demo(String bootstrapServer, Admin admin) {
         this.bootstrapServer = bootstrapServer;
@@ -176,10 +180,16 @@ public final class Demo {
     /** Sends all messages, and returns the dead letters that they must cause. */
     private Set<DeadLetter> publish() throws Exception {
         List<Future<RecordMetadata>> results = new ArrayList<>();
+        dueAtMillis = System.currentTimeMillis() + DELAY.toMillis();
         Map<String, Object> config = Map.of(ProducerConfig.BOOTSTRAP_SERVERS_CONFIG, bootstrapServer);
         try (var producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer())) {
             for (Message message : messages) {
-                var record = new ProducerRecord<>(queue.topic(), message.key(), message.value());
+                boolean delayed = message.kind() == Kind.DELAYED;
+                String topic = delayed ? queue.delayTopic() : queue.topic();
+                var record = new ProducerRecord<>(topic, message.key(), message.value());
+                if (delayed) {
+                    record.headers().add("ottla-deliver-at", Long.toString(dueAtMillis).getBytes(US_ASCII));
+                }
                 results.add(producer.send(record));
             }
         }
@@ -229,12 +239,36 @@ public final class Demo {
         compare("dead letter", expectedDeadLetters, deadLetters, problems);
         compare("webhook delivery", deliverable, webhook.delivered, problems);
         valuesBySubscriber.forEach((name, values) -> compare("message of " + name, all, values, problems));
+        checkTiming(webhook, problems);
         if (!problems.isEmpty()) {
             problems.stream().limit(20).forEach(System.err::println);
             throw new IllegalStateException(problems.size() + " checks failed");
         }
         print("%nVerified: %d deliveries, %d dead letters with their headers, and both subscriptions match "
                 + "the input", deliverable.size(), expectedDeadLetters.size());
+        print("Verified: each customer's orders in order, a backoff before each retry, and no early delivery");
+    }
+
+    /** Checks the order of each key, the wait before each retry, and the due time of each delayed message. */
+    private void checkTiming(Webhook webhook, List<String> problems) {
+        List<String> values = messages.stream().map(Message::value).toList();
+        Map<String, Integer> lastIndexByKey = new HashMap<>();
+        Map<String, Long> lastRequestByBody = new HashMap<>();
+        for (Webhook.Request request : webhook.requests) {
+            int index = values.indexOf(request.body());
+            Message message = messages.get(index);
+            Long previous = lastRequestByBody.put(request.body(), request.atMillis());
+            if (previous != null && request.atMillis() - previous < WorkQueue.BACKOFF_MS * 0.75) {
+                problems.add("retried without a backoff: " + request.body());
+            }
+            if (message.kind() == Kind.DELAYED) {
+                if (request.atMillis() < dueAtMillis) {
+                    problems.add("delivered early: " + request.body());
+                }
+            } else if (lastIndexByKey.merge(message.key(), index, Math::max) != index) {
+                problems.add("delivered after a later order of its customer: " + request.body());
+            }
+        }
     }
 
     private static <T> void compare(String name, Set<T> expected, Set<T> actual, List<String> problems) {

@@ -8,6 +8,7 @@ record Message(String key, String value, Kind kind, int failures) {
     /** The class of a message, which determines its expected outcome. */
     enum Kind {
         NORMAL("succeeds at once", null),
+        DELAYED("is sent with a delay", null),
         TRANSIENT("fails once or twice", null),
         POISON("is malformed", DeadLetter.REJECTED),
         EXHAUSTED("always fails", DeadLetter.EXHAUSTED);
@@ -28,7 +29,7 @@ record Message(String key, String value, Kind kind, int failures) {
     }
 
     private static Message order(int id) {
-        String key = "order-" + id;
+        String key = "customer-" + id % 23;
         String value = "{\"order\":" + id + ",\"cents\":" + (500 + id * 37 % 9_000) + "}";
         if (id % 25 == 7) {
             return new Message(key, value.substring(0, value.indexOf(',')), Kind.POISON, 0);
@@ -39,6 +40,6 @@ record Message(String key, String value, Kind kind, int failures) {
         if (id % 10 == 3) {
             return new Message(key, value, Kind.TRANSIENT, 1 + id / 10 % 2);
         }
-        return new Message(key, value, Kind.NORMAL, 0);
+        return new Message(key, value, id % 20 == 10 ? Kind.DELAYED : Kind.NORMAL, 0);
     }
 }

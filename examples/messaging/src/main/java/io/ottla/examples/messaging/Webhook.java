@@ -6,10 +6,12 @@ import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.regex.Pattern;
 
 /** The demo's HTTP server, which receives the workers' requests and fails some of them. */
@@ -21,6 +23,11 @@ final class Webhook implements AutoCloseable {
 
     final Map<String, Integer> requestsByWorker = new ConcurrentSkipListMap<>();
     final Map<String, Integer> requestsByBody = new ConcurrentHashMap<>();
+
+    /** All requests, in the order of their arrival. */
+    final List<Request> requests = new CopyOnWriteArrayList<>();
+
+    record Request(String body, long atMillis) {}
 
     private final Map<String, Integer> failures;
     private final HttpServer server;
@@ -41,6 +48,7 @@ final class Webhook implements AutoCloseable {
         try (exchange) {
             String body = new String(exchange.getRequestBody().readAllBytes(), StandardCharsets.UTF_8);
             requestsByWorker.merge(exchange.getRequestHeaders().getFirst("User-Agent"), 1, Integer::sum);
+            requests.add(new Request(body, System.currentTimeMillis()));
             int attempt = requestsByBody.merge(body, 1, Integer::sum);
             int status;
             if (!ORDER.matcher(body).matches()) {
