@@ -38,8 +38,10 @@ public final class Artemis {
     int timeout = nanosOfSyncedWrite(dir);
     configuration.setJournalBufferTimeout_AIO(timeout).setJournalBufferTimeout_NIO(timeout);
     configuration.addAcceptorConfiguration("tcp", "tcp://127.0.0.1:" + port);
-    configuration.addQueueConfiguration(
-        QueueConfiguration.of("durable").setRoutingType(RoutingType.ANYCAST).setDurable(true));
+    for (String name : new String[] {"durable", "due", "ordered", "unordered"}) {
+      configuration.addQueueConfiguration(
+          QueueConfiguration.of(name).setRoutingType(RoutingType.ANYCAST).setDurable(true));
+    }
     new EmbeddedActiveMQ().setConfiguration(configuration).start();
     System.out.println("ready " + (isNative ? "libaio" : "NIO") + ", with a buffer timeout of " + timeout + " ns");
     Thread.currentThread().join();

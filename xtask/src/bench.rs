@@ -14,6 +14,7 @@ mod generator;
 mod machine;
 mod network;
 mod partitions;
+mod queues;
 mod report;
 mod run;
 mod segments;
@@ -54,6 +55,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "failover", title: "Failover", run: failover::run },
     Suite { name: "start", title: "Start-up and idle memory", run: start::run },
     Suite { name: "artemis", title: "Comparison with ActiveMQ Artemis", run: artemis::run },
+    Suite { name: "queues", title: "Delays and per-key order", run: queues::run },
     // Ottla alone.
     Suite { name: "network", title: "Replication over links with a delay", run: network::run },
     Suite { name: "shards", title: "More cores", run: shards::run },

@@ -102,8 +102,8 @@ fn run_case(
 }
 
 /// A running program of `bench/durable`. Dropping it kills it.
-struct Java {
-    process: Child,
+pub(super) struct Java {
+    pub process: Child,
     output: Lines<BufReader<ChildStdout>>,
     /// The settings that the program printed when it was ready.
     settings: String,
@@ -111,7 +111,7 @@ struct Java {
 
 impl Java {
     /// Starts a program in [`Bench::dir`], and waits until it is ready.
-    fn start(bench: &Bench<'_>, arguments: &[&str]) -> anyhow::Result<Self> {
+    pub fn start(bench: &Bench<'_>, arguments: &[&str]) -> anyhow::Result<Self> {
         let mut command = Command::new(crate::root().join("bench/durable/run"));
         command.args(arguments).env("OTTLA_CACHE", std::path::absolute(crate::cache_dir())?);
         let mut process =
@@ -123,7 +123,7 @@ impl Java {
     }
 
     /// Sends a line to a client, and returns the JSON object of the round.
-    fn call(&mut self, line: &str) -> anyhow::Result<String> {
+    pub fn call(&mut self, line: &str) -> anyhow::Result<String> {
         writeln!(self.process.stdin.as_mut().context("no input")?, "{line}")?;
         self.line_with("{")
     }
