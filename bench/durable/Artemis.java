@@ -37,6 +37,8 @@ public final class Artemis {
     configuration.setJournalFileSize(10 << 20).setJournalMinFiles(2).setJournalPoolFiles(10);
     int timeout = nanosOfSyncedWrite(dir);
     configuration.setJournalBufferTimeout_AIO(timeout).setJournalBufferTimeout_NIO(timeout);
+    // By default it blocks producers once less than a tenth of the disk is available.
+    configuration.setMaxDiskUsage(-1);
     configuration.addAcceptorConfiguration("tcp", "tcp://127.0.0.1:" + port);
     for (String name : new String[] {"durable", "due", "ordered", "unordered"}) {
       configuration.addQueueConfiguration(

@@ -14,7 +14,8 @@ public final class ArtemisQueues extends Queues {
   private final MessageProducer producer;
 
   private ArtemisQueues(String address) throws JMSException {
-    factory = new ActiveMQConnectionFactory("tcp://" + address);
+    // Without the cache, each send would first ask the broker whether its queue exists.
+    factory = new ActiveMQConnectionFactory("tcp://" + address + "?cacheDestinations=true");
     session = factory.createConnection().createSession(true, Session.SESSION_TRANSACTED);
     producer = session.createProducer(null);
     producer.setDisableMessageID(true);
