@@ -40,9 +40,9 @@ MASKS = [
     (re.compile(r"((?:metadata|share)\.version .*SupportedMaxVersion:) .*?(?= Finalized)"), r"\1 <max>"),
     (re.compile(r"(only supports versions 7)-\d+"), r"\1-<max>"),
 ]
-# The topic configs that Kafka 4.3 lacks: one of Ottla, and those of Kafka 4.4.
+# The topic configs that Kafka 4.3 lacks: those of Ottla, and those of Kafka 4.4.
 OTTLA_ONLY_CONFIG = re.compile(
-    r"^  (ack\.durability|errors\.deadletterqueue\.[a-z.]+|max\.decompressed\.message\.bytes"
+    r"^  (ack\.durability|ottla\.[a-z.]+|errors\.deadletterqueue\.[a-z.]+|max\.decompressed\.message\.bytes"
     r"|remote\.copy\.lag\.(bytes|ms))=.*\n?",
     re.M,
 )
