@@ -17,6 +17,8 @@ use tokio::sync::oneshot;
 
 /// Time between two checks of a role.
 const ROLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of threads for the jobs of one service.
+const JOB_THREADS_MAX: usize = 4;
 
 /// The definition of a service.
 struct Service {
@@ -62,7 +64,8 @@ fn start(
 ) -> std::io::Result<(oneshot::Sender<()>, std::thread::JoinHandle<()>)> {
     let (run, (stop, stopped)) = (service.run, oneshot::channel());
     let thread = std::thread::Builder::new().name(service.name.to_owned()).spawn(move || {
-        let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = match builder.max_blocking_threads(JOB_THREADS_MAX).enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => return tracing::warn!(%error, "failed to start a service; retrying"),
         };

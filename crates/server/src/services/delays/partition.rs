@@ -3,6 +3,9 @@
 //! After any failure it starts again from the committed checkpoint. Its transactional id fences the task of
 //! every other node, and aborts that task's open transaction.
 
+use ottla_protocol::record::Compression;
+use ottla_protocol::record::legacy::AnyHeader;
+use ottla_protocol::record::visit::complete_batches;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -27,7 +30,7 @@ use ottla_protocol::messages::offset_for_leader_epoch_request::{
 };
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicPartition};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Assignment;
@@ -109,7 +112,8 @@ struct Task {
 
 /// The state of one attempt, from a checkpoint until a failure.
 struct Attempt {
-    scheduler: RefCell<Scheduler>,
+    /// A job holds the lock while it decompresses batches.
+    scheduler: Arc<Mutex<Scheduler>>,
     /// Notified after a read, and after a release.
     has_read: Notify,
     has_released: Notify,
@@ -171,7 +175,7 @@ impl Task {
         let budget = self.monitor.sources.budgets.queue_bytes.of(&Tenant::Topic(Arc::clone(&name.topic)));
         let attempt = Attempt {
             committed_start: watch::Sender::new(scheduler.first_needed()),
-            scheduler: RefCell::new(scheduler),
+            scheduler: Arc::new(Mutex::new(scheduler)),
             has_read: Notify::new(),
             has_released: Notify::new(),
             release_size: Cell::new(0),
@@ -236,7 +240,7 @@ impl Task {
             let (range, settings) =
                 (*ranges.borrow_and_update(), self.shared.settings.get().context("the task was stopped")?);
             let (next, backlog) = {
-                let mut scheduler = attempt.scheduler.borrow_mut();
+                let mut scheduler = attempt.scheduler.lock().await;
                 scheduler.set_settings(settings, self.now());
                 if let Some(range) = range {
                     ensure!(
@@ -252,9 +256,9 @@ impl Task {
             if let Some(offset) = next {
                 let turn = self.clients.read_turns.acquire().await?;
                 let data = self.fetch(offset, settings.block_size).await?;
-                let has_read = attempt.scheduler.borrow_mut().on_read(offset, &data, self.now())?;
-                drop((turn, data));
-                self.charge(attempt, &settings)?;
+                let has_read = self.on_read(attempt, offset, data).await?;
+                drop(turn);
+                self.charge(attempt, &settings).await?;
                 attempt.has_read.notify_one();
                 if has_read {
                     continue;
@@ -268,10 +272,22 @@ impl Task {
         }
     }
 
+    /// Passes a response to the scheduler. Compressed batches are read in a job, so that they delay no other
+    /// partition.
+    async fn on_read(&self, attempt: &Attempt, offset: Offset, data: PartitionData) -> anyhow::Result<bool> {
+        let is_plain = complete_batches(data.records.as_deref().unwrap_or_default()).all(
+            |(header, _)| matches!(header, AnyHeader::Current(it) if it.attributes.compression() == Ok(Compression::None)),
+        );
+        let (mut scheduler, monitor) =
+            (Arc::clone(&attempt.scheduler).lock_owned().await, Arc::clone(&self.monitor));
+        let mut read = move || scheduler.on_read(offset, &data, monitor.sources.host.now().wall);
+        Ok(if is_plain { read()? } else { tokio::task::spawn_blocking(read).await?? })
+    }
+
     /// Charges the attempt's large records to its topic. Errors: the budget is used up, so they must be
     /// dropped.
-    fn charge(&self, attempt: &Attempt, settings: &Settings) -> anyhow::Result<()> {
-        let size = attempt.scheduler.borrow().size() + attempt.release_size.get();
+    async fn charge(&self, attempt: &Attempt, settings: &Settings) -> anyhow::Result<()> {
+        let size = attempt.scheduler.lock().await.size() + attempt.release_size.get();
         let excess = size.saturating_sub(settings.cache_size_max + 4 * settings.block_size);
         let (mut reserved, memory) =
             (attempt.excess.borrow_mut(), self.monitor.sources.budgets.process_memory);
@@ -333,9 +349,9 @@ impl Task {
             let limits = |it: &Settings| (it.batch_size_max, it.target.batch_size_max);
             let is_current = self.shared.settings.get().is_some_and(|it| limits(&it) == limits(started_with));
             ensure!(is_current, "the max.message.bytes of a topic has changed");
-            let release = attempt.scheduler.borrow_mut().take_release(self.now());
+            let release = attempt.scheduler.lock().await.take_release(self.now());
             let Some(release) = release else {
-                let next = attempt.scheduler.borrow().next_release();
+                let next = attempt.scheduler.lock().await.next_release();
                 let _ = timeout(self.time_until(next), attempt.has_read.notified()).await;
                 continue;
             };
@@ -346,7 +362,7 @@ impl Task {
             attempt.release_size.set(release.size);
             self.commit(producer, release).await?;
             attempt.release_size.set(0);
-            self.charge(attempt, &self.shared.settings.get().unwrap_or(*started_with))?;
+            self.charge(attempt, &self.shared.settings.get().unwrap_or(*started_with)).await?;
             attempt.committed_start.send_replace(start);
             let mut progress = self.shared.progress.borrow_mut();
             (progress.failure, progress.is_committing) = (None, false);
