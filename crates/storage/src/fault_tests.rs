@@ -167,3 +167,23 @@ fn appends_resume_when_full_disk_gains_space() {
     run.reopen();
     assert_eq!(run.log.records_from(0), run.acknowledged);
 }
+
+/// Found by seed 3643 of three nodes.
+#[test]
+fn restart_without_reboot_after_failed_sync_keeps_only_what_reaches_the_disk() {
+    let mut run = Run::new();
+    run.append();
+    run.flush();
+    run.append();
+    let kind = FaultKind::Io { torn: 0 };
+    run.log.disk.inject(Fault { operation: Some(Operation::Sync), after: 0, count: 1, kind });
+    assert!(run.log.log().flush_ticket().unwrap().unwrap().run().is_err());
+    run.log.disk.crash(CrashMode::ProcessKill);
+    run.reopen();
+    run.log.append(&batch(0, &["synced"]));
+    run.flush();
+    let synced = run.log.records_from(0);
+    run.log.disk.crash(CrashMode::LoseUnsynced);
+    run.reopen();
+    assert_eq!(run.log.records_from(0), synced);
+}

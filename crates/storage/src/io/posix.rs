@@ -324,6 +324,13 @@ impl DiskFile for PosixFile {
         retry(|| fs::fdatasync(&self.fd)).map_err(|errno| self.failed(Operation::Sync, errno))
     }
 
+    fn evict_clean_pages(&self, position: u64) {
+        // The kernel keeps a folio that starts before the range.
+        const FOLIO_SIZE_MAX: u64 = 2 << 20;
+        // This fails only for files without a page cache.
+        let _ = fs::fadvise(&self.fd, position - position % FOLIO_SIZE_MAX, None, Advice::DontNeed);
+    }
+
     fn set_len(&self, size: u64) -> Result<(), StorageError> {
         retry(|| fs::ftruncate(&self.fd, size)).map_err(|errno| self.failed(Operation::SetLen, errno))
     }

@@ -435,6 +435,13 @@ impl DiskFile for SimulatedFile {
         result
     }
 
+    fn evict_clean_pages(&self, position: u64) {
+        let mut state = self.disk.state();
+        if state.boot == self.boot {
+            state.file(self.inode).reveal_dropped_writes(position);
+        }
+    }
+
     fn set_len(&self, size: u64) -> Result<(), StorageError> {
         self.run(Operation::SetLen, |state| state.set_len(self.inode, size))
     }

@@ -264,6 +264,8 @@ impl Log {
         self.corrupt.epochs_before_scan = self.epochs.clone();
         self.corrupt.synced_end =
             (context.on_corruption == OnCorruption::KeepAll).then_some(context.recovery_point);
+        self.corrupt.unsynced_from =
+            (!context.on_corruption.is_redundant()).then_some(context.recovery_point);
         for index in first..self.segments.len() {
             report.segments_scanned += usize::from(self.segments[index].size > 0);
             let base_offset = self.segments[index].base_offset;
@@ -344,8 +346,13 @@ impl Log {
         let mut bytes = vec![0; CHUNK_SIZE.min(size as usize).max(64)];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
         let end = self.segments.get(index + 1).map_or(Offset(i64::MAX), |next| next.base_offset);
-        let mut previous: Option<Previous> = None;
+        let (mut previous, mut unsynced_from) = (None::<Previous>, self.corrupt.unsynced_from);
         while position < size {
+            // A sync of the previous process may have failed. The next one would succeed without these bytes.
+            if unsynced_from.take_if(|from| *from <= self.log_end_offset).is_some() {
+                file.evict_clean_pages(position.into());
+                reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
+            }
             if let Some(end) = self.pass_corrupt_range(base_offset, position)? {
                 ((position, self.log_end_offset), previous) = (end, None);
                 continue;

@@ -45,6 +45,8 @@ pub(super) struct File {
     pub(super) durable: Vec<u8>,
     pub(super) current: Vec<u8>,
     pub(super) changes: Vec<Change>,
+    /// A failed sync has dropped changes, which `current` may still show.
+    has_dropped_writes: bool,
     modified: Timestamp,
     cached: Cached,
 }
@@ -82,6 +84,33 @@ impl File {
     /// Evicts the file from the page cache.
     pub(super) fn evict(&mut self) {
         self.cached = Cached::Only(BTreeSet::new());
+    }
+
+    /// Reloads the clean pages from `position` on. A page that was changed again is written whole.
+    pub(super) fn reveal_dropped_writes(&mut self, position: u64) {
+        if !self.has_dropped_writes {
+            return;
+        }
+        let mut on_disk = self.durable.clone();
+        let mut dirty = BTreeMap::new();
+        for change in &self.changes {
+            change.apply(&mut on_disk, usize::MAX);
+            if let Change::Write { at, position, bytes } = change {
+                dirty.extend(
+                    (position / PAGE..(position + bytes.len()).div_ceil(PAGE)).map(|page| (page, *at)),
+                );
+            }
+        }
+        on_disk.resize(self.current.len(), 0);
+        let pages = self.current.chunks_mut(PAGE).zip(on_disk.chunks(PAGE)).enumerate();
+        for (page, (cached, on_disk)) in pages.skip(position as usize / PAGE) {
+            match dirty.get(&page) {
+                Some(&at) => {
+                    self.changes.push(Change::Write { at, position: page * PAGE, bytes: cached.to_vec() })
+                }
+                None => cached.copy_from_slice(on_disk),
+            }
+        }
     }
 
     /// Returns the byte range of a read, clamped to the file.
@@ -350,7 +379,9 @@ impl State {
     /// Permanently drops a file's unsynced changes after a failed sync.
     pub(super) fn forget_file(&mut self, inode: InodeId) {
         if !self.faults.is_powered_off() {
-            self.file(inode).changes.clear();
+            let file = self.file(inode);
+            file.changes.clear();
+            file.has_dropped_writes = true;
             self.has_lost_writes = true;
         }
     }
