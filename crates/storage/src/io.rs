@@ -175,8 +175,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Returns the file descriptor for `sendfile`, or `None` if this is not a real file.
     fn as_fd(&self) -> Option<BorrowedFd<'_>>;
 
-    /// Evicts the pages from `position` on that are not waiting to be written, so that reads return what is or
-    /// will be on the disk. Linux keeps the pages of a failed sync readable, but never writes them.
+    /// Evicts the pages from `position` on that are not waiting to be written, so that reads return what is
+    /// or will be on the disk. Linux keeps the pages of a failed sync readable, but never writes them.
     fn evict_clean_pages(&self, _position: u64) {}
 
     /// Returns the number of heap bytes that hold the file's content, which is 0 for a real file.

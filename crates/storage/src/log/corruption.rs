@@ -75,7 +75,8 @@ pub(super) struct KeptRanges {
     pub(super) epochs_before_scan: LeaderEpochs,
     /// The recovery point of that scan, with [`OnCorruption::KeepAll`](crate::recovery::OnCorruption).
     pub(super) synced_end: Option<Offset>,
-    /// The offset from which that scan does not trust the page cache, unless other replicas can repair the log.
+    /// The offset from which that scan does not trust the page cache, unless other replicas can repair the
+    /// log.
     pub(super) unsynced_from: Option<Offset>,
 }
 
