@@ -19,6 +19,7 @@ const TOPIC_KEYS: &str = "OTHER_TOPIC_KEYS";
 /// The code in which configs take effect.
 const READERS: &[&str] = &[
     "crates/metadata/src/authorizer.rs",
+    "crates/metadata/src/config/schemas.rs",
     "crates/metadata/src/config/support.rs",
     "crates/metadata/src/controller",
     "crates/metadata/src/controller.rs",

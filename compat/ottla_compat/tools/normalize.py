@@ -42,8 +42,8 @@ MASKS = [
 ]
 # The topic configs that Kafka 4.3 lacks: those of Ottla, and those of Kafka 4.4.
 OTTLA_ONLY_CONFIG = re.compile(
-    r"^  (ack\.durability|ottla\.[a-z.]+|errors\.deadletterqueue\.[a-z.]+|max\.decompressed\.message\.bytes"
-    r"|remote\.copy\.lag\.(bytes|ms))=.*\n?",
+    r"^  (ack\.durability|(ottla|confluent)\.[a-z.]+|errors\.deadletterqueue\.[a-z.]+"
+    r"|max\.decompressed\.message\.bytes|remote\.copy\.lag\.(bytes|ms))=.*\n?",
     re.M,
 )
 TOPIC_CONFIGS = re.compile(r"(?<=\tConfigs: ).*$", re.M)

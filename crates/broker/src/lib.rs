@@ -21,6 +21,7 @@ pub mod node;
 pub mod peer;
 pub mod quota;
 pub mod request;
+pub mod schemas;
 pub mod security;
 pub mod shard;
 pub mod telemetry;

@@ -30,6 +30,8 @@ pub struct ShardMetrics {
     pub invalid_crc_batches: u64,
     /// Produced batches whose condition did not hold.
     pub append_conflicts: u64,
+    /// Produced batches with a record that lacks a registered schema, or does not match it.
+    pub schema_rejections: u64,
     /// Records of share groups that have begun a retry backoff.
     pub backed_off_records: u64,
     /// Records of share groups that have expired.
@@ -106,6 +108,7 @@ impl ShardMetrics {
         self.replication.reassignment_bytes_out += other.replication.reassignment_bytes_out;
         self.invalid_crc_batches += other.invalid_crc_batches;
         self.append_conflicts += other.append_conflicts;
+        self.schema_rejections += other.schema_rejections;
         self.backed_off_records += other.backed_off_records;
         self.expired_records += other.expired_records;
         self.repaired_ranges += other.repaired_ranges;

@@ -15,6 +15,7 @@
 //!
 //! A component calls only those below it. It reports upward with events, which [`Shard`] delivers.
 
+use crate::schemas::SchemaValidator;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,6 +143,8 @@ pub struct ShardSetup {
     pub disk: Arc<dyn Disk>,
     /// The object store, shared with the other shards. Present exactly if the config enables tiered storage.
     pub remote_storage: Option<Arc<RemoteStorage>>,
+    /// The node's schemas. Without them, a topic that validates accepts nothing.
+    pub schemas: Option<Arc<dyn SchemaValidator>>,
     /// The log directories, with the replicas found in them.
     pub log_dirs: LogDirs,
     /// The source of static and dynamic configs.
@@ -186,6 +189,7 @@ impl Shard {
             identity: setup.identity,
             disk: setup.disk,
             remote_storage: setup.remote_storage,
+            schemas: setup.schemas,
             // The shard of the controller listeners starts before the node has caught up with the log.
             authorizer: match setup.id.0 < setup.shard_count.max(1) {
                 true => Authorizer::new(&config, &setup.image),

@@ -66,6 +66,16 @@ pub fn check_addresses(config: &BrokerConfig) -> anyhow::Result<()> {
         let (host, port) = parse_http_listener(text)?;
         listeners.push(("ottla.http.listener", host, port));
     }
+    for (key, text) in [
+        ("ottla.registry.listener", &config.registry.listener),
+        ("ottla.rest.listener", &config.registry.rest_listener),
+    ] {
+        // The default yields to any other listener.
+        if let Some(text) = text.as_ref().filter(|text| *text != "localhost:8081") {
+            let (host, port) = crate::hosts::parse_listener(key, text)?;
+            listeners.push((key, host, port));
+        }
+    }
     let is_wildcard = |host: &str| matches!(host, "" | "0.0.0.0" | "::");
     for (index, &(name, host, port)) in listeners.iter().enumerate() {
         ensure!(

@@ -15,16 +15,20 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 ///
 /// Errors: the value is not `HOST:PORT`.
 pub fn parse_http_listener(text: &str) -> anyhow::Result<(&str, u16)> {
-    let parts = text.rsplit_once(':').filter(|_| !text.contains('/'));
-    let address = parts.and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)));
-    address.with_context(|| {
-        format!("ottla.http.listener (--http-listen) must be HOST:PORT or empty, not `{text}`")
-    })
+    parse_listener("ottla.http.listener (--http-listen)", text)
 }
 
-/// Returns the hosts in `ottla.http.listener` and `ottla.http.allowed.hosts`.
+/// Like [`parse_http_listener`], for the value of `key`.
+pub fn parse_listener<'a>(key: &str, text: &'a str) -> anyhow::Result<(&'a str, u16)> {
+    let parts = text.rsplit_once(':').filter(|_| !text.contains('/'));
+    let address = parts.and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)));
+    address.with_context(|| format!("{key} must be HOST:PORT or empty, not `{text}`"))
+}
+
+/// Returns the hosts of the HTTP listeners, and those in `ottla.http.allowed.hosts`.
 pub fn configured_hosts(config: &BrokerConfig) -> impl Iterator<Item = String> {
-    config.monitor.listener.iter().chain(&config.monitor.allowed_hosts).map(|address| host_of(address))
+    let listeners = [&config.monitor.listener, &config.registry.listener, &config.registry.rest_listener];
+    listeners.into_iter().flatten().chain(&config.monitor.allowed_hosts).map(|address| host_of(address))
 }
 
 /// Returns the host of `HOST[:PORT]`, in lower case and without brackets or a final dot.

@@ -97,7 +97,12 @@ fn split(name: &str) -> (&'static str, &str) {
 
 /// Returns `true` if an empty variable sets `key` to the empty value, instead of counting as unset.
 fn has_empty_value(key: &str) -> bool {
-    let keys = ["ssl.endpoint.identification.algorithm", "ottla.http.listener", "controller.quorum.voters"];
+    let keys = [
+        "ssl.endpoint.identification.algorithm",
+        "ottla.http.listener",
+        "ottla.registry.listener",
+        "controller.quorum.voters",
+    ];
     keys.iter().any(|known| key.ends_with(known))
 }
 

@@ -17,6 +17,7 @@ pub mod markdown;
 mod number_set;
 mod placeholder;
 pub mod queues;
+pub mod schemas;
 mod section;
 mod static_config;
 pub mod support;
@@ -30,7 +31,7 @@ pub use broker::{
     AuthorizerConfig, BalancerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig,
     DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
     MetadataLogConfig, MigrationPolicy, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig,
-    QuorumVoter, QuotaConfig, QuotaWindows, RemoteMetadataTopicConfig, RemoteStorageConfig,
+    QuorumVoter, QuotaConfig, QuotaWindows, RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig,
     ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
     TransactionConfig,
 };

@@ -14,12 +14,15 @@ pub const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_sta
 /// The topic with the states of the remote segments. As in Kafka, it is not one of [`INTERNAL_TOPICS`].
 pub const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 
+/// The topic of the schema registry. It always has conditional append, which keeps the ids unique.
+pub const SCHEMAS: &str = "_schemas";
+
 /// Returns the broker config key that provides the replication factor of `topic` if it is created without
 /// one.
 #[must_use]
 pub fn replication_factor_key(topic: &str) -> &'static str {
     match topic {
-        "__consumer_offsets" | REMOTE_LOG_METADATA => "offsets.topic.replication.factor",
+        "__consumer_offsets" | REMOTE_LOG_METADATA | SCHEMAS => "offsets.topic.replication.factor",
         "__transaction_state" => "transaction.state.log.replication.factor",
         "__share_group_state" => "share.coordinator.state.topic.replication.factor",
         _ => "default.replication.factor",

@@ -15,6 +15,8 @@ use crate::report::{AnyQuery, BalancerQuery, BalancerReport, InternalTopics, Int
 
 /// Maximum time to wait for one node, so that a frozen node delays a page only briefly.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for the schema registry, which may wait for other nodes itself.
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum time to wait for the quorum's leader.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -65,7 +67,7 @@ pub enum QueryError {
     #[error("{}", .0.message())]
     Rejected(ErrorCode),
     /// The node did not respond in time.
-    #[error("no response within {QUERY_TIMEOUT:?}")]
+    #[error("no response in time")]
     TimedOut,
     /// The result has an unknown form, because the node runs another version.
     #[error("failed to decode the result: {0}")]
@@ -115,6 +117,7 @@ impl Cluster {
     /// Sends a query to one broker's monitor.
     pub async fn query<Q: Query>(&self, node: BrokerId, query: &Q) -> Result<Q::Result, QueryError> {
         let query: AnyQuery = query.clone().into();
+        let timeout = if matches!(query, AnyQuery::Registry(_)) { REGISTRY_TIMEOUT } else { QUERY_TIMEOUT };
         let request = OttlaQueryRequest { query: serde_json::to_vec(&query)?.into() };
         let exchange = async {
             let connection = self.client.connection(node).await?;
@@ -125,7 +128,7 @@ impl Cluster {
                 code => Err(QueryError::Rejected(code)),
             }
         };
-        tokio::time::timeout(QUERY_TIMEOUT, exchange).await.unwrap_or(Err(QueryError::TimedOut))
+        tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(QueryError::TimedOut))
     }
 
     /// Sends a query whose result is the same on every node to one broker after another, until one responds.

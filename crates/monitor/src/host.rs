@@ -1,14 +1,16 @@
 //! The interface between a monitor and the shell of its node.
 
+use ottla_broker::request::RequestContext;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_broker::message::NodeResponse;
 use ottla_broker::shard::Shard;
-use ottla_client::ConnectionOptions;
+use ottla_client::{BoxFuture, ConnectionOptions};
 use ottla_protocol::time::Now;
 use tokio::sync::oneshot;
 
+use crate::report::{RegistryQuery, RegistryReport, RegistryResponse};
 use crate::usage::ConnectionPage;
 
 /// The shell of the node that a monitor samples. No method blocks.
@@ -31,6 +33,16 @@ pub trait Host: Send + Sync {
 
     /// Returns the number of failed TLS handshakes of each listener.
     fn failed_handshakes(&self) -> BTreeMap<Arc<str>, u64>;
+
+    /// Passes a request to the schema registry, with the rights of the sender of `context`.
+    fn call_registry(
+        &self,
+        query: RegistryQuery,
+        context: &RequestContext,
+    ) -> BoxFuture<'static, RegistryResponse>;
+
+    /// Returns the state of the schema registry.
+    fn registry_report(&self) -> RegistryReport;
 }
 
 /// A request of the monitor, which a shard's thread handles between two rounds.

@@ -35,6 +35,7 @@ pub mod queue;
 mod queue_state;
 pub mod queues;
 pub mod recent_lines;
+mod registry;
 pub mod report;
 mod result_size;
 mod route;

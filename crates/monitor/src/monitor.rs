@@ -3,6 +3,7 @@
 //!
 //! It runs on its own thread, with the HTTP listener. A query therefore costs a shard only its framing.
 
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use ottla_broker::message::{NodeRequest, NodeResponse};
 use ottla_broker::request::response::encode_frame;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 
 use crate::metrics::{self, Writer};
 use crate::queue::QueryReceiver;
@@ -36,6 +39,8 @@ pub struct Monitor {
     pub(crate) clients: clients::Clients,
     pub(crate) queues: queue_state::QueueState,
     pub(crate) balancer: Mutex<Option<BalancerReport>>,
+    /// Allows one blocking thread to encode the responses of the registry.
+    encodings: Semaphore,
 }
 
 impl Monitor {
@@ -49,6 +54,7 @@ impl Monitor {
             clients: Default::default(),
             queues: Default::default(),
             balancer: Mutex::default(),
+            encodings: Semaphore::new(1),
         })
     }
 
@@ -80,19 +86,35 @@ impl Monitor {
 
     /// Responds to one query at a time, on another thread, so that a flood of them delays only queries.
     async fn serve(self: &Arc<Self>, mut queries: QueryReceiver) {
-        while let Some(NodeRequest { shard, request, context, body, .. }) = queries.recv().await {
+        let mut forwarded = JoinSet::new();
+        while let Some(query) = queries.recv().await {
             let monitor = Arc::clone(self);
+            let (shard, request) = (query.shard, query.request);
             let responding = tokio::task::spawn_blocking(move || {
-                let query = serde_json::from_slice(&body).map_err(|_| ErrorCode::INVALID_REQUEST);
-                let viewer = Viewer::new(&monitor.sources, &context);
-                let response = match query.and_then(|query| monitor.result_of(&viewer, &query)) {
-                    Ok(result) => OttlaQueryResponse { result: result.into(), ..Default::default() },
-                    Err(code) => OttlaQueryResponse::from_error(code),
+                let result = match serde_json::from_slice(&query.body) {
+                    Ok(AnyQuery::Registry(inner)) => return ControlFlow::Continue((inner, query)),
+                    Ok(inner) => monitor.result_of(&Viewer::new(&monitor.sources, &query.context), &inner),
+                    Err(_) => Err(ErrorCode::INVALID_REQUEST),
                 };
-                encode_frame(&context, &response)
+                ControlFlow::Break(encode_frame(&query.context, &response_of(result)))
             });
-            let frame = responding.await.ok().flatten();
-            self.sources.respond(NodeResponse { shard, request, frame });
+            match responding.await.unwrap_or(ControlFlow::Break(None)) {
+                ControlFlow::Break(frame) => self.sources.respond(NodeResponse { shard, request, frame }),
+                // The registry has its own thread and limits, and may wait for other nodes.
+                ControlFlow::Continue((inner, NodeRequest { context, .. })) => {
+                    let (monitor, call) =
+                        (Arc::clone(self), self.sources.host.call_registry(inner, &context));
+                    forwarded.spawn(async move {
+                        let response = call.await;
+                        let encode =
+                            move || encode_frame(&context, &response_of(to_json(&response, RESULT_SIZE_MAX)));
+                        let _turn = monitor.encodings.acquire().await;
+                        let frame = tokio::task::spawn_blocking(encode).await.ok().flatten();
+                        monitor.sources.respond(NodeResponse { shard, request, frame });
+                    });
+                    while forwarded.try_join_next().is_some() {}
+                }
+            }
         }
     }
 
@@ -145,6 +167,8 @@ impl Monitor {
             AnyQuery::Clients(query) => json(query, &clients.list(viewer, query)?),
             AnyQuery::Client(query) => json(query, &clients.describe(viewer, query)?),
 
+            AnyQuery::Registry(_) => Err(ErrorCode::INVALID_REQUEST),
+
             AnyQuery::Findings(query) => {
                 let findings = [
                     partitions.findings(self, viewer),
@@ -153,12 +177,20 @@ impl Monitor {
                     clients.findings(self, viewer),
                     budgets::findings(&self.sources, viewer),
                     balancer::findings(self, viewer),
+                    crate::registry::findings(self, viewer),
                     fences::findings(&self.sources, viewer),
                     logged_errors::findings(self.sources.config.node.id, viewer),
                 ];
                 json(query, &findings.concat())
             }
         }
+    }
+}
+
+fn response_of(result: Result<Vec<u8>, ErrorCode>) -> OttlaQueryResponse {
+    match result {
+        Ok(result) => OttlaQueryResponse { result: result.into(), ..Default::default() },
+        Err(code) => OttlaQueryResponse::from_error(code),
     }
 }
 

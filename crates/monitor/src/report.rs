@@ -12,6 +12,7 @@ mod groups;
 mod health;
 mod node;
 mod queues;
+mod registry;
 mod tiering;
 mod topics;
 
@@ -26,6 +27,7 @@ pub use groups::*;
 pub use health::*;
 pub use node::*;
 pub use queues::*;
+pub use registry::*;
 pub use tiering::*;
 pub use topics::*;
 
@@ -83,6 +85,7 @@ queries! {
     LogRanges(LogRangesQuery) -> Vec<Option<LogRange>>;
     Clients(ClientsQuery) -> Listing<ClientReport>;
     Client(ClientQuery) -> Listing<ClientDetails>;
+    Registry(RegistryQuery) -> RegistryResponse;
     Findings(FindingsQuery) -> Vec<Finding>;
 }
 

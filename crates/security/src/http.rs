@@ -93,6 +93,34 @@ impl Endpoint {
         Ok((status, read_body(response)?))
     }
 
+    /// Sends a request for `path` below the URL, and returns the status and the body of the response.
+    ///
+    /// Errors: there is no response, or its body has more than `size_max` bytes.
+    pub fn send(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+        size_max: u64,
+    ) -> Result<(u16, Vec<u8>), HttpError> {
+        let failed = |error: &dyn std::fmt::Display| HttpError::Transport(error.to_string());
+        let request = ureq::http::Request::builder().method(method).uri(format!("{}{path}", self.url));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let (request, body) = match body {
+            "" => (request, ureq::SendBody::none()),
+            _ => {
+                let reader = std::io::Cursor::new(body.to_owned());
+                (request.header("content-length", body.len()), ureq::SendBody::from_owned_reader(reader))
+            }
+        };
+        let request = self.agent.configure_request(request.body(body).map_err(|error| failed(&error))?);
+        let request = request.http_status_as_error(false).max_redirects(0).build();
+        let mut response = self.agent.run(request).map_err(|error| failed(&error))?;
+        let body = response.body_mut().with_config().limit(size_max).read_to_vec();
+        Ok((response.status().as_u16(), body.map_err(|error| failed(&error))?))
+    }
+
     /// Posts a form with this `Authorization` header, and returns the response body. Errors: as for `get`.
     pub fn post_form(&self, authorization: &str, form: &[(&str, &str)]) -> Result<Vec<u8>, HttpError> {
         let request = self.agent.post(&self.url).header("authorization", authorization);

@@ -8,6 +8,7 @@
 //! | `/login`, `/logout` | [`gate::check_request`] |
 //! | all others | [`gate::check_request`] and [`gate::add_session`] |
 
+mod api;
 mod browser;
 mod clusters;
 mod connections;
@@ -38,6 +39,8 @@ use axum::response::Response;
 use ottla_console::{HttpError, view};
 use tokio::sync::watch;
 
+pub(crate) use self::api::{Api, ApiListener, ApiRequest, RequestMemory, Requester, to_api};
+pub(crate) use self::clusters::Clusters;
 use self::connections::Connections;
 use self::gate::Gate;
 pub(crate) use self::listener::{HttpEndpoint, HttpListener};

@@ -48,6 +48,9 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     if let Some(http) = supervisor.http().filter(|_| !prints_only_address) {
         std::io::stdout().write_all(format!("console {}\n", http.url()).as_bytes())?;
     }
+    for (name, url) in supervisor.api_urls.iter().filter(|_| !prints_only_address) {
+        std::io::stdout().write_all(format!("{name} {url}\n").as_bytes())?;
+    }
     let mut signals = match early_signals {
         Some(signals) => signals,
         None => {

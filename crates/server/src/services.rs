@@ -6,6 +6,9 @@
 
 mod balancer;
 mod delays;
+mod registry;
+mod rest;
+mod turns;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,52 +18,68 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use ottla_monitor::{Monitor, Sources};
 use tokio::sync::oneshot;
 
+pub(crate) use self::registry::SharedRegistry;
+
 /// Time between two checks of a role.
 const ROLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The same until the node has started, so that its listeners serve soon after.
+const START_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of threads for the jobs of one service.
-const JOB_THREADS_MAX: usize = 4;
+const JOB_THREADS_MAX: usize = 8;
+
+/// The parts of a node that services use.
+#[derive(Clone)]
+pub(crate) struct Context {
+    pub monitor: Arc<Monitor>,
+    pub registry: Arc<SharedRegistry>,
+    /// Maximum number of connections to one service.
+    pub connection_count_max: usize,
+}
 
 /// The definition of a service.
-struct Service {
+struct Definition {
     /// The name of its thread.
     name: &'static str,
     /// Returns `true` if the service should run on this node. It must not block.
     has_role: fn(&Sources) -> bool,
     /// Runs the service until the future is dropped. It reports its failures to the monitor, and retries.
-    run: fn(Arc<Monitor>) -> LocalBoxFuture<'static, ()>,
+    run: fn(Context) -> LocalBoxFuture<'static, ()>,
 }
 
-const SERVICES: [Service; 2] = [balancer::SERVICE, delays::SERVICE];
+const SERVICES: [Definition; 4] = [balancer::SERVICE, delays::SERVICE, registry::SERVICE, rest::SERVICE];
 
 /// Starts and stops the services with their roles, until the future is dropped, which stops them all.
-pub(crate) async fn run(monitor: &Arc<Monitor>) {
-    join_all(SERVICES.iter().map(|service| supervise(service, monitor))).await;
+pub(crate) async fn run(context: &Context) {
+    while !context.monitor.sources.has_started.load(Ordering::Relaxed) {
+        tokio::time::sleep(START_INTERVAL).await;
+    }
+    join_all(SERVICES.iter().map(|service| supervise(service, context))).await;
 }
 
-async fn supervise(service: &Service, monitor: &Arc<Monitor>) {
-    let sources = &monitor.sources;
+async fn supervise(service: &Definition, context: &Context) {
+    let sources = &context.monitor.sources;
     let (mut stop, mut thread) = (None, None::<std::thread::JoinHandle<()>>);
     loop {
-        tokio::time::sleep(ROLE_INTERVAL).await;
         // A thread that is stopping may be in the middle of a computation.
         thread.take_if(|thread| thread.is_finished());
-        if !sources.has_started.load(Ordering::Relaxed) || !(service.has_role)(sources) {
+        if !(service.has_role)(sources) {
             drop(stop.take());
         } else if thread.is_none() {
-            match start(service, Arc::clone(monitor)) {
+            match start(service, context.clone()) {
                 Ok(started) => (stop, thread) = (Some(started.0), Some(started.1)),
                 Err(error) => {
                     tracing::warn!(service = service.name, %error, "failed to start a service; retrying")
                 }
             }
         }
+        tokio::time::sleep(ROLE_INTERVAL).await;
     }
 }
 
 /// Starts a service's thread, which ends when the sender is dropped.
 fn start(
-    service: &Service,
-    monitor: Arc<Monitor>,
+    service: &Definition,
+    context: Context,
 ) -> std::io::Result<(oneshot::Sender<()>, std::thread::JoinHandle<()>)> {
     let (run, (stop, stopped)) = (service.run, oneshot::channel());
     let thread = std::thread::Builder::new().name(service.name.to_owned()).spawn(move || {
@@ -71,7 +90,7 @@ fn start(
         };
         runtime.block_on(async {
             tokio::select! {
-                () = run(monitor) => {}
+                () = run(context) => {}
                 _ = stopped => {}
             }
         });

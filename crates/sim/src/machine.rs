@@ -492,6 +492,7 @@ impl ShardFactory {
     pub fn make(&self, sim: &Sim, id: u16, start: &BrokerStart, now: Now) -> Result<Shard, String> {
         let node_id: BrokerId = self.identity.node_id;
         let setup = ShardSetup {
+            schemas: None,
             secret_seed: secret_seed(id, now),
             id: ShardId(id),
             shard_count: self.shard_count,

@@ -67,6 +67,12 @@ pub enum BatchRejection {
     /// A record has an invalid queue header: INVALID_RECORD (87).
     #[error("{}", .0.message)]
     Header(RejectedRecord),
+    /// A record lacks a registered schema, or does not match it: INVALID_RECORD (87).
+    #[error("{}", .0.message)]
+    Schema(RejectedRecord),
+    /// The schemas cannot be read now: REQUEST_TIMED_OUT (7), on which clients retry.
+    #[error("the topic validates schemas, but this broker cannot read the topic _schemas")]
+    SchemasUnavailable,
     /// A compressed batch whose offset deltas do not count up from 0: INVALID_RECORD (87). Kafka 4.3.1 fails
     /// on it.
     #[error("the offset deltas of a compressed batch must be consecutive from 0")]
@@ -95,7 +101,9 @@ impl From<&BatchRejection> for ErrorCode {
     fn from(rejection: &BatchRejection) -> Self {
         match rejection {
             BatchRejection::Timestamps(_) => Self::INVALID_TIMESTAMP,
+            BatchRejection::SchemasUnavailable => Self::REQUEST_TIMED_OUT,
             BatchRejection::Records(_)
+            | BatchRejection::Schema(_)
             | BatchRejection::Header(_)
             | BatchRejection::Offsets
             | BatchRejection::DependentBlocks => Self::INVALID_RECORD,

@@ -1,5 +1,7 @@
 //! Resolution of broker and topic configs from their static and dynamic layers.
 
+use ottla_metadata::config::schemas::SchemaRules;
+use ottla_metadata::topic_name::SCHEMAS;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,6 +86,8 @@ pub struct EffectiveTopicConfig {
     pub log: Arc<LogConfig>,
     /// The validation rules for produced batches.
     pub rules: BatchRules,
+    /// The rules for the schemas of their records, if there are any.
+    pub schemas: Option<SchemaRules>,
     /// `true` if an acks=all write waits for a sync on every in-sync replica (`ack.durability`,
     /// `flush.messages=1`).
     pub ack_waits_for_sync: bool,
@@ -121,13 +125,16 @@ impl EffectiveTopicConfig {
         // Source: Kafka `UnifiedLog.isRemoteLogEnabled`.
         topic.remote_storage_enable &=
             !(topic.cleanup_policy.compact || is_internal(name) || is_remote_metadata);
+        topic.conditional_append_enable |= name == SCHEMAS;
         let mut config = Self::new(topic, broker);
+        config.schemas = SchemaRules::of(name, &config.topic);
         // Without eligible leader replicas, the last member of the ISR is elected even after it has lost
         // power.
         config.ack_waits_for_sync |=
             config.topic.ack_durability == AckDurability::Auto && !image.features.is_elr_enabled();
-        // Its records allow the deletion of local segments, so they must survive a power loss of all nodes.
-        config.ack_waits_for_sync |= is_remote_metadata;
+        // Their records allow the deletion of local segments, or assign ids, so they must survive a power
+        // loss of all nodes.
+        config.ack_waits_for_sync |= is_remote_metadata || name == SCHEMAS;
         config
     }
 
@@ -141,6 +148,7 @@ impl EffectiveTopicConfig {
         Self {
             log: Arc::new(log_config(&topic, broker)),
             rules: batch_rules(&topic),
+            schemas: None,
             ack_waits_for_sync: topic.ack_needs_sync() || topic.flush_messages == 1,
             lacks_remote_storage: topic.remote_storage_enable && !broker.remote_storage.is_enabled,
             topic,

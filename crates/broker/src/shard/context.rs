@@ -1,6 +1,7 @@
 //! The state that every component of a shard needs: identity, configuration, metadata image, budgets and
 //! [`Rpc`].
 
+use crate::schemas::SchemaValidator;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +64,7 @@ pub(crate) struct ShardContext {
     pub disk: Arc<dyn Disk>,
     /// The object store; `None` unless the config enables tiered storage.
     pub remote_storage: Option<Arc<RemoteStorage>>,
+    pub schemas: Option<Arc<dyn SchemaValidator>>,
     pub source: ConfigResolver,
     pub config: Arc<BrokerConfig>,
     pub image: Arc<MetadataImage>,

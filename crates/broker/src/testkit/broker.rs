@@ -293,6 +293,7 @@ impl BrokerHost {
         let storage =
             options.store.clone().map(|store| Arc::new(RemoteStorage::new(Arc::new(store), "", 1 << 20)));
         let setup = |id| ShardSetup {
+            schemas: None,
             // As in production, no two shards or starts have the same secrets.
             secret_seed: std::array::from_fn(|index| [id as u8, self.boot_count][index % 2]),
             id: ShardId(id),

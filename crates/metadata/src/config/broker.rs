@@ -17,7 +17,7 @@ use super::{ConfigDef, Listener, TokenSecret, TopicConfig};
 use crate::topic_name::INTERNAL_TOPICS;
 
 /// The keys that the sections declare.
-pub(super) const SECTION_KEYS: [&[ConfigDef]; 22] = [
+pub(super) const SECTION_KEYS: [&[ConfigDef]; 23] = [
     BalancerConfig::KEYS,
     MonitorConfig::KEYS,
     NodeConfig::KEYS,
@@ -38,6 +38,7 @@ pub(super) const SECTION_KEYS: [&[ConfigDef]; 22] = [
     ShareGroupConfig::KEYS,
     DeadLetterConfig::KEYS,
     DelayConfig::KEYS,
+    RegistryConfig::KEYS,
     ShareCoordinatorConfig::KEYS,
     TransactionConfig::KEYS,
 ];
@@ -87,6 +88,8 @@ pub struct BrokerConfig {
     pub dead_letters: DeadLetterConfig,
     /// Delay topics.
     pub delays: DelayConfig,
+    /// The schema registry and the HTTP producer.
+    pub registry: RegistryConfig,
     /// The share coordinator.
     pub share_coordinator: ShareCoordinatorConfig,
     /// Transactions and producer ids.
@@ -798,6 +801,33 @@ section! {
         size_max: usize = key("group.share.max.size", Int, Text("200"), Between(1.0, 1000.0), ReadOnly, "maximum number of members in a group", Implemented);
         sessions_max: i32 = key("group.share.max.share.sessions", Int, Text("2000"), AtLeast(1.0), ReadOnly, "share session cache size", Implemented);
         initialize_retry_interval_ms: i64 = internal("group.share.initialize.retry.interval.ms", Int, Text("30000"), AtLeast(1.0), ReadOnly, "retry interval of share-partition initialization", Implemented);
+    }
+}
+
+section! {
+    /// The schema registry and the HTTP producer (docs/decisions/0063).
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct RegistryConfig from keys {
+        /// `ottla.registry.listener`, or `None` if it is empty.
+        listener: Option<String> {
+            let address: String = key("ottla.registry.listener", String, Text(""), Any, ReadOnly, "HOST:PORT of the schema registry; empty = this node accepts no changes to schemas; without process.roles the default is localhost:8081, if that port is free", Implemented);
+            => Some(address).filter(|address| !address.is_empty())
+        };
+        group_id: String = key("ottla.registry.group.id", String, Text("schema-registry"), NotEmptyText, ReadOnly, "group of Confluent's registry or Karapace; while it has members, Ottla only reads the topic _schemas", Implemented);
+        memory_max: usize = key("ottla.registry.memory.max.bytes", Long, Text("268435456"), AtLeast(1048576.0), ClusterWide, "estimated memory of all schemas at which the largest user can register no more; other users have a quarter more", Implemented);
+        /// `ottla.registry.external.url`, or `None` if it is empty.
+        external_url: Option<super::schemas::SecretUrl> {
+            let url: Option<String> = key("ottla.registry.external.url", Password, Null, Any, ReadOnly, "URL of a registry elsewhere, such as https://USER:PASSWORD@HOST, from which the console, the command line and the HTTP producer read schemas", Implemented);
+            => url.filter(|url| !url.is_empty()).map(super::schemas::SecretUrl)
+        };
+        external_ca_file: Option<String> = key("ottla.registry.external.ca.file", String, Null, Any, ReadOnly, "PEM file with the certificates to trust for that URL; by default those of the system", Implemented);
+        /// `ottla.rest.listener`, or `None` if it is empty.
+        rest_listener: Option<String> {
+            let address: String = key("ottla.rest.listener", String, Text(""), Any, ReadOnly, "HOST:PORT for producing over HTTP, with the API of Confluent's REST Proxy; empty = off", Implemented);
+            => Some(address).filter(|address| !address.is_empty())
+        };
+        request_memory_max: usize = key("ottla.http.request.memory.max.bytes", Long, Text("134217728"), AtLeast(33554432.0), ReadOnly, "memory for the requests in progress, for the registry and again for the HTTP producer; beyond it, their largest user gets the status 429", Implemented);
+        rest_body_size_max: usize = key("ottla.rest.request.max.bytes", Long, Text("4194304"), Between(1024.0, 104857600.0), ReadOnly, "maximum size of the body of a request to the HTTP producer", Implemented);
     }
 }
 

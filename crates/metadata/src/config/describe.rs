@@ -359,10 +359,10 @@ impl ConfigEntry {
     }
 }
 
-/// Returns `true` if the key is specific to Ottla, and so unknown to Kafka's tools.
+/// Returns `true` if the key is Ottla's or Confluent's, and so unknown to Kafka's tools.
 #[must_use]
 pub fn is_ottla_key(name: &str) -> bool {
-    name == "ack.durability" || name.starts_with("ottla.")
+    name == "ack.durability" || name.starts_with("ottla.") || name.starts_with("confluent.")
 }
 
 /// Returns the definition of a key for this resource type.

@@ -33,11 +33,15 @@ pub const TOPIC_KEYS: [&str; 3] = [CONDITIONAL_APPEND, DELAY_SOURCE, DELAY_TARGE
 /// The group configs that turn a feature on.
 pub const GROUP_KEYS: [&str; 3] = [BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING];
 
-/// Returns `true` if this config turns a queue feature on, so that all brokers must run Ottla.
+/// Returns `true` if this config turns a queue feature or validation on, so that all brokers must run Ottla.
 #[must_use]
 pub fn needs_ottla(kind: ConfigResourceType, key: &str, value: &str) -> bool {
     let def = match kind {
-        ConfigResourceType::Topic if TOPIC_KEYS.contains(&key) => topic_def(key),
+        ConfigResourceType::Topic
+            if TOPIC_KEYS.contains(&key) || super::schemas::TOPIC_KEYS.contains(&key) =>
+        {
+            topic_def(key)
+        }
         ConfigResourceType::Group if GROUP_KEYS.contains(&key) => group_def(key),
         _ => None,
     };

@@ -8,6 +8,7 @@
 //! exports. This file has the other keys. `xtask/src/configs.rs` parses it, so each row must stay on one
 //! line.
 
+use super::describe::is_ottla_key;
 use std::sync::LazyLock;
 
 use super::TopicConfig;
@@ -95,10 +96,6 @@ pub(super) static OTTLA_TOPIC_CONFIGS: Table = LazyLock::new(|| topic_keys(is_ot
 
 /// Definitions, sorted by name.
 type Table = LazyLock<Vec<ConfigDef>>;
-
-fn is_ottla_key(name: &str) -> bool {
-    name.starts_with("ottla.") || name == "ack.durability"
-}
 
 fn broker_keys(is_selected: fn(&str) -> bool) -> Vec<ConfigDef> {
     sorted(SECTION_KEYS.into_iter().flatten().chain(OTHER_BROKER_KEYS), is_selected)

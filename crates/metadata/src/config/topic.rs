@@ -1,5 +1,6 @@
 //! Typed topic configs, as used by logs and partitions.
 
+use super::schemas::{STRATEGIES, SubjectStrategy, ValidationLevel};
 use ottla_protocol::record::{Compression, TimestampType};
 use ottla_protocol::types::{BrokerId, CleanupPolicy};
 
@@ -84,6 +85,10 @@ topic_config! {
     /// `None` keeps the producer's codec.
     compression_type: Option<Compression> = key("compression.type", String, Text("producer"), OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), OnResource, "default codec of stored batches; producer = keep", Implemented);
     compression_zstd_level: i32 = key("compression.zstd.level", Int, Text("3"), Between(-131072.0, 22.0), OnResource, "zstd level", Implemented);
+    confluent_key_schema_validation: bool = key("confluent.key.schema.validation", Boolean, Text("false"), Any, OnResource, "Confluent's name for ottla.key.schema.validation=id", Implemented);
+    confluent_key_subject_name_strategy: SubjectStrategy = key("confluent.key.subject.name.strategy", String, Text(STRATEGIES[0]), OneOf(STRATEGIES), OnResource, "the subject against which keys are validated", Implemented);
+    confluent_value_schema_validation: bool = key("confluent.value.schema.validation", Boolean, Text("false"), Any, OnResource, "Confluent's name for ottla.value.schema.validation=id", Implemented);
+    confluent_value_subject_name_strategy: SubjectStrategy = key("confluent.value.subject.name.strategy", String, Text(STRATEGIES[0]), OneOf(STRATEGIES), OnResource, "the subject against which values are validated", Implemented);
     delete_retention_ms: i64 = key("delete.retention.ms", Long, Text("86400000"), AtLeast(0.0), OnResource, "retention time of tombstones and transaction markers in a compacted log", Implemented);
     errors_deadletterqueue_group_enable: bool = key("errors.deadletterqueue.group.enable", Boolean, Text("false"), Any, OnResource, "allow share groups to use this topic as their dead-letter topic", Implemented);
     file_delete_delay_ms: i64 = key("file.delete.delay.ms", Long, Text("60000"), AtLeast(0.0), OnResource, "delay between renaming a file to .deleted and deleting it", Implemented);
@@ -109,6 +114,8 @@ topic_config! {
     delay_source: Vec<String> = key("ottla.delay.source", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "delay topics whose records this topic accepts", Implemented);
     /// It is empty unless this is a delay topic.
     delay_target: String = key("ottla.delay.target", String, Text(""), Any, OnResource, "makes this a delay topic, whose records are moved to the named topic when they are due", Implemented);
+    key_schema_validation: ValidationLevel = key("ottla.key.schema.validation", String, Text("none"), OneOf(&["none", "id", "payload"]), OnResource, "id = reject keys that name no registered schema of their subject; payload = also those that do not match it", Implemented);
+    value_schema_validation: ValidationLevel = key("ottla.value.schema.validation", String, Text("none"), OneOf(&["none", "id", "payload"]), OnResource, "id = reject values that name no registered schema of their subject; payload = also those that do not match it", Implemented);
     preallocate: bool = key("preallocate", Boolean, Text("false"), Any, OnResource, "allocate segment file up front", NotYet(PREALLOCATE));
     remote_copy_lag_bytes: i64 = key("remote.copy.lag.bytes", Long, Text("-1"), AtLeast(-1.0), OnResource, "size of newer local data after which a segment is copied to remote storage; -1 = the local retention size", Implemented);
     remote_copy_lag_ms: i64 = key("remote.copy.lag.ms", Long, Text("0"), AtLeast(-1.0), OnResource, "age at which a segment is copied to remote storage; -1 = the local retention time", Implemented);
@@ -270,6 +277,10 @@ mod tests {
             ("follower.replication.throttled.replicas" | "leader.replication.throttled.replicas", _) => {
                 "0:1,2:3"
             }
+            ("confluent.key.subject.name.strategy" | "confluent.value.subject.name.strategy", _) => {
+                STRATEGIES[1]
+            }
+            ("ottla.key.schema.validation" | "ottla.value.schema.validation", _) => "id",
             ("min.cleanable.dirty.ratio", _) => "0.25",
             ("compression.gzip.level" | "compression.lz4.level" | "compression.zstd.level", _) => "5",
             (_, ConfigType::Boolean) if def.default_text() == Some("true") => "false",

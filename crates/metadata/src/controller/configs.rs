@@ -292,6 +292,8 @@ impl Controller {
                 }
                 validate::topic_configs(&all, existing, layers)?;
                 queues::check_topic(name, &all, existing).map_err(ApiError::invalid_config)?;
+                crate::config::schemas::check_topic(name, &all, existing)
+                    .map_err(ApiError::invalid_config)?;
                 validate::topic_tiering(name, &all, existing)
             }
             ConfigResourceType::Broker => {

@@ -74,6 +74,12 @@ impl Controller {
                 request.name
             )));
         }
+        if request.name == topic_name::SCHEMAS {
+            return Err(ApiError::invalid_request(format!(
+                "The topic {} must have one partition.",
+                request.name
+            )));
+        }
         if request.name == topic_name::REMOTE_LOG_METADATA {
             return Err(ApiError::invalid_request(format!(
                 "The partition count of {} cannot be changed: it determines which partition stores the state of \

@@ -11,7 +11,7 @@ use super::periodic_tasks::ELECTIONS_PER_ROUND_MAX;
 use super::placement::UsableBroker;
 use crate::config::{ConfigLayers, ConfigValue, broker_def};
 use crate::image::TopicImage;
-use crate::topic_name::{INTERNAL_TOPICS, REMOTE_LOG_METADATA};
+use crate::topic_name::{INTERNAL_TOPICS, REMOTE_LOG_METADATA, SCHEMAS};
 
 impl Controller {
     /// Returns the automatic replication factor of `topic`, or `None` if Kafka's keys determine it. Offline
@@ -32,7 +32,7 @@ impl Controller {
     pub(super) fn grow_internal_topics(&self) -> Vec<MetadataRecord> {
         let layers = self.layers();
         let mut records = Vec::new();
-        for name in INTERNAL_TOPICS.into_iter().chain([REMOTE_LOG_METADATA]) {
+        for name in INTERNAL_TOPICS.into_iter().chain([REMOTE_LOG_METADATA, SCHEMAS]) {
             if let Some(topic) = self.latest.topics.by_name(name)
                 && let Some(factor) = self.automatic_replication_factor(name, &layers)
             {

@@ -27,6 +27,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         out.add(Metric::LastAppliedRecordLagMs, &[], lag_ms);
         out.add(Metric::UncleanLeaderElections, &[], status.counters.unclean_elections);
         crate::balancer::write_metrics(monitor, out);
+        crate::registry::write_metrics(monitor, out);
         out.add(Metric::EarlyFences, &[], status.counters.early_fences);
         out.add(Metric::FalseFences, &[], status.counters.false_fences);
         out.add_quantiles(Metric::EventQueueTimeMs, &[], &now.queue_time, &start.queue_time);

@@ -32,6 +32,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         (Metric::ReassignmentBytesOut, total.replication.reassignment_bytes_out),
         (Metric::InvalidMessageCrcRecords, total.invalid_crc_batches),
         (Metric::AppendConflicts, total.append_conflicts),
+        (Metric::SchemaRejections, total.schema_rejections),
         (Metric::RedeliveryDelayedRecords, total.backed_off_records),
         (Metric::ExpiredRecords, total.expired_records),
         (Metric::RepairedRanges, total.repaired_ranges),

@@ -68,6 +68,21 @@ metrics! {
         DelayLateSeconds: Gauge "ottla_delay_late_seconds" ["topic"]
             ""
             "Time since the first of their pending records was due, or 0.";
+        SchemaRejections: Counter "ottla_schema_rejections_total" []
+            ""
+            "Produced batches with a record that lacks a registered schema, or does not match it.";
+        RegistryVersions: Gauge "ottla_registry_versions" []
+            ""
+            "Versions of all subjects of the schema registry; 0 until its first use on this node.";
+        RegistryMemoryBytes: Gauge "ottla_registry_memory_bytes" []
+            ""
+            "Their estimated memory, which ottla.registry.memory.max.bytes limits.";
+        ApiResponses: Counter "ottla_http_responses_total" ["listener", "status"]
+            ""
+            "Responses of the listeners registry and rest, by the class of their status, such as 5xx.";
+        RestProducedRecords: Counter "ottla_rest_produced_records_total" []
+            ""
+            "Records that were produced over HTTP.";
         RepairedRanges: Counter "ottla_repaired_ranges_total" []
             ""
             "Corrupt ranges of logs that were replaced with the batches of another replica.";

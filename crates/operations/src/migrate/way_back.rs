@@ -1,5 +1,6 @@
 //! The state of a cluster that limits its return to Apache Kafka.
 
+use ottla_metadata::config::schemas;
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
@@ -55,7 +56,12 @@ impl WayBack {
             let mut resources = vec![resource(BROKER_RESOURCE, &id.to_string(), &[])];
             if index == 0 {
                 resources.push(resource(BROKER_RESOURCE, "", &[]));
-                let keys = [[ACK_DURABILITY, SEGMENT_BYTES, PINNED_PARTITIONS], queues::TOPIC_KEYS].concat();
+                let keys = [
+                    &[ACK_DURABILITY, SEGMENT_BYTES, PINNED_PARTITIONS][..],
+                    &queues::TOPIC_KEYS,
+                    &schemas::TOPIC_KEYS,
+                ]
+                .concat();
                 let topic = |name| resource(TOPIC_RESOURCE, name, &keys);
                 let groups = ListConfigResourcesRequest { resource_types: vec![GROUP_RESOURCE] };
                 let groups =
@@ -118,7 +124,11 @@ impl WayBack {
                 "{subject} is a delay topic, whose records Kafka does not release, but deletes after its retention: \
                  wait until `ottla queue list` shows none, and delete it with `ottla topic delete {name}`"
             ));
-        } else if key == ACK_DURABILITY || key == queues::BACKOFF_MODE || key.starts_with("ottla.") {
+        } else if key == ACK_DURABILITY
+            || key == queues::BACKOFF_MODE
+            || key.starts_with("ottla.")
+            || schemas::TOPIC_KEYS.contains(&key)
+        {
             self.warnings.push(format!(
                 "{subject} has {key}={value}, which Kafka does not honor: remove it with `ottla {command} \
                  --delete {key}`"

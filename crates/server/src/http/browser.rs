@@ -74,11 +74,26 @@ pub(super) fn is_change(request: &Request) -> bool {
     !matches!(*request.method(), Method::GET | Method::HEAD)
 }
 
-/// Rejects cross-site request forgery. Another site may link to a page, and nothing else. Another port of the
-/// same host counts as another site, although browsers send it the same cookies.
+/// Rejects cross-site request forgery against the console.
 ///
 /// Errors: the request comes from another origin, or is a change without [`CHANGE_HEADER`].
 pub(super) fn check_origin(request: &Request) -> Result<(), HttpError> {
+    check_site(request)?;
+    // A form cannot send the header, but browsers send `Origin` with every POST.
+    let is_marked = request.headers().contains_key(CHANGE_HEADER)
+        || (request.uri().path() == LOGIN_PATH && request.headers().contains_key(header::ORIGIN));
+    if is_change(request) && !is_marked {
+        let message = "a request that changes something needs the header `X-Ottla-Console: 1`";
+        return Err(HttpError::new(StatusCode::FORBIDDEN, message));
+    }
+    Ok(())
+}
+
+/// Allows another site to link to a page, and nothing else. Another port of the same host counts as another
+/// site, although browsers send it the same cookies.
+///
+/// Errors: the request comes from another origin.
+pub(super) fn check_site(request: &Request) -> Result<(), HttpError> {
     let is_foreign = match (text(request, "sec-fetch-site"), text(request, "origin")) {
         (Some(site), _) => !matches!(site, "same-origin" | "none"),
         (None, Some(origin)) => {
@@ -88,17 +103,11 @@ pub(super) fn check_origin(request: &Request) -> Result<(), HttpError> {
         (None, None) => false,
     };
     let is_link = !is_change(request) && text(request, "sec-fetch-dest") == Some("document");
-    // A form cannot send the header, but browsers send `Origin` with every POST.
-    let is_marked = request.headers().contains_key(CHANGE_HEADER)
-        || (request.uri().path() == LOGIN_PATH && request.headers().contains_key(header::ORIGIN));
-    let message = if is_foreign && !is_link {
-        "requests from other web sites are not allowed; a reverse proxy must pass the Host header unchanged"
-    } else if is_change(request) && !is_marked {
-        "a request that changes something needs the header `X-Ottla-Console: 1`"
-    } else {
-        return Ok(());
-    };
-    Err(HttpError::new(StatusCode::FORBIDDEN, message))
+    if is_foreign && !is_link {
+        let message = "requests from other web sites are not allowed; a reverse proxy must pass the Host header unchanged";
+        return Err(HttpError::new(StatusCode::FORBIDDEN, message));
+    }
+    Ok(())
 }
 
 /// Adds the content security policy and the other protective headers.

@@ -1,4 +1,4 @@
-//! The console's connections to the cluster: one client for each user and address.
+//! The connections of the console or the HTTP producer to the cluster: one client for each user and address.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -12,8 +12,6 @@ use ottla_monitor::{Cluster, Route, Sources};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Maximum number of cached clients. Each has up to one connection to every broker.
-const CLIENTS_MAX: usize = 32;
 /// Time after which an unused client is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Age at which a client is replaced, because its metadata cache only grows.
@@ -26,8 +24,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const API_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The cached clients, by the user for which they act. A request keeps its client if that is evicted.
-#[derive(Default)]
-pub(super) struct Clusters(Mutex<BTreeMap<Option<Impersonation>, Entry>>);
+pub(crate) struct Clusters {
+    entries: Mutex<BTreeMap<Option<Impersonation>, Entry>>,
+    client_id: &'static str,
+    /// Maximum number of clients. Each has up to one connection to every broker.
+    count_max: usize,
+}
 
 struct Entry {
     /// Empty until a connection attempt succeeds. Concurrent requests share the attempt.
@@ -38,20 +40,25 @@ struct Entry {
 }
 
 impl Clusters {
+    pub fn new(client_id: &'static str, count_max: usize) -> Self {
+        Self { entries: Mutex::default(), client_id, count_max }
+    }
+
     /// Returns the cluster with the rights of `user`, or with those of this node if that is `None`.
     ///
     /// Errors: no broker is reachable.
     pub async fn get(&self, sources: &Sources, user: Option<Impersonation>) -> Result<Cluster, HttpError> {
         let cell = self.cell(user.clone(), sources.route());
-        let connect =
-            || async { sources.connect(|options| configure(options, user)).await.map(Cluster::new) };
+        let connect = || async {
+            sources.connect(|options| configure(options, self.client_id, user)).await.map(Cluster::new)
+        };
         let reason = match timeout(REQUEST_TIMEOUT, cell.get_or_try_init(connect)).await {
             Ok(Ok(cluster)) => return Ok(cluster.clone()),
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no response within {REQUEST_TIMEOUT:?}"),
         };
         let message = match sources.config.node.roles.broker {
-            true => format!("the console cannot reach the cluster: {reason}"),
+            true => format!("this node cannot reach the cluster: {reason}"),
             false => format!(
                 "this node is only a controller, and cannot reach the brokers ({reason}); open the console \
                  of a broker instead"
@@ -71,7 +78,7 @@ impl Clusters {
     fn cell(&self, user: Option<Impersonation>, route: Route) -> Arc<OnceCell<Cluster>> {
         let (mut entries, now) = (self.entries(), Instant::now());
         let current = entries.remove(&user).filter(|it| it.route == route && now < it.created_at + LIFETIME);
-        if entries.len() >= CLIENTS_MAX
+        if entries.len() >= self.count_max
             && let Some((oldest, _)) = entries.iter().min_by_key(|(_, entry)| entry.used_at)
         {
             let oldest = oldest.clone();
@@ -83,12 +90,12 @@ impl Clusters {
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Option<Impersonation>, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn configure(options: &mut ClientOptions, user: Option<Impersonation>) {
-    options.connection.client_id = "ottla-console".to_owned();
+fn configure(options: &mut ClientOptions, client_id: &str, user: Option<Impersonation>) {
+    options.connection.client_id = client_id.to_owned();
     options.connection.impersonate = user;
     options.connection.connect_timeout = CONNECT_TIMEOUT;
     options.connection.request_timeout = REQUEST_TIMEOUT;
@@ -102,6 +109,8 @@ mod tests {
     use ottla_client::{Address, ClientTls};
 
     use super::*;
+
+    const CLIENTS_MAX: usize = 32;
 
     fn route(port: u16, tls: Option<&ClientTls>) -> Route {
         Route { brokers: vec![Address::new("broker", port)], tls: tls.map(ClientTls::config) }
@@ -117,7 +126,7 @@ mod tests {
         let configs = BTreeMap::from([("ssl.truststore.location".to_owned(), ca.to_owned())]);
         let [tls, reloaded] = [(); 2].map(|()| ClientTls::from_configs(&configs).unwrap());
         let is_shared = |user_index, port, later_tls| {
-            let clusters = Clusters::default();
+            let clusters = Clusters::new("test", CLIENTS_MAX);
             let first = clusters.cell(user(0), route(1, Some(&tls)));
             Arc::ptr_eq(&first, &clusters.cell(user(user_index), route(port, Some(later_tls))))
         };
@@ -127,7 +136,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn clients_are_bounded_and_closed_when_idle() {
-        let clusters = Clusters::default();
+        let clusters = Clusters::new("test", CLIENTS_MAX);
         (0..100).for_each(|index| drop(clusters.cell(user(index), route(1, None))));
         let _ = timeout(IDLE_TIMEOUT - Duration::from_secs(1), clusters.close_idle()).await;
         assert_eq!(clusters.entries().len(), CLIENTS_MAX);

@@ -62,8 +62,10 @@ impl Default for Activity {
 }
 
 impl Activity {
-    pub fn set_busy(&self) {
+    /// Exempts the connection from eviction, until the result is dropped.
+    pub fn busy(self: &Arc<Self>) -> Busy {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        Busy(Arc::clone(self))
     }
 
     pub fn set_idle(&self) {
@@ -72,6 +74,15 @@ impl Activity {
 
     fn idle_since(&self) -> Option<Instant> {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// See [`Activity::busy`].
+pub(super) struct Busy(Arc<Activity>);
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        self.0.set_idle();
     }
 }
 

@@ -18,7 +18,7 @@ use ottla_broker::security::Principal;
 use ottla_client::Impersonation;
 use ottla_console::{HttpError, Session, view};
 use ottla_metadata::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
-use ottla_monitor::Monitor;
+use ottla_monitor::{Monitor, Sources};
 
 use super::browser::{self, AllowedHosts};
 use super::clusters::Clusters;
@@ -32,6 +32,8 @@ use crate::security::{uses_sasl, uses_tls};
 
 /// Maximum number of concurrent requests to the console.
 const CONSOLE_SLOTS_MAX: usize = 64;
+/// Maximum number of users and addresses with open connections.
+const CLIENTS_MAX: usize = 32;
 /// Maximum number of concurrent requests for metrics, each of which may take megabytes.
 const METRICS_SLOTS_MAX: usize = 4;
 /// Maximum size in bytes of a request's body. It fits a record of the default maximum size in base64.
@@ -60,7 +62,7 @@ impl Gate {
         Ok(Self {
             logins: Logins::new(&monitor.sources)?,
             hosts: AllowedHosts::new(&monitor.sources.config),
-            clusters: Clusters::default(),
+            clusters: Clusters::new("ottla-console", CLIENTS_MAX),
             // At least a quarter of the connections remain for the probes.
             console_slots: Slots::new(CONSOLE_SLOTS_MAX.min(connection_count_max / 2)),
             metrics_slots: Slots::new(METRICS_SLOTS_MAX.min(connection_count_max / 4)),
@@ -89,12 +91,7 @@ impl Gate {
     ///
     /// Errors: the request needs a login, and has none.
     async fn authenticate(&self, peer: &Peer, headers: &HeaderMap) -> Result<Option<Arc<str>>, HttpError> {
-        let Some(methods) = login_methods(self.policies.current(), peer)? else { return Ok(None) };
-        match self.logins.user(&self.monitor.sources, &methods, peer, headers).await? {
-            Some(user) => Ok(Some(user)),
-            None if methods.has_certificates => Err(unauthorized("log in with a client certificate")),
-            None => Err(unauthorized("log in, or send an Authorization header (curl --user NAME)")),
-        }
+        authenticate(&self.logins, &self.monitor.sources, self.policies.current(), peer, headers).await
     }
 
     /// Errors: this node is only a controller and has no login, but the brokers may authenticate their
@@ -110,6 +107,24 @@ impl Gate {
             return Err(forbidden("this node is only a controller; use the HTTP port of a broker instead"));
         }
         Ok(())
+    }
+}
+
+/// Returns the user of a request, or `None` if `policy` has no login.
+///
+/// Errors: the request needs a login, and has none.
+pub(super) async fn authenticate(
+    logins: &Logins,
+    sources: &Sources,
+    policy: Policy,
+    peer: &Peer,
+    headers: &HeaderMap,
+) -> Result<Option<Arc<str>>, HttpError> {
+    let Some(methods) = login_methods(policy, peer)? else { return Ok(None) };
+    match logins.user(sources, &methods, peer, headers).await? {
+        Some(user) => Ok(Some(user)),
+        None if methods.has_certificates => Err(unauthorized("log in with a client certificate")),
+        None => Err(unauthorized("log in, or send an Authorization header (curl --user NAME)")),
     }
 }
 
@@ -186,7 +201,7 @@ pub(super) async fn add_session(
     });
     let handler = async {
         let (mut parts, body) = request.into_parts();
-        let body = read_body(body, size_max).await?;
+        let body = read_body(body, size_max, |_| Ok(())).await?;
         let cluster = gate.clusters.get(sources, impersonation).await?;
         parts.extensions.insert(Session { cluster, user, is_read_only });
         Ok(next.run(Request::from_parts(parts, body.into())).await)

@@ -11,10 +11,10 @@ use axum::response::Response;
 use futures_util::StreamExt;
 use hyper::body::{Frame, SizeHint};
 use ottla_console::HttpError;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::connections::{Activity, Peer};
+use super::connections::Peer;
 
 /// Maximum time to wait for a slot.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -42,24 +42,32 @@ impl Slots {
         peer: &Peer,
         handler: impl Future<Output = Result<Response, HttpError>>,
     ) -> Result<Response, HttpError> {
-        let Ok(Ok(_permit)) = timeout(QUEUE_TIMEOUT, Arc::clone(&self.0).acquire_owned()).await else {
+        let Ok(Ok(permit)) = timeout(QUEUE_TIMEOUT, Arc::clone(&self.0).acquire_owned()).await else {
             let message = "this node is serving too many requests; try again, or use another node";
             return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message));
         };
-        peer.activity.set_busy();
-        let _slot = Slot { _permit, activity: Arc::clone(&peer.activity) };
+        let slot = (permit, peer.activity.busy());
         let Ok(response) = timeout(HANDLER_TIMEOUT, handler).await else {
             let message = "the cluster did not respond in time; a requested change may still take effect";
             return Err(HttpError::new(StatusCode::GATEWAY_TIMEOUT, message));
         };
-        Ok(response?.map(|body| Body::new(SlotBody { body, rest: Bytes::new(), _slot })))
+        Ok(hold_until_sent(response?, slot))
     }
 }
 
-/// Reads the body of a request.
+/// Returns the same response, which drops `slot` once it has been sent.
+pub(super) fn hold_until_sent(response: Response, slot: impl Send + 'static) -> Response {
+    response.map(|body| Body::new(SlotBody { body, rest: Bytes::new(), _slot: Box::new(slot) }))
+}
+
+/// Reads the body of a request. `admit` gets its size whenever that grows.
 ///
-/// Errors: it has more than `size_max` bytes, is incomplete, or arrives too slowly.
-pub(super) async fn read_body(body: Body, size_max: usize) -> Result<Bytes, HttpError> {
+/// Errors: it has more than `size_max` bytes, is not admitted, is incomplete, or arrives too slowly.
+pub(super) async fn read_body(
+    body: Body,
+    size_max: usize,
+    mut admit: impl FnMut(usize) -> Result<(), HttpError>,
+) -> Result<Bytes, HttpError> {
     let too_large = || {
         let message = format!("the body of this request may have at most {size_max} bytes");
         HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
@@ -74,6 +82,7 @@ pub(super) async fn read_body(body: Body, size_max: usize) -> Result<Bytes, Http
             if chunk.len() > size_max - bytes.len() {
                 return Err(too_large());
             }
+            admit(bytes.len() + chunk.len())?;
             bytes.extend_from_slice(&chunk);
         }
         Ok(bytes.into())
@@ -82,24 +91,13 @@ pub(super) async fn read_body(body: Body, size_max: usize) -> Result<Bytes, Http
     timeout(BODY_TIMEOUT, reading).await.map_err(|_| timed_out())?
 }
 
-struct Slot {
-    _permit: OwnedSemaphorePermit,
-    activity: Arc<Activity>,
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.activity.set_idle();
-    }
-}
-
 /// The body of a response, with the slot of its request. hyper drops a body as soon as it has buffered the
 /// last frame, however large, so this one yields small frames.
 struct SlotBody {
     body: Body,
     /// The unsent part of the current frame of `body`.
     rest: Bytes,
-    _slot: Slot,
+    _slot: Box<dyn Send>,
 }
 
 impl HttpBody for SlotBody {

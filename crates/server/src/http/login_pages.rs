@@ -56,7 +56,7 @@ async fn log_in(
     let sasl =
         mechanisms(&gate, &peer)?.ok_or_else(|| HttpError::not_found("this console has no login form"))?;
     let (parts, body) = request.into_parts();
-    let request = Request::from_parts(parts, read_body(body, FORM_SIZE_MAX).await?.into());
+    let request = Request::from_parts(parts, read_body(body, FORM_SIZE_MAX, |_| Ok(())).await?.into());
     let form = Form::from_request(request, &()).await;
     let Form(Fields { username, password, token, next }) =
         form.map_err(|rejection| HttpError::new(rejection.status(), rejection.body_text()))?;

@@ -31,6 +31,8 @@ pub(crate) struct Descriptors {
     pub connections: DescriptorPool,
     /// Maximum number of HTTP connections.
     pub http_connections: usize,
+    /// Maximum number of connections to the schema registry, and to the HTTP producer.
+    pub api_connections: usize,
 }
 
 impl Descriptors {
@@ -55,6 +57,7 @@ impl Descriptors {
             log_files: count / 4,
             connections: DescriptorPool::new(count / 2, count / 16, reserved_for),
             http_connections: (count / 32).clamp(4, 256),
+            api_connections: (count / 32).clamp(2, 4096),
         })
     }
 }

@@ -8,9 +8,12 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use anyhow::Context;
-use ottla_client::ConnectionOptions;
+use ottla_broker::request::RequestContext;
+use ottla_client::{BoxFuture, ConnectionOptions};
+use ottla_metadata::config::AuthorizerConfig;
 use ottla_monitor::queue::QueryReceiver;
-use ottla_monitor::{Host, Monitor, ShardRequest};
+use ottla_monitor::report::{RegistryQuery, RegistryReport, RegistryResponse};
+use ottla_monitor::{Host, ShardRequest};
 use ottla_protocol::time::Now;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot};
@@ -21,13 +24,14 @@ use super::threads::watched;
 use super::watchdog::Liveness;
 use crate::clock::Clock;
 use crate::http::metrics::SCRAPES_MAX;
-use crate::http::{HttpListener, HttpServer};
+use crate::http::{HttpListener, HttpServer, Requester};
 use crate::network::admission::Admission;
 use crate::security::NodeSecurity;
+use crate::services::{self, SharedRegistry};
 
 /// Number of users of one blocking thread each: queries, logins, `/in-sync`, `/safe-to-stop`, lookups of
-/// records, the three samplers, and the release of the previous sample.
-const SINGLE_THREAD_USERS: usize = 9;
+/// records, the three samplers, the release of the previous sample, and the registry's responses.
+const SINGLE_THREAD_USERS: usize = 10;
 /// Number of blocking threads for the short tasks of clients, such as name lookups and SCRAM.
 const SPARE_THREADS: usize = 16;
 /// Maximum number of blocking threads, which start on demand. It exceeds the sum of the limits of their
@@ -38,7 +42,7 @@ const NAME: &str = "monitor";
 
 /// The state that the thread receives once the node has booted.
 pub(crate) struct MonitorSetup {
-    pub monitor: Arc<Monitor>,
+    pub services: services::Context,
     pub queries: QueryReceiver,
     /// Maximum number of HTTP connections.
     pub connection_count_max: usize,
@@ -94,7 +98,8 @@ fn run(runtime: &Runtime, mut server: Option<HttpServer>, setup: oneshot::Receiv
         }
     };
     let Ok(setup) = runtime.block_on(starting) else { return };
-    let MonitorSetup { monitor, queries, connection_count_max, events, stop } = setup;
+    let MonitorSetup { services, queries, connection_count_max, events, stop } = setup;
+    let monitor = Arc::clone(&services.monitor);
     let serving = async {
         match server {
             Some(server) => server.serve(Arc::clone(&monitor), connection_count_max).await,
@@ -104,7 +109,7 @@ fn run(runtime: &Runtime, mut server: Option<HttpServer>, setup: oneshot::Receiv
     let running = async {
         tokio::select! {
             () = Arc::clone(&monitor).run(queries) => Ok(()),
-            () = crate::services::run(&monitor) => Ok(()),
+            () = services::run(&services) => Ok(()),
             result = serving => result,
             _ = stop => Ok(()),
         }
@@ -118,6 +123,8 @@ pub(crate) struct MonitorHost {
     pub security: Arc<NodeSecurity>,
     pub admission: Arc<Admission>,
     pub liveness: Arc<Liveness>,
+    pub registry: Arc<SharedRegistry>,
+    pub authorizer: AuthorizerConfig,
     /// All shards: first the data shards, then the controller shard if there is one.
     pub shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
 }
@@ -145,5 +152,18 @@ impl Host for MonitorHost {
 
     fn failed_handshakes(&self) -> BTreeMap<Arc<str>, u64> {
         self.admission.failed_handshakes()
+    }
+
+    fn call_registry(
+        &self,
+        query: RegistryQuery,
+        context: &RequestContext,
+    ) -> BoxFuture<'static, RegistryResponse> {
+        self.registry
+            .call(query, Requester::new(context.principal.name(), context.client_address, &self.authorizer))
+    }
+
+    fn registry_report(&self) -> RegistryReport {
+        self.registry.report()
     }
 }

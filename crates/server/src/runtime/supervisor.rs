@@ -3,6 +3,7 @@
 //! The supervisor runs on the thread that started the node. It accepts connections, sends the control plane's
 //! requests to other nodes, runs the watchdog, and drives the shutdown.
 
+use crate::services::SharedRegistry;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -71,6 +72,8 @@ pub(crate) struct Supervisor {
     /// The topics of `KAFKA_CREATE_TOPICS`.
     topics: Vec<CreatableTopic>,
     http: Option<HttpEndpoint>,
+    /// The name and the URL of the schema registry and of the HTTP producer, if they listen.
+    pub(crate) api_urls: Vec<(&'static str, String)>,
     /// The directory of an ephemeral broker. It is the last field, so that it is removed last.
     _directory: Option<TemporaryDirectory>,
 }
@@ -100,12 +103,10 @@ impl Supervisor {
         security.warn_about_differences();
         let listeners = bind_unless_running(&config, &security, &*disk)?;
         listeners.warn_if_exposed(&security.tls);
-        let http_listener = match default_http {
-            DefaultHttp::Disabled if config.monitor.is_default_listener => None,
-            _ => HttpListener::bind(&config, &security)?,
-        };
+        let (http_listener, registry) = bind_http(&configuration, &config, &security, default_http)?;
         let http = http_listener.as_ref().map(|listener| listener.endpoint.clone());
         let wait_reason = http_listener.as_ref().map(|it| it.wait_reason.clone()).unwrap_or_default();
+        let api_urls = registry.listeners().map(|listener| (listener.name, listener.url())).collect();
         let monitor_thread = MonitorThread::start(http_listener)?;
         let local = join::LocalNode {
             node_id: configuration.is_node_id_set().then_some(config.node.id),
@@ -163,6 +164,7 @@ impl Supervisor {
             limits,
             descriptors,
             monitor_thread,
+            registry,
             inter_broker_address: inter_broker.map(|it| it.address),
         };
         let (threads, inboxes) =
@@ -177,6 +179,7 @@ impl Supervisor {
             clock,
             instructions,
             http,
+            api_urls,
             topics,
             _directory: directory,
         })
@@ -216,6 +219,22 @@ impl Supervisor {
         tracing::info!(uptime_s = Duration::from_nanos(clock.monotonic().0).as_secs(), "node stopped");
         Ok(())
     }
+}
+
+/// Binds the listeners of the monitor, the schema registry and the HTTP producer.
+fn bind_http(
+    configuration: &Configuration,
+    config: &BrokerConfig,
+    security: &Arc<NodeSecurity>,
+    default_http: DefaultHttp,
+) -> anyhow::Result<(Option<HttpListener>, Arc<SharedRegistry>)> {
+    let monitor = match default_http {
+        DefaultHttp::Disabled if config.monitor.is_default_listener => None,
+        _ => HttpListener::bind(config, security)?,
+    };
+    let (is_default, mut config) = (!configuration.is_explicit("ottla.registry.listener"), config.clone());
+    config.registry.listener.take_if(|_| is_default && default_http == DefaultHttp::Disabled);
+    Ok((monitor, SharedRegistry::bind(&config, security, is_default)?))
 }
 
 fn log_start(config: &BrokerConfig, cluster_id: &str, listeners: &Listeners, shard_count: u16) {

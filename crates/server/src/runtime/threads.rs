@@ -1,5 +1,8 @@
 //! Starts and joins the broker's threads: one for the control plane, one for each shard, and the monitor's.
 
+use crate::network::descriptor_pool::DescriptorPool;
+use crate::services::{self, SharedRegistry};
+use ottla_metadata::image::MetadataImage;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -52,6 +55,7 @@ const RESPONSE_BYTES: u64 = 64 << 20;
 
 /// The broker's threads, and the supervisor's channels to them.
 pub(crate) struct Threads {
+    registry: Arc<SharedRegistry>,
     pub(crate) to_node: std::sync::mpsc::Sender<NodeInput>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) security: Arc<NodeSecurity>,
@@ -92,6 +96,7 @@ pub(crate) struct Inboxes {
 
 /// The system resources that the supervisor has acquired for the threads.
 pub(crate) struct Resources {
+    pub registry: Arc<SharedRegistry>,
     pub(crate) limits: ProcessLimits,
     pub(crate) descriptors: Descriptors,
     pub(crate) monitor_thread: MonitorThread,
@@ -100,6 +105,20 @@ pub(crate) struct Resources {
     pub(crate) remote_storage: Option<Arc<RemoteStorage>>,
     /// The cancellation of the calls to `remote_storage`.
     pub(crate) remote_calls: Cancellation,
+}
+
+/// Passes the dynamic configs of `image` to the supervisor, and returns the admission that follows from them.
+fn configure(
+    resolver: &ConfigResolver,
+    image: &MetadataImage,
+    descriptors: DescriptorPool,
+    to_supervisor: &mpsc::UnboundedSender<NodeEvent>,
+) -> anyhow::Result<Arc<Admission>> {
+    let config = resolver.broker_at_start(image)?;
+    let admission = Admission::new(&config, &resolver.layers(image), descriptors);
+    admission.set_ip_quotas(&image.client_quotas);
+    to_supervisor.send(NodeEvent::Configured(Box::new(config)))?;
+    Ok(admission)
 }
 
 impl Threads {
@@ -115,7 +134,7 @@ impl Threads {
         resources: Resources,
         security: Arc<NodeSecurity>,
     ) -> anyhow::Result<(Self, Inboxes)> {
-        let Resources { limits, descriptors, monitor_thread, inter_broker_address, .. } = resources;
+        let Resources { limits, descriptors, monitor_thread, inter_broker_address, registry, .. } = resources;
         let (to_node, node_inbox) = std::sync::mpsc::channel();
         let (to_supervisor, events) = mpsc::unbounded_channel();
         let (node_to_peers, to_peers) = mpsc::unbounded_channel();
@@ -123,17 +142,11 @@ impl Threads {
         let (to_shards, unstarted): (Vec<_>, Vec<_>) =
             (0..total_count).map(|_| mpsc::unbounded_channel()).unzip();
         let config_resolver = ConfigResolver::new(Arc::clone(&static_config), config.node.id);
-        let dynamic_config = config_resolver.broker_at_start(&booted.image)?;
-        let admission =
-            Admission::new(&dynamic_config, &config_resolver.layers(&booted.image), descriptors.connections);
-        admission.set_ip_quotas(&booted.image.client_quotas);
-        to_supervisor.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
+        let admission = configure(&config_resolver, &booted.image, descriptors.connections, &to_supervisor)?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs, limits.cpu_count)?);
-        let (to_monitor, queries) = queue::channel();
-        let (stop_monitor, stop) = oneshot::channel();
+        let ((to_monitor, queries), (stop_monitor, stop)) = (queue::channel(), oneshot::channel());
         let images = watch::Sender::new(Arc::clone(&booted.image));
-        let control_plane = watch::Sender::default();
-        let liveness = Arc::<Liveness>::default();
+        let (control_plane, liveness) = (watch::Sender::default(), Arc::<Liveness>::default());
         let budgets = booted.node.budgets().clone();
         let monitor = Monitor::new(Sources {
             budgets: budgets.clone(),
@@ -145,6 +158,8 @@ impl Threads {
                 security: Arc::clone(&security),
                 admission: Arc::clone(&admission),
                 liveness: Arc::clone(&liveness),
+                registry: Arc::clone(&registry),
+                authorizer: config.authorizer.clone(),
                 shards: to_shards.clone(),
             }),
             inter_broker_address,
@@ -155,7 +170,11 @@ impl Threads {
             shard_count: shard_count.into(),
         });
         let monitor_thread = monitor_thread.start_monitor(MonitorSetup {
-            monitor: Arc::clone(&monitor),
+            services: services::Context {
+                monitor: Arc::clone(&monitor),
+                registry: Arc::clone(&registry),
+                connection_count_max: descriptors.api_connections,
+            },
             queries,
             connection_count_max: descriptors.http_connections,
             events: to_supervisor.clone(),
@@ -181,6 +200,7 @@ impl Threads {
             to_peers: node_to_peers,
         };
         let mut threads = Self {
+            registry,
             connection_memory: connection_memory(&budgets, budgets.connection_bytes.clone(), &config),
             watchdog: Watchdog::new(&config, Arc::clone(&pools), to_node.clone(), Arc::clone(&liveness)),
             pools,
@@ -258,6 +278,7 @@ impl Threads {
     ) -> anyhow::Result<()> {
         let config = &self.config;
         let shard = ShardSetup {
+            schemas: Some(Arc::clone(&self.registry) as _),
             secret_seed: secret_seed()?,
             id: ShardId(id),
             shard_count: self.shard_count,

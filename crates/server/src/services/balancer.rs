@@ -14,10 +14,10 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::types::BrokerId;
 
-use super::Service;
+use super::Definition;
 
-pub(super) const SERVICE: Service =
-    Service { name: "balancer", has_role, run: |monitor| Box::pin(run(monitor)) };
+pub(super) const SERVICE: Definition =
+    Definition { name: "balancer", has_role, run: |context| Box::pin(run(context.monitor)) };
 
 /// Timeout of each request, with its retries.
 const API_TIMEOUT: Duration = Duration::from_secs(10);

@@ -28,14 +28,14 @@ use tokio::task::{AbortHandle, LocalSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::partition::{Clients, LogRange, Progress, Shared};
-use super::Service;
+use super::Definition;
 
-pub(super) const SERVICE: Service = Service {
+pub(super) const SERVICE: Definition = Definition {
     name: "delays",
     has_role: |sources| {
         sources.inter_broker_address.is_some() && !sources.image().configs.delay_targets().is_empty()
     },
-    run: |monitor| Box::pin(async { LocalSet::new().run_until(run(monitor)).await }),
+    run: |context| Box::pin(async { LocalSet::new().run_until(run(context.monitor)).await }),
 };
 
 /// Time between two reads of the log ends, for each [`PAGE_PARTITIONS_MAX`] partitions.

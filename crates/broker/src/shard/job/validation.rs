@@ -5,12 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::record::validate::ValidationError;
+use ottla_protocol::record::{BatchView, records};
 use ottla_protocol::time::Timestamp;
 use ottla_storage::append::LeaderBatch;
 use ottla_storage::validation::{self, BatchRejection, BatchRules};
 
 use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
+use crate::schemas::{SchemaValidator, Verdict};
 
 /// Largest decompressed size in bytes that a job handles without a reservation.
 pub(crate) const UNRESERVED_BYTES_MAX: usize = 8 << 20;
@@ -22,35 +24,123 @@ pub(crate) type Validation<'a> = Result<LeaderBatch<'a>, BatchRejection>;
 #[derive(Debug)]
 pub struct ValidationJob {
     pub(crate) connection: ConnectionId,
+    pub(crate) lane: Lane,
     pub(crate) batches: Vec<(Bytes, Arc<EffectiveTopicConfig>)>,
     /// Memory for one large batch, and the size in bytes that the batch may decompress to within it.
     pub(crate) reservation: Option<(Reservation, usize)>,
+    pub(crate) schemas: Option<Arc<dyn SchemaValidator>>,
+    /// The state of the schemas for the first batch. It is `Stale` for the others.
+    pub(crate) freshness: Freshness,
     pub(crate) now: Timestamp,
+}
+
+/// A class of batches that do not wait for those of the other, because a schema can make decoding slow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// At most their schema ids are checked.
+    Plain,
+    /// Their schemas are parsed.
+    Decoding,
+}
+
+impl Lane {
+    pub(crate) fn of(config: &EffectiveTopicConfig) -> Self {
+        if config.schemas.as_ref().is_none_or(|it| it.needs_only_ids()) {
+            Self::Plain
+        } else {
+            Self::Decoding
+        }
+    }
+}
+
+/// The knowledge about the schemas that were registered before a batch arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// Some may be missing.
+    Stale,
+    /// All have been read.
+    Current,
+    /// Reading them has taken too long.
+    Unavailable,
+}
+
+/// The reason why a job has stopped at a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// It needs a reservation.
+    Large,
+    /// It names an unknown schema, so the schemas must be refreshed.
+    UnknownSchema,
 }
 
 /// The result of a [`ValidationJob`].
 #[derive(Debug)]
 pub struct Validated {
     pub(crate) connection: ConnectionId,
+    pub(crate) lane: Lane,
     pub(crate) results: Vec<Validation<'static>>,
-    /// The job stopped at a batch that needs a reservation.
-    pub(crate) is_next_large: bool,
+    /// Set if the job has stopped before the end of its batches.
+    pub(crate) obstacle: Option<Obstacle>,
 }
 
 impl ValidationJob {
-    pub(crate) fn run(self) -> Validated {
-        let results = self.batches.iter().map_while(|(records, topic_config)| {
-            let result = match self.reservation {
-                Some((_, decompressed_bytes_max)) => {
-                    let rules = BatchRules { decompressed_bytes_max, ..topic_config.rules.clone() };
-                    validation::validate(records, &rules, self.now)
-                }
-                None => validate_within(records, &topic_config.rules, UNRESERVED_BYTES_MAX, self.now)?,
-            };
-            Some(result.map(LeaderBatch::into_owned))
-        });
-        let results: Vec<_> = results.collect();
-        Validated { connection: self.connection, is_next_large: results.len() < self.batches.len(), results }
+    pub(crate) fn run(mut self) -> Validated {
+        let (mut results, mut obstacle) = (Vec::new(), None);
+        for (records, topic_config) in &self.batches {
+            match self.validate(records, topic_config) {
+                Ok(result) => results.push(result.map(LeaderBatch::into_owned)),
+                Err(found) => obstacle = Some(found),
+            }
+            self.freshness = Freshness::Stale;
+            if obstacle.is_some() {
+                break;
+            }
+        }
+        Validated { connection: self.connection, lane: self.lane, results, obstacle }
+    }
+
+    fn validate<'a>(
+        &self,
+        records: &'a [u8],
+        config: &EffectiveTopicConfig,
+    ) -> Result<Validation<'a>, Obstacle> {
+        let result = match self.reservation {
+            Some((_, decompressed_bytes_max)) => validation::validate(
+                records,
+                &BatchRules { decompressed_bytes_max, ..config.rules.clone() },
+                self.now,
+            ),
+            None => validate_within(records, &config.rules, UNRESERVED_BYTES_MAX, self.now)
+                .ok_or(Obstacle::Large)?,
+        };
+        check_schemas(result, records, config, self.schemas.as_deref(), self.freshness)
+            .ok_or(Obstacle::UnknownSchema)
+    }
+}
+
+/// Checks the schemas of a batch that is otherwise valid. Returns `None` if they must be refreshed first.
+pub(crate) fn check_schemas<'a>(
+    result: Validation<'a>,
+    bytes: &[u8],
+    config: &EffectiveTopicConfig,
+    schemas: Option<&dyn SchemaValidator>,
+    freshness: Freshness,
+) -> Option<Validation<'a>> {
+    let (Ok(batch), Some(rules)) = (&result, &config.schemas) else { return Some(result) };
+    let plain = BatchView::first_of(bytes)
+        .ok()
+        .and_then(|it| it.uncompressed_records(config.rules.decompressed_bytes_max).ok());
+    let Some((schemas, plain)) = schemas.zip(plain) else {
+        return Some(Err(BatchRejection::SchemasUnavailable));
+    };
+    let mut records = records(&plain, batch.header().record_count).flatten();
+    match (schemas.check(rules, &mut records, plain.len()), freshness) {
+        (Verdict::Valid, _) => Some(result),
+        (Verdict::Invalid(record), _) | (Verdict::Unknown(record), Freshness::Current) => {
+            Some(Err(BatchRejection::Schema(record)))
+        }
+        (Verdict::Unknown(_), Freshness::Unavailable) => Some(Err(BatchRejection::SchemasUnavailable)),
+        (Verdict::Unknown(_), Freshness::Stale) => None,
     }
 }
 

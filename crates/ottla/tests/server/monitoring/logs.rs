@@ -91,12 +91,13 @@ async fn frozen_node_is_logged_by_all_nodes_with_topic_names() {
 
 #[tokio::test]
 async fn single_node_logs_json_and_starts_and_stops_without_warnings() {
-    let mut node = Server::new(2);
+    let mut node = Server::new(2).set("ottla.registry.listener", "127.0.0.1:0");
     node.arguments.extend(["--log-format".into(), "json".into()]);
     let log = |node: &Server| -> Vec<Value> {
         let output = node.output();
-        let lines =
-            output.lines().filter(|line| !line.starts_with("ready ") && !line.starts_with("console "));
+        let is_address =
+            |line: &str| ["ready ", "console ", "registry "].iter().any(|it| line.starts_with(it));
+        let lines = output.lines().filter(|line| !is_address(line));
         lines.map(|line| serde_json::from_str(line).unwrap()).collect()
     };
     node.start().await;

@@ -67,7 +67,7 @@ fn node(shard_count: u16) -> Server {
 
 /// Starts three nodes, with the ids 1 to 3.
 async fn cluster() -> [Server; 3] {
-    let mut nodes = [(); 3].map(|()| node(2));
+    let mut nodes = [(); 3].map(|()| node(2).set("ottla.registry.listener", "127.0.0.1:0"));
     nodes.sort_by_key(|node| node.port);
     let seeds = nodes.each_ref().map(Server::address).join(",");
     for node in &mut nodes {

@@ -67,6 +67,7 @@ fn start_shard(id: ShardId, authorizer: Option<&str>) -> Shard {
     ];
     let configs = configs.into_iter().chain(authorizer.map(|class| ("authorizer.class.name", class)));
     let setup = ShardSetup {
+        schemas: None,
         id,
         shard_count: 1,
         identity: Identity {

@@ -94,7 +94,7 @@ fn append_to(
     if version < 7 && codec == Some(Compression::Zstd) {
         return Err(Rejection::Code(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
     }
-    let inline = || apis.state.validation_queue.try_inline(params, records, &topic_config.rules, now.wall);
+    let inline = || apis.state.validation_queue.try_inline(params, records, &topic_config, apis.cx, now.wall);
     let Some(validated) = validated.or_else(inline) else {
         return Ok((PartitionProduceResponse::default(), Pending::Validation));
     };
@@ -265,6 +265,7 @@ impl Rejection {
             Self::Batch(BatchRejection::Batch(ValidationError::Crc(_))) => {
                 cx.metrics.invalid_crc_batches += 1
             }
+            Self::Batch(BatchRejection::Schema(_)) => cx.metrics.schema_rejections += 1,
             // A conflict is a result of a conditional append, and no fault.
             Self::Append(AppendError::Conflict(_)) => return cx.metrics.append_conflicts += 1,
             Self::Code(_) | Self::Batch(_) | Self::Append(_) => {}
@@ -324,7 +325,12 @@ impl Rejection {
                     format!("Compacted topic cannot accept message without key in topic partition {name}")
                 });
             }
-            Self::Batch(BatchRejection::Header(record)) => reject_record(&mut response, record),
+            Self::Batch(BatchRejection::Header(record) | BatchRejection::Schema(record)) => {
+                reject_record(&mut response, record)
+            }
+            Self::Batch(error @ BatchRejection::SchemasUnavailable) => {
+                response.error_message = Some(error.to_string())
+            }
             Self::Append(AppendError::Conflict(record)) => reject_record(&mut response, record),
             // The error code is enough: the client has its own message for it.
             Self::Code(_) | Self::Batch(_) | Self::Append(_) | Self::RefreshHint => {}

@@ -2,9 +2,10 @@
 //!
 //! A batch is validated on the shard if that takes time in proportion to its size. Otherwise it is queued for
 //! a job, and every later batch from the same connection is queued after it, so appends keep their order.
-//! Connections are served round-robin, and a shard runs one job at a time.
+//! Connections are served round-robin, and a shard runs one job at a time in each [`Lane`].
 //!
-//! A batch also waits here while a job has its partition's log (docs/decisions/0052).
+//! A batch also waits here while a job has its partition's log (docs/decisions/0052), and while the
+//! node reads the latest schemas, because the batch names an unknown one (docs/decisions/0063).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,16 +16,20 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::{BatchHeader, Compression};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::PartitionId;
-use ottla_storage::validation::{BatchRejection, BatchRules, HeaderRules};
+use ottla_storage::validation::{BatchRejection, HeaderRules};
 
 use super::append::append;
 use super::{Pending, respond_if_done, update_outcome};
 use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
+use crate::schemas::Refresh;
 use crate::shard::api::Apis;
 use crate::shard::api::verification::VerificationResult;
+use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
-use crate::shard::job::validation::{Validated, Validation, ValidationJob, validate_within};
+use crate::shard::job::validation::{
+    Freshness, Lane, Obstacle, Validated, Validation, ValidationJob, check_schemas, validate_within,
+};
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::produce::{AppendParams, ShardBatch};
@@ -37,8 +42,12 @@ const INLINE_RATIO_MAX: usize = 32;
 const WORK_PER_REJECTED_RECORD: usize = 64;
 /// The factor on the work for a batch whose headers and keys are interpreted.
 const HEADERS_WORK_FACTOR: usize = 64;
-/// Maximum number of batches in one job.
-const JOB_BATCHES_MAX: usize = 16;
+/// The factor for a batch whose schema ids are checked.
+const SCHEMA_IDS_WORK_FACTOR: usize = 8;
+/// Maximum time that a batch waits for the latest schemas.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of batches in one job, by [`Lane`].
+const JOB_BATCHES_MAX: [usize; 2] = [16, 4];
 /// Other shards release memory without notifying this one, so a large batch polls for its reservation.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -47,9 +56,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct ValidationQueue {
     /// In arrival order. A batch stays here while its job runs. Invariant: no queue is empty.
     batches: BTreeMap<ConnectionId, VecDeque<QueuedBatch>>,
-    /// The keys of `batches` in round-robin order, except the one whose job is running.
+    /// The keys of `batches` in round-robin order, except those whose job is running.
     ready: VecDeque<ConnectionId>,
-    is_running: bool,
+    /// By [`Lane`].
+    is_running: [bool; 2],
     next_retry: Monotonic,
 }
 
@@ -61,13 +71,15 @@ struct QueuedBatch {
     topic_config: Arc<EffectiveTopicConfig>,
     /// Set if the batch failed to decompress within [`UNRESERVED_BYTES_MAX`].
     is_large: bool,
+    /// The refresh of the schemas for which the batch waits, and the end of that wait.
+    refresh: Option<(Refresh, Monotonic)>,
     _reservation: Reservation,
 }
 
 impl ValidationQueue {
     /// Returns the time of the next call to [`start_validation`].
     pub fn next_deadline(&self) -> Monotonic {
-        if self.is_running || self.ready.is_empty() { Monotonic::NEVER } else { self.next_retry }
+        if self.is_running == [true; 2] || self.ready.is_empty() { Monotonic::NEVER } else { self.next_retry }
     }
 
     /// Validates a batch on the shard. Returns `None` if it must be queued instead.
@@ -75,9 +87,11 @@ impl ValidationQueue {
         &self,
         params: &mut AppendParams,
         records: &'a [u8],
-        rules: &BatchRules,
+        config: &EffectiveTopicConfig,
+        cx: &ShardContext,
         now: Timestamp,
     ) -> Option<Validation<'a>> {
+        let rules = &config.rules;
         let codec = BatchHeader::parse(records).ok().and_then(|header| header.attributes.compression().ok());
         let is_recompressed =
             rules.compression.codec().zip(codec).is_some_and(|(target, codec)| target != codec);
@@ -87,13 +101,21 @@ impl ValidationQueue {
         let is_plain = codec == Some(Compression::None);
         let work = if is_plain { records.len() / INLINE_RATIO_MAX } else { records.len() };
         let work = if rules.headers == HeaderRules::None { work } else { work * HEADERS_WORK_FACTOR };
+        let work = match &config.schemas {
+            None => work,
+            Some(_) if Lane::of(config) == Lane::Plain => work * SCHEMA_IDS_WORK_FACTOR,
+            Some(_) => return None,
+        };
         params.inline_work_left = params.inline_work_left.checked_sub(work)?;
         let result = validate_within(records, rules, records.len() * INLINE_RATIO_MAX, now)?;
         if let Err(BatchRejection::Records(rejected) | BatchRejection::Timestamps(rejected)) = &result {
             let work = rejected.len() * WORK_PER_REJECTED_RECORD;
             params.inline_work_left = params.inline_work_left.saturating_sub(work);
         }
-        Some(result)
+        if config.schemas.is_none() {
+            return Some(result);
+        }
+        check_schemas(result, records, config, cx.schemas.as_deref(), Freshness::Stale)
     }
 }
 
@@ -132,6 +154,7 @@ pub(super) fn enqueue(
             verification_result,
             topic_config,
             is_large: false,
+            refresh: None,
             _reservation,
         });
     }
@@ -139,30 +162,44 @@ pub(super) fn enqueue(
     start_validation(apis, now);
 }
 
-/// Starts a job for the next connection, unless one is running.
+/// Starts a job for the next connection in each lane that has none running.
 pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
     if apis.cx.is_stopping {
         apis.state.validation_queue = ValidationQueue::default();
     }
+    apis.state.validation_queue.next_retry = now.mono + RETRY_INTERVAL;
+    start_job(apis, Lane::Plain, now);
+    start_job(apis, Lane::Decoding, now);
+}
+
+fn start_job(apis: &mut Apis<'_>, lane: Lane, now: Now) {
     let memory_limit = apis.cx.budgets.process_memory.for_requests();
     let request_bytes_max = apis.cx.budgets.process_memory.for_one_request();
     let queue = &mut apis.state.validation_queue;
-    if queue.is_running {
+    if queue.is_running[lane as usize] {
         return;
     }
-    queue.next_retry = now.mono + RETRY_INTERVAL;
+    let is_in_lane = |batch: &&QueuedBatch| Lane::of(&batch.topic_config) == lane;
     for index in 0..queue.ready.len() {
         let connection = queue.ready[index];
         let batches = &queue.batches[&connection];
-        if apis.replicas.awaits_log_job(batches[0].batch.id) {
+        if !is_in_lane(&&batches[0]) || apis.replicas.awaits_log_job(batches[0].batch.id) {
             continue;
         }
+        let freshness = match batches[0].refresh.zip(apis.cx.schemas.as_ref()) {
+            None => Freshness::Stale,
+            Some(((refresh, _), schemas)) if schemas.has_finished(refresh) => Freshness::Current,
+            Some(((_, deadline), _)) if deadline <= now.mono => Freshness::Unavailable,
+            Some(_) => continue,
+        };
         let (count, reservation) = if batches[0].is_large {
             // The decoder's window; for recompression or queue headers also the growing buffers of
             // decompressed and rebuilt records.
-            let rules = &batches[0].topic_config.rules;
-            let copies =
-                if rules.compression.codec().is_some() || rules.headers != HeaderRules::None { 5 } else { 2 };
+            let EffectiveTopicConfig { rules, schemas, .. } = &*batches[0].topic_config;
+            let is_copied = rules.compression.codec().is_some()
+                || rules.headers != HeaderRules::None
+                || schemas.is_some();
+            let copies = if is_copied { 5 } else { 2 };
             let bytes_max = rules.decompressed_bytes_max.min(request_bytes_max / copies);
             let Some(reservation) = apis
                 .cx
@@ -175,25 +212,38 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
             };
             (1, Some((reservation, bytes_max)))
         } else {
-            (JOB_BATCHES_MAX, None)
+            (JOB_BATCHES_MAX[lane as usize], None)
         };
-        let batches =
-            batches.iter().take(count).map(|it| (it.batch.records.clone(), Arc::clone(&it.topic_config)));
-        let job = ValidationJob { connection, batches: batches.collect(), reservation, now: now.wall };
+        let batches = batches.iter().take(count).take_while(is_in_lane);
+        let batches = batches.map(|it| (it.batch.records.clone(), Arc::clone(&it.topic_config)));
+        let job = ValidationJob {
+            connection,
+            lane,
+            batches: batches.collect(),
+            reservation,
+            schemas: apis.cx.schemas.clone(),
+            freshness,
+            now: now.wall,
+        };
         queue.ready.remove(index);
-        queue.is_running = true;
+        queue.is_running[lane as usize] = true;
         return apis.cx.rpc.push(ShardEffect::Run(Job::Validate(job)));
     }
 }
 
 /// Appends the batches that a job has validated, and starts the next job.
 pub(crate) fn validated(apis: &mut Apis<'_>, validated: Validated, now: Now) {
-    let Validated { connection, results, is_next_large } = validated;
-    apis.state.validation_queue.is_running = false;
+    let Validated { connection, lane, results, obstacle } = validated;
+    apis.state.validation_queue.is_running[lane as usize] = false;
     let count = results.len();
     let next = apis.state.validation_queue.batches.get_mut(&connection).and_then(|it| it.get_mut(count));
-    if let Some(next) = next {
-        next.is_large = is_next_large;
+    match next.zip(obstacle) {
+        Some((next, Obstacle::Large)) => next.is_large = true,
+        Some((next, Obstacle::UnknownSchema)) => {
+            next.refresh =
+                apis.cx.schemas.as_ref().map(|schemas| (schemas.refresh(), now.mono + REFRESH_TIMEOUT));
+        }
+        None => {}
     }
     append_queued(apis, connection, results.into_iter().map(Some), &mut 0, now);
     start_validation(apis, now);

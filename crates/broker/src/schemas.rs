@@ -1,0 +1,40 @@
+//! The broker's view of the schema registry, which the shell supplies (docs/decisions/0063).
+
+use std::fmt;
+
+use ottla_metadata::config::schemas::SchemaRules;
+use ottla_protocol::record::RecordView;
+use ottla_protocol::record::validate::RejectedRecord;
+
+/// The schemas that a node has read so far. No method blocks.
+pub trait SchemaValidator: Send + Sync + fmt::Debug {
+    /// Checks the records of a batch, which have `size` bytes. Unless the rules need only ids, this belongs
+    /// in a job.
+    fn check(
+        &self,
+        rules: &SchemaRules,
+        records: &mut dyn Iterator<Item = RecordView<'_>>,
+        size: usize,
+    ) -> Verdict;
+
+    /// Starts reading all schemas that were registered before this call.
+    fn refresh(&self) -> Refresh;
+
+    /// Returns `true` once that has finished.
+    fn has_finished(&self, refresh: Refresh) -> bool;
+}
+
+/// The number of a call to [`SchemaValidator::refresh`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Refresh(pub u64);
+
+/// The result of [`SchemaValidator::check`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// All records pass.
+    Valid,
+    /// This record does not.
+    Invalid(RejectedRecord),
+    /// This record's schema is unknown. Another node may have just registered it.
+    Unknown(RejectedRecord),
+}

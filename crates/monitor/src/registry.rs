@@ -1,0 +1,87 @@
+//! The metrics and the findings of the schema registry, which reports to the monitor of its node.
+
+use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::topic_name::SCHEMAS;
+
+use crate::Monitor;
+use crate::format::{bytes, counted};
+use crate::metrics::{Metric, Writer};
+use crate::report::{Finding, Severity, Subject};
+use crate::viewer::Viewer;
+
+pub(crate) fn write_metrics(monitor: &Monitor, out: &mut Writer) {
+    let report = monitor.sources.host.registry_report();
+    out.add(Metric::RegistryVersions, &[], report.version_count);
+    out.add(Metric::RegistryMemoryBytes, &[], report.memory_bytes);
+    out.add(Metric::RestProducedRecords, &[], report.produced_count);
+    for ((listener, class), count) in &report.responses {
+        out.add(Metric::ApiResponses, &[listener, &format_args!("{class}xx")], count);
+    }
+}
+
+pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
+    let (report, mut findings) = (monitor.sources.host.registry_report(), Vec::new());
+    if viewer.check_cluster(AclOperation::Describe).is_err() {
+        return findings;
+    }
+    let node = monitor.sources.config.node.id;
+    let mut add = |kind, severity, summary: &str, evidence, remedy: &str| {
+        findings.push(Finding::new(kind, severity, Subject::Broker(node.0), summary, evidence, remedy));
+    };
+    if let Some(error) = report.read_error {
+        add(
+            "registry_unavailable",
+            Severity::Critical,
+            "The schema registry cannot read its topic, so new schemas fail.",
+            vec![format!("The last error: {error}.")],
+            "Check `ottla topic describe _schemas`. The user of the inter-broker listener needs READ, WRITE and \
+             CREATE on that topic, and DESCRIBE on the group schema-registry.",
+        );
+    }
+    if report.lost_count > 0 {
+        add(
+            "registry_lost_schemas",
+            Severity::Critical,
+            "The topic of the schema registry has lost schemas, so their records cannot be decoded.",
+            vec![format!(
+                "{SCHEMAS} lacks {} that this node had read.",
+                counted(report.lost_count as u64, "version")
+            )],
+            "It was deleted, restored from a backup, or had an unclean election. Register the schemas again under \
+             their old ids, in the mode IMPORT.",
+        );
+    }
+    if let Some(problem) = report.topic_problem {
+        add(
+            "registry_topic_invalid",
+            Severity::Warning,
+            "The schema registry accepts no changes.",
+            Vec::new(),
+            &problem,
+        );
+    }
+    if !report.skipped.is_empty() {
+        add(
+            "registry_skipped_records",
+            Severity::Warning,
+            "The schema registry has skipped records of its topic.",
+            report.skipped,
+            "Another program has written them. See them with `ottla consume _schemas --print offset,key`, and allow \
+             only the registries to write to that topic.",
+        );
+    }
+    if report.memory_bytes > report.memory_bytes_max / 10 * 9 {
+        add(
+            "registry_full",
+            Severity::Warning,
+            "The schema registry is almost full.",
+            vec![format!(
+                "Its schemas use {} of {}.",
+                bytes(report.memory_bytes as u64),
+                bytes(report.memory_bytes_max as u64)
+            )],
+            "Run `ottla schema delete SUBJECT --permanent`, or raise ottla.registry.memory.max.bytes.",
+        );
+    }
+    findings
+}

@@ -1,0 +1,347 @@
+//! The REST API of Confluent's Schema Registry, as a function from a request and the state to a response and
+//! the records to append.
+//!
+//! The caller must append those at the offset at which the state ends, or decide again. That alone keeps ids
+//! unique, however many nodes write.
+
+mod delete;
+mod error;
+mod read;
+mod register;
+mod settings;
+
+use std::sync::Arc;
+
+use ottla_metadata::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
+pub use ottla_monitor::report::{RegistryQuery as Request, RegistryResponse as Response};
+use percent_encoding::percent_decode_str;
+use serde_json::{Value, json};
+
+pub use self::error::{ApiError, Code};
+use crate::record::{Record, Version};
+use crate::schema::Fuel;
+use crate::state::State;
+use crate::subject::{self, DEFAULT_CONTEXT};
+
+/// The media type of all responses.
+pub const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+/// Maximum size in bytes of the body of a request.
+pub const BODY_SIZE_MAX: usize = 2 << 20;
+/// Maximum size in bytes of a list of schemas.
+pub const LIST_SIZE_MAX: usize = 16 << 20;
+
+/// The sender of a request, and the settings of the node that receives it.
+pub struct Caller<'a> {
+    /// The user's name.
+    pub user: Arc<str>,
+    /// Returns `true` if the user's ACLs allow an operation on a resource.
+    pub is_allowed: &'a dyn Fn(AclOperation, ResourceType, &str) -> bool,
+    /// The id of the cluster.
+    pub cluster_id: &'a str,
+    /// `ottla.registry.memory.max.bytes`
+    pub memory_max: usize,
+}
+
+/// The result of a request.
+#[derive(Debug)]
+pub struct Decision {
+    /// The response, which is valid once the records are committed.
+    pub response: Response,
+    /// The records to append as one batch.
+    pub records: Vec<Record>,
+}
+
+/// The dependence of a response on the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Needs {
+    /// It is the same for every state.
+    Nothing,
+    /// A success is valid for any state, and takes only an index lookup.
+    Index,
+    /// A success is valid for any state.
+    AnyState,
+    /// The state must include all writes that completed before the request.
+    CurrentState,
+}
+
+/// Returns what `request` needs.
+#[must_use]
+pub fn needs(request: &Request) -> Needs {
+    let target = Target::parse(&request.path);
+    match (&*request.method, &*target.segments()) {
+        (_, [] | ["associations" | "v1", ..] | ["schemas", "types"]) => Needs::Nothing,
+        ("GET", ["schemas", "ids" | "guids", _]) if target.parameter("format").is_none() => Needs::Index,
+        ("GET", ["schemas", "ids" | "guids", _]) | ("POST", ["subjects", _]) => Needs::AnyState,
+        _ => Needs::CurrentState,
+    }
+}
+
+/// Handles a request. Unless it [needs](needs) only an index, this may take seconds.
+#[must_use]
+pub fn decide(state: &State, request: &Request, caller: &Caller<'_>) -> Decision {
+    let target = Target::parse(&request.path);
+    let mut call = Call {
+        state,
+        caller,
+        target: &target,
+        body: &request.body,
+        fuel: Fuel::for_request(),
+        records: Vec::new(),
+    };
+    match call.route(&request.method) {
+        Ok(Reply::Json(value)) => {
+            Decision { response: Response { status: 200, body: value.to_string() }, records: call.records }
+        }
+        Ok(Reply::Text(body)) => Decision { response: Response { status: 200, body }, records: call.records },
+        Err(error) => Decision { response: error.into(), records: Vec::new() },
+    }
+}
+
+/// Checks a request that the node passes on to an external registry with its own credentials.
+///
+/// Errors: it is not a `GET`, or the user may not see its subject, or all subjects if it names none.
+pub fn check_forwarding(request: &Request, caller: &Caller<'_>) -> Result<(), ApiError> {
+    let target = Target::parse(&request.path);
+    if request.method != "GET" {
+        let message =
+            "the cluster uses an external registry (ottla.registry.external.url): send changes to it";
+        return Err(Code::NotPermitted.error(message));
+    }
+    let segments = target.segments();
+    let is_plain = segments.iter().all(|it| !it.contains("..") && !it.contains(';'));
+    match (&*segments, target.parameter("subject")) {
+        (["subjects" | "config" | "mode", subject, ..], _) if is_plain => {
+            caller.check(AclOperation::Describe, subject)
+        }
+        (["schemas", "ids" | "guids", _], Some(subject))
+            if is_plain && subject::topic_of(subject).is_some() =>
+        {
+            caller.check(AclOperation::Describe, subject)
+        }
+        _ => caller.check_cluster(AclOperation::Describe),
+    }
+}
+
+impl Caller<'_> {
+    /// Returns `true` if the ACLs of the subject's topic allow `operation`. Everyone may see a shared
+    /// subject, and its other operations follow the ACLs for a topic of its own name.
+    fn may(&self, operation: AclOperation, subject: &str) -> bool {
+        match subject::topic_of(subject) {
+            None if operation == AclOperation::Describe => true,
+            topic => {
+                (self.is_allowed)(operation, ResourceType::Topic, topic.unwrap_or(subject::split(subject).1))
+            }
+        }
+    }
+
+    fn sees(&self, version: &Version) -> bool {
+        self.may(AclOperation::Describe, &version.subject)
+    }
+
+    fn check(&self, operation: AclOperation, subject: &str) -> Result<(), ApiError> {
+        let topic = subject::topic_of(subject).unwrap_or(subject::split(subject).1);
+        if self.may(operation, subject) {
+            Ok(())
+        } else {
+            Err(self.denial(operation, &format!("topic `{topic}`")))
+        }
+    }
+
+    fn check_cluster(&self, operation: AclOperation) -> Result<(), ApiError> {
+        let is_allowed = (self.is_allowed)(operation, ResourceType::Cluster, CLUSTER_NAME);
+        if is_allowed { Ok(()) } else { Err(self.denial(operation, "cluster")) }
+    }
+
+    fn denial(&self, operation: AclOperation, resource: &str) -> ApiError {
+        Code::Forbidden
+            .error(format!("User:{} needs the operation {operation:?} on the {resource}", self.user))
+    }
+}
+
+/// The decoded path and query of a request.
+struct Target {
+    /// The context of a path that starts with `/contexts/NAME`.
+    context: String,
+    segments: Vec<String>,
+    parameters: Vec<(String, String)>,
+}
+
+impl Target {
+    fn parse(path: &str) -> Self {
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        let decode = |segment| percent_decode_str(segment).decode_utf8_lossy().into_owned();
+        let mut segments: Vec<_> =
+            path.trim_matches('/').split_terminator('/').take(16).map(decode).collect();
+        let mut context = DEFAULT_CONTEXT.to_owned();
+        if segments.len() > 2 && segments[0] == "contexts" {
+            context += segments[1].trim_matches(':').trim_start_matches('.');
+            segments.drain(..2);
+        }
+        Self {
+            context,
+            segments,
+            parameters: url::form_urlencoded::parse(query.as_bytes()).into_owned().take(100).collect(),
+        }
+    }
+
+    fn segments(&self) -> Vec<&str> {
+        self.segments.iter().map(String::as_str).collect()
+    }
+
+    fn parameters<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.parameters.iter().filter(move |(key, _)| key == name).map(|(_, value)| &**value)
+    }
+
+    fn parameter<'a>(&'a self, name: &'a str) -> Option<&'a str> {
+        self.parameters(name).next()
+    }
+
+    fn is_set(&self, name: &str) -> bool {
+        self.parameter(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Applies `offset` and `limit`.
+    fn page<T>(&self, items: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+        let number = |name| self.parameter(name).and_then(|value| value.parse::<usize>().ok());
+        items.skip(number("offset").unwrap_or(0)).take(number("limit").unwrap_or(usize::MAX))
+    }
+}
+
+enum Reply {
+    Json(Value),
+    /// A body that is already encoded.
+    Text(String),
+}
+
+/// A request that is being decided.
+struct Call<'a> {
+    state: &'a State,
+    caller: &'a Caller<'a>,
+    target: &'a Target,
+    body: &'a str,
+    fuel: Fuel,
+    records: Vec<Record>,
+}
+
+impl<'a> Call<'a> {
+    fn route(&mut self, method: &str) -> Result<Reply, ApiError> {
+        use crate::record::Setting::{Config, Mode};
+        let value = match (method, &*self.target.segments()) {
+            ("GET" | "POST", []) => json!({}),
+            // Serializers ask for these first, and accept an empty list.
+            ("GET", ["associations", ..]) => json!([]),
+            ("GET", ["v1", "metadata", "id"]) => {
+                let clusters = json!({ "kafka-cluster": self.caller.cluster_id, "schema-registry-cluster": "schema-registry" });
+                json!({ "scope": { "path": [], "clusters": clusters } })
+            }
+            ("GET", ["v1", "metadata", "version"]) => {
+                json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "ottla" })
+            }
+            ("GET", ["contexts"]) => self.list_contexts(),
+            ("GET", ["schemas"]) => return self.list_schemas().map(Reply::Text),
+            ("GET", ["schemas", "types"]) => json!(["JSON", "PROTOBUF", "AVRO"]),
+            ("GET", ["schemas", "guids", guid]) => self.schema_by_guid(guid)?,
+            ("GET", ["schemas", "ids", id]) => self.schema_by_id(id)?,
+            ("GET", ["schemas", "ids", id, "schema"]) => return self.schema_by_id(id).map(only_text),
+            ("GET", ["schemas", "ids", id, list @ ("subjects" | "versions")]) => {
+                self.users_of_id(id, list)?
+            }
+            ("GET", ["subjects"]) => return self.list_subjects().map(Reply::Text),
+            ("POST", ["subjects", subject]) => self.look_up(subject)?,
+            ("DELETE", ["subjects", subject]) => self.delete_subject(subject)?,
+            ("GET", ["subjects", subject, "metadata"]) => self.version_with_metadata(subject)?,
+            ("GET", ["subjects", subject, "versions"]) => self.list_versions(subject)?,
+            ("POST", ["subjects", subject, "versions"]) => self.register(subject)?,
+            ("GET", ["subjects", subject, "versions", version]) => self.get_version(subject, version)?,
+            ("DELETE", ["subjects", subject, "versions", version]) => {
+                self.delete_version(subject, version)?
+            }
+            ("GET", ["subjects", subject, "versions", version, "schema"]) => {
+                return self.get_version(subject, version).map(only_text);
+            }
+            ("GET", ["subjects", subject, "versions", version, "referencedby"]) => {
+                self.referrers(subject, version)?
+            }
+            ("POST", ["compatibility", "subjects", subject, "versions", version @ ..])
+                if version.len() < 2 =>
+            {
+                self.test_compatibility(subject, version.first().copied())?
+            }
+            (_, [kind @ ("config" | "mode"), scope @ ..]) if scope.len() < 2 => {
+                let scope = subject::qualify(&self.target.context, scope.first().unwrap_or(&""));
+                match (method, if *kind == "config" { Config } else { Mode }) {
+                    ("GET", kind) => self.get_setting(kind, &scope)?,
+                    ("PUT", Config) => self.set_config(&scope)?,
+                    ("PUT", Mode) => self.set_mode(&scope)?,
+                    ("DELETE", kind) => self.delete_setting(kind, &scope)?,
+                    _ => return Err(Code::MethodNotAllowed.error("HTTP 405 Method Not Allowed")),
+                }
+            }
+            _ => return Err(Code::NotFound.error("HTTP 404 Not Found")),
+        };
+        Ok(Reply::Json(value))
+    }
+
+    /// Returns the subject that a path names, after its alias. Errors: the user lacks `operation` on it.
+    fn subject(&self, name: &str, operation: AclOperation) -> Result<String, ApiError> {
+        let subject = subject::qualify(&self.target.context, name);
+        self.caller.check(operation, &subject)?;
+        let config = self.state.setting(crate::record::Setting::Config, &subject);
+        let Some(alias) = config.and_then(|it| it["alias"].as_str()).filter(|it| !it.is_empty()) else {
+            return Ok(subject);
+        };
+        let aliased = subject::qualify(subject::split(&subject).0, alias);
+        self.caller.check(operation, &aliased).map(|()| aliased)
+    }
+
+    /// Returns the versions of a subject. Errors: it has none.
+    fn versions(&self, subject: &str, has_deleted: bool) -> Result<Vec<&'a Version>, ApiError> {
+        let versions: Vec<_> =
+            self.state.versions(subject).filter(|it| has_deleted || !it.is_deleted).collect();
+        if versions.is_empty() { Err(ApiError::no_subject(subject)) } else { Ok(versions) }
+    }
+
+    /// Returns the version that `text` names: a number, `latest` or -1.
+    fn version(&self, subject: &str, text: &str, has_deleted: bool) -> Result<&'a Version, ApiError> {
+        let number = match text.parse::<i32>() {
+            Ok(number @ 1..) => Some(number),
+            Ok(-1) => None,
+            _ if text.eq_ignore_ascii_case("latest") => None,
+            _ => {
+                return Err(Code::InvalidVersion.error(format!(
+                    "The specified version '{text}' is not a valid version id. Allowed values are between [1, \
+                     2^31-1] and the string \"latest\""
+                )));
+            }
+        };
+        let is_shown = |version: &&Version| has_deleted || !version.is_deleted;
+        let latest =
+            self.state.versions(subject).rfind(is_shown).ok_or_else(|| ApiError::no_subject(subject))?;
+        let found =
+            number.map_or(Some(latest), |number| self.state.version(subject, number).filter(is_shown));
+        found.ok_or_else(|| Code::VersionNotFound.error(format!("Version {text} not found.")))
+    }
+
+    fn parse_body<T: serde::de::DeserializeOwned>(&self) -> Result<T, ApiError> {
+        crate::schema::check_tree_size([self.body.as_bytes()])?;
+        serde_json::from_str(self.body).map_err(|error| {
+            let code = if error.is_data() { Code::Unprocessable } else { Code::BadRequest };
+            code.error(format!("The body is invalid: {error}"))
+        })
+    }
+
+    /// Errors: the user may not store `size` more bytes.
+    fn reserve(&self, size: usize) -> Result<(), ApiError> {
+        if self.state.admits(&self.caller.user, size, self.caller.memory_max) {
+            return Ok(());
+        }
+        Err(Code::NotPermitted.error(
+            "The registry is full: delete subjects permanently, or raise ottla.registry.memory.max.bytes",
+        ))
+    }
+}
+
+fn only_text(schema: Value) -> Reply {
+    let Value::Object(mut fields) = schema else { return Reply::Json(schema) };
+    Reply::Text(if let Some(Value::String(text)) = fields.remove("schema") { text } else { String::new() })
+}

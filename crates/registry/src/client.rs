@@ -1,0 +1,269 @@
+//! The client of a registry: of a cluster's own through its Kafka connections, or of any through HTTP.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ottla_client::BoxFuture;
+use ottla_monitor::{Cluster, QueryError};
+use ottla_security::http::Endpoint;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::time::{Instant, timeout_at};
+
+use crate::api::{ApiError, Code, LIST_SIZE_MAX, MEDIA_TYPE, Request, Response};
+use crate::framing::SchemaId;
+use crate::record::Reference;
+use crate::schema::{IMPORT_COUNT_MAX, SchemaType, Source};
+use crate::subject;
+
+/// The error of a request. A registry that cannot be reached has the code [`Code::Forwarding`].
+pub type RegistryError = ApiError;
+
+type Transport = dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync;
+
+/// A schema registry. Clones share their connections.
+#[derive(Clone)]
+pub struct Registry(Arc<Transport>);
+
+/// A schema as the API returns it. The response for an id has neither a subject nor a version.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Entry {
+    /// The subject.
+    pub subject: String,
+    /// The version.
+    pub version: i32,
+    /// The id.
+    pub id: i32,
+    /// The format.
+    pub schema_type: SchemaType,
+    /// The references.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "or_default")]
+    pub references: Vec<Reference>,
+    /// The text.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub schema: String,
+    /// `metadata`, or null.
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub metadata: Value,
+    /// `ruleSet`, or null.
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub rule_set: Value,
+}
+
+impl Registry {
+    /// Creates a client that passes its requests to `send`.
+    pub fn new(send: impl Fn(Request) -> BoxFuture<'static, Response> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(send))
+    }
+
+    /// Returns the registry that the nodes of `cluster` have or name, with the rights of its user.
+    #[must_use]
+    pub fn of_cluster(cluster: &Cluster) -> Self {
+        let cluster = cluster.clone();
+        Self::new(move |request| {
+            let cluster = cluster.clone();
+            Box::pin(async move {
+                cluster.query_any(&request).await.unwrap_or_else(|error| match error {
+                    QueryError::Unsupported => {
+                        Code::NotFound.error("Apache Kafka has no built-in schema registry").into()
+                    }
+                    error => {
+                        Code::Forwarding.error(format!("cannot reach the schema registry: {error}")).into()
+                    }
+                })
+            })
+        })
+    }
+
+    /// Returns the registry at a URL, which may contain `USER:PASSWORD@`. `ca_file` has the certificates to
+    /// trust instead of the system's.
+    ///
+    /// Errors: the URL or the file is invalid. The message does not contain the password.
+    pub fn at_url(url: &str, ca_file: Option<&Path>) -> Result<Self, String> {
+        let invalid = || "the registry's URL must look like http://HOST:8081 or https://HOST".to_owned();
+        let mut url = url::Url::parse(url)
+            .ok()
+            .filter(|it| matches!(it.scheme(), "http" | "https"))
+            .ok_or_else(invalid)?;
+        let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+        let login = (login != ":")
+            .then(|| format!("Basic {}", STANDARD.encode(percent_decode_str(&login).collect::<Vec<_>>())));
+        url.set_username("").and(url.set_password(None)).map_err(|()| invalid())?;
+        let trust = ca_file.into_iter().flat_map(|path| {
+            [
+                ("ssl.truststore.type", "PEM".to_owned()),
+                ("ssl.truststore.location", path.display().to_string()),
+            ]
+        });
+        let trust: BTreeMap<_, _> = trust.map(|(key, value)| (key.to_owned(), value)).collect();
+        let url = url.as_str().trim_end_matches('/').to_owned();
+        let remote = Arc::new((Endpoint::new(&url, &trust).map_err(|error| error.to_string())?, url, login));
+        Ok(Self::new(move |request| {
+            let remote = Arc::clone(&remote);
+            let sending = tokio::task::spawn_blocking(move || {
+                let (endpoint, url, login) = &*remote;
+                let mut headers = vec![("content-type", MEDIA_TYPE)];
+                headers.extend(login.as_deref().map(|login| ("authorization", login)));
+                match endpoint.send(
+                    &request.method,
+                    &request.path,
+                    &headers,
+                    &request.body,
+                    LIST_SIZE_MAX as u64,
+                ) {
+                    Ok((status, body)) => {
+                        Response { status, body: String::from_utf8_lossy(&body).into_owned() }
+                    }
+                    Err(error) => Code::Forwarding
+                        .error(format!("cannot reach the schema registry {url}: {error}"))
+                        .into(),
+                }
+            });
+            Box::pin(async {
+                sending.await.unwrap_or_else(|error| Code::Forwarding.error(error.to_string()).into())
+            })
+        }))
+    }
+
+    /// Returns the same registry, whose requests fail after `deadline`.
+    #[must_use]
+    pub fn with_deadline(self, deadline: Instant) -> Self {
+        Self::new(move |request| {
+            let sending = self.forward(request);
+            Box::pin(async move {
+                let late = |_| Code::Forwarding.error("the schema registry did not respond in time").into();
+                timeout_at(deadline, sending).await.unwrap_or_else(late)
+            })
+        })
+    }
+
+    /// Sends a request as it is.
+    #[must_use]
+    pub fn forward(&self, request: Request) -> BoxFuture<'static, Response> {
+        (self.0)(request)
+    }
+
+    /// Sends a request, whose `body` may be null, and parses the response.
+    pub async fn call<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        path: &str,
+        body: &Value,
+    ) -> Result<T, RegistryError> {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let request = Request { method: method.to_owned(), path: path.to_owned(), body };
+        // Jobs block on this future, and a timer that they polled would panic at shutdown.
+        let sending = tokio::spawn(self.forward(request));
+        let Response { status, body } =
+            sending.await.map_err(|error| Code::Forwarding.error(error.to_string()))?;
+        if status == 200 {
+            return serde_json::from_str(&body).map_err(|error| {
+                Code::Forwarding.error(format!("invalid response of the schema registry: {error}"))
+            });
+        }
+        let error: Value = serde_json::from_str(&body).unwrap_or_default();
+        let message = error["message"]
+            .as_str()
+            .map_or_else(|| format!("the schema registry returned the status {status}"), str::to_owned);
+        let code = error["error_code"]
+            .as_u64()
+            .and_then(|code| u32::try_from(code).ok())
+            .filter(|code| code / 100 == u32::from(status));
+        Err(ApiError { code: code.unwrap_or(status.into()), message })
+    }
+
+    /// Sends a `GET` request.
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, RegistryError> {
+        self.call("GET", path, &Value::Null).await
+    }
+
+    /// Returns the latest version of each subject that starts with `prefix`. Their texts may be missing.
+    pub async fn subjects(&self, prefix: &str) -> Result<Vec<Entry>, RegistryError> {
+        let filter = if prefix.is_empty() {
+            String::new()
+        } else {
+            format!("&subjectPrefix={}", encode_segment(prefix))
+        };
+        self.get(&format!("/schemas?latestOnly=true&brief=true{filter}")).await
+    }
+
+    /// Returns a version of a subject: a number, or `latest`.
+    pub async fn version(&self, subject: &str, version: &str) -> Result<Entry, RegistryError> {
+        self.get(&format!("/subjects/{}/versions/{}", encode_segment(subject), encode_segment(version))).await
+    }
+
+    /// Returns the compatibility level that applies to a subject.
+    pub async fn level(&self, subject: &str) -> Result<String, RegistryError> {
+        let config: Value =
+            self.get(&format!("/config/{}?defaultToGlobal=true", encode_segment(subject))).await?;
+        Ok(config["compatibilityLevel"].as_str().unwrap_or_default().to_owned())
+    }
+
+    /// Returns the schema that a record of `subject` names.
+    pub async fn schema(&self, id: SchemaId, subject: &str) -> Result<Entry, RegistryError> {
+        let (kind, number) = if let SchemaId::Number(number) = id { ("ids", number) } else { ("guids", 0) };
+        let entry: Entry =
+            self.get(&format!("/schemas/{kind}/{id}?subject={}", encode_segment(subject))).await?;
+        Ok(Entry { subject: subject.to_owned(), id: number, ..entry })
+    }
+
+    /// Fetches the references of a schema.
+    pub async fn source(&self, entry: &Entry) -> Result<Source, RegistryError> {
+        let mut source = Source::new(entry.schema_type, &*entry.schema);
+        self.add_imports(entry, &mut BTreeSet::new(), &mut source).await?;
+        Ok(source)
+    }
+
+    fn add_imports<'a>(
+        &'a self,
+        entry: &'a Entry,
+        names: &'a mut BTreeSet<String>,
+        source: &'a mut Source,
+    ) -> BoxFuture<'a, Result<(), RegistryError>> {
+        Box::pin(async move {
+            for Reference { name, subject, version } in &entry.references {
+                if !names.insert(name.clone()) {
+                    continue;
+                }
+                if names.len() > IMPORT_COUNT_MAX || source.size() > LIST_SIZE_MAX {
+                    return Err(Code::TooLarge.error("the schema has too many references"));
+                }
+                let subject = encode_segment(&subject::qualify(subject::split(&entry.subject).0, subject));
+                let import: Entry =
+                    self.get(&format!("/subjects/{subject}/versions/{version}?deleted=true")).await?;
+                self.add_imports(&import, names, source).await?;
+                source.imports.push((name.clone(), import.schema.into()));
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Entry {
+    /// Returns the text with one field on each line, for people.
+    #[must_use]
+    pub fn indented(&self) -> String {
+        if self.schema_type == SchemaType::Protobuf {
+            self.schema.clone()
+        } else {
+            crate::schema::indent_json(&self.schema)
+        }
+    }
+}
+
+/// Escapes a subject for a path or a query.
+#[must_use]
+pub fn encode_segment(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+fn or_default<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<Reference>, D::Error> {
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}

@@ -1,0 +1,26 @@
+//! The schema registry, compatible with Confluent's (docs/decisions/0063).
+//!
+//! ```text
+//!  _schemas ──replay──► State ──► api::decide ──► a response, and records to append
+//!                         └─────► validation  ──► the broker's verdict on produced records
+//!
+//!  Registry (a client) ──► Decoder, Encoder ──► the console, the command line, the HTTP producer
+//! ```
+//!
+//! [`state`], [`api`] and [`validation`] do no I/O. The service in `ottla-server` connects them to the topic.
+
+pub mod api;
+mod client;
+pub mod framing;
+mod readable;
+pub mod record;
+pub mod schema;
+pub mod state;
+pub mod subject;
+pub mod validation;
+
+/// The registry's topic.
+pub const SCHEMAS: &str = ottla_metadata::topic_name::SCHEMAS;
+
+pub use self::client::{Entry, Registry, RegistryError, encode_segment};
+pub use self::readable::{Decoded, Decoder, Encoder, Guessing, RecordFields};

@@ -1,0 +1,262 @@
+//! The records of `_schemas`, in the format of Confluent's registry.
+//!
+//! Compaction compares the bytes of keys, so the order of their fields must not change.
+
+use std::sync::{Arc, OnceLock};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use md5::{Digest, Md5};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::framing::Guid;
+use crate::schema::SchemaType;
+use crate::subject;
+
+/// The header with the user whose share of the memory a record uses. A schema with it has the text that
+/// Ottla prints.
+pub const USER_HEADER: &str = "ottla-user";
+
+/// A record to append.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    /// The key.
+    pub key: Bytes,
+    /// The value, or `None` for a tombstone.
+    pub value: Option<Bytes>,
+    /// The value of [`USER_HEADER`], or empty for no header.
+    pub user: Arc<str>,
+}
+
+/// A version of a subject that a schema refers to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reference {
+    /// The full name in Avro, the import path in Protobuf, or the `$ref` in JSON Schema.
+    pub name: String,
+    /// The subject, by default in the context of the referring schema.
+    pub subject: String,
+    /// The version.
+    pub version: i32,
+}
+
+/// The content that has one id.
+#[derive(Debug)]
+pub(crate) struct Schema {
+    pub schema_type: SchemaType,
+    pub text: Arc<str>,
+    pub references: Vec<Reference>,
+    pub metadata: Option<Box<Value>>,
+    pub rule_set: Option<Box<Value>>,
+    pub guid: Guid,
+    /// The SHA-256 hash of its comparable text, or `None` if it does not parse. It is computed on demand.
+    pub fingerprint: OnceLock<Option<[u8; 32]>>,
+}
+
+impl Schema {
+    pub fn new(
+        schema_type: SchemaType,
+        text: Arc<str>,
+        references: Vec<Reference>,
+        [metadata, rule_set]: [Option<Box<Value>>; 2],
+    ) -> Self {
+        let mut hash = Md5::new_with_prefix(&*text);
+        for Reference { name, subject, version } in &references {
+            [name.as_bytes(), subject.as_bytes(), &version.to_be_bytes()]
+                .iter()
+                .for_each(|it| hash.update(it));
+        }
+        for value in [&metadata, &rule_set].into_iter().flatten() {
+            hash.update([1]);
+            hash.update(value.to_string());
+        }
+        let guid = Guid(hash.finalize().into());
+        Self { schema_type, text, references, metadata, rule_set, guid, fingerprint: OnceLock::new() }
+    }
+
+    /// Returns `true` if everything but the text is equal.
+    pub fn has_same_attributes(&self, other: &Self) -> bool {
+        (self.schema_type, &self.references, &self.metadata, &self.rule_set)
+            == (other.schema_type, &other.references, &other.metadata, &other.rule_set)
+    }
+
+    /// Returns the fields that records and responses share. Empty ones are omitted.
+    pub fn fields(&self) -> Map<String, Value> {
+        let fields = [
+            ("schemaType", Some(json!(self.schema_type)).filter(|_| self.schema_type != SchemaType::Avro)),
+            ("references", Some(json!(self.references)).filter(|_| !self.references.is_empty())),
+            ("metadata", self.metadata.as_deref().cloned()),
+            ("ruleSet", self.rule_set.as_deref().cloned()),
+            ("schema", Some((*self.text).into())),
+        ];
+        fields.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+    }
+}
+
+/// The kinds of settings of a subject, a context or the whole registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Setting {
+    Config,
+    Mode,
+}
+
+/// A key that Ottla understands. The subject of a global setting is empty.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Key {
+    Schema(Arc<str>, i32),
+    Setting(Setting, Arc<str>),
+    /// Its value has the version up to which the subject is soft-deleted.
+    DeleteSubject(Arc<str>),
+    /// Removes the soft-deleted versions.
+    ClearSubject(Arc<str>),
+    /// The highest id of a context. It is a NOOP record, whose value other registries ignore.
+    HighestId(Arc<str>),
+}
+
+impl Key {
+    /// Returns `None` for a type that has no effect here.
+    pub fn parse(bytes: &[u8]) -> Result<Option<Self>, serde_json::Error> {
+        #[derive(Deserialize)]
+        struct Fields {
+            keytype: String,
+            subject: Option<String>,
+            version: Option<i32>,
+        }
+        let Fields { keytype, subject, version } = serde_json::from_slice(bytes)?;
+        let name =
+            || subject::qualify(subject::DEFAULT_CONTEXT, subject.as_deref().unwrap_or_default()).into();
+        Ok(match (&*keytype, &subject, version) {
+            ("SCHEMA", Some(_), Some(version)) => Some(Self::Schema(name(), version)),
+            ("SCHEMA", ..) => return Err(serde::de::Error::custom("the key lacks its subject or version")),
+            ("CONFIG", ..) => Some(Self::Setting(Setting::Config, name())),
+            ("MODE", ..) => Some(Self::Setting(Setting::Mode, name())),
+            ("DELETE_SUBJECT", Some(_), _) => Some(Self::DeleteSubject(name())),
+            ("CLEAR_SUBJECT", ..) => Some(Self::ClearSubject(name())),
+            ("NOOP", Some(subject), _) => Some(Self::HighestId(subject::split(subject).0.into())),
+            _ => None,
+        })
+    }
+
+    pub fn to_bytes(&self) -> Bytes {
+        let (keytype, subject) = match self {
+            Self::Schema(subject, version) => {
+                let subject = json!(subject);
+                return format!(
+                    r#"{{"keytype":"SCHEMA","subject":{subject},"version":{version},"magic":1}}"#
+                )
+                .into();
+            }
+            Self::Setting(Setting::Config, subject) => ("CONFIG", subject),
+            Self::Setting(Setting::Mode, subject) => ("MODE", subject),
+            Self::DeleteSubject(subject) => ("DELETE_SUBJECT", subject),
+            Self::ClearSubject(subject) => ("CLEAR_SUBJECT", subject),
+            Self::HighestId(context) => ("NOOP", &format!(":{context}:").into()),
+        };
+        let subject = json!(Some(subject).filter(|it| !it.is_empty()));
+        format!(r#"{{"keytype":"{keytype}","subject":{subject},"magic":0}}"#).into()
+    }
+
+    pub fn record(&self, value: &Value, user: &Arc<str>) -> Record {
+        Record { key: self.to_bytes(), value: Some(value.to_string().into()), user: Arc::clone(user) }
+    }
+}
+
+/// One version of a subject.
+#[derive(Clone, Debug)]
+pub(crate) struct Version {
+    pub subject: Arc<str>,
+    pub number: i32,
+    pub id: i32,
+    pub schema: Arc<Schema>,
+    /// `true` if it is soft-deleted: its id still resolves.
+    pub is_deleted: bool,
+    /// The value of [`USER_HEADER`]. It is empty if another registry wrote the text, or if it was imported.
+    pub user: Arc<str>,
+    /// Estimated bytes of memory.
+    pub size: usize,
+}
+
+impl Version {
+    pub fn parse(
+        subject: Arc<str>,
+        number: i32,
+        value: &[u8],
+        user: Arc<str>,
+    ) -> Result<Self, serde_json::Error> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Fields {
+            id: i32,
+            schema: Arc<str>,
+            schema_type: Option<SchemaType>,
+            references: Option<Vec<Reference>>,
+            metadata: Option<Box<Value>>,
+            rule_set: Option<Box<Value>>,
+            md5: Option<String>,
+            deleted: Option<bool>,
+        }
+        let it: Fields = serde_json::from_slice(value)?;
+        let (schema_type, references) =
+            (it.schema_type.unwrap_or_default(), it.references.unwrap_or_default());
+        let mut schema = Schema::new(schema_type, it.schema, references, [it.metadata, it.rule_set]);
+        if let Some(guid) = it.md5.and_then(|text| STANDARD.decode(text).ok()?.try_into().ok()) {
+            schema.guid = Guid(guid);
+        }
+        let size = memory_of(&subject, &schema);
+        Ok(Self {
+            subject,
+            number,
+            id: it.id,
+            schema: Arc::new(schema),
+            is_deleted: it.deleted == Some(true),
+            user,
+            size,
+        })
+    }
+
+    pub fn key(&self) -> Key {
+        Key::Schema(Arc::clone(&self.subject), self.number)
+    }
+
+    pub fn context(&self) -> &str {
+        subject::split(&self.subject).0
+    }
+
+    /// Returns the schema's fields with the subject, the version and the id.
+    pub fn fields(&self) -> Map<String, Value> {
+        let mut fields = self.schema.fields();
+        let own = [("subject", json!(self.subject)), ("version", json!(self.number)), ("id", json!(self.id))];
+        fields.extend(own.map(|(name, value)| (name.to_owned(), value)));
+        fields
+    }
+
+    pub fn record(&self) -> Record {
+        let mut value = Value::from(self.fields());
+        value["deleted"] = self.is_deleted.into();
+        // Another registry would hash these differently.
+        if self.schema.metadata.is_some() || self.schema.rule_set.is_some() {
+            value["md5"] = STANDARD.encode(self.schema.guid.0).into();
+        }
+        self.key().record(&value, &self.user)
+    }
+}
+
+/// Returns the estimated bytes of a version with its index entries.
+pub(crate) fn memory_of(subject: &str, schema: &Schema) -> usize {
+    let values =
+        [&schema.metadata, &schema.rule_set].into_iter().flatten().map(|value| memory_of_value(value));
+    let references = schema.references.iter().map(|it| 250 + it.name.len() + 2 * it.subject.len());
+    700 + subject.len() + schema.text.len() + values.chain(references).sum::<usize>()
+}
+
+pub(crate) fn memory_of_value(value: &Value) -> usize {
+    32 + match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => 128 + items.iter().map(memory_of_value).sum::<usize>(),
+        Value::Object(members) => {
+            640 + members.iter().map(|(name, it)| 80 + name.len() + memory_of_value(it)).sum::<usize>()
+        }
+        _ => 0,
+    }
+}

@@ -1,0 +1,302 @@
+//! Schemas of the three formats: parsing, comparing, and the payloads that they describe.
+//!
+//! Every schema and payload may be hostile, and a panic ends the node. So each format checks its limits
+//! before a library sees the input, and all work that is not linear spends [`Fuel`] (docs/decisions/0063).
+
+mod avro;
+mod cache;
+mod fault;
+mod json;
+mod protobuf;
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+pub use self::fault::{Fault, Fuel};
+pub use self::json::compact_json;
+pub(crate) use self::json::{check_tree_size, indent_json};
+pub(crate) use self::protobuf::{read_indexes, without_schema};
+
+/// Maximum size in bytes of a schema's text.
+pub const TEXT_SIZE_MAX: usize = 1_000_000;
+/// Maximum number of schemas that one refers to, directly or not.
+pub const IMPORT_COUNT_MAX: usize = 100;
+/// Maximum size in bytes of a schema with all its imports.
+const SOURCE_SIZE_MAX: usize = 4_000_000;
+/// Maximum nesting of the definitions in a schema.
+const NESTING_MAX: usize = 32;
+/// Maximum depth of a comparison, and of a payload.
+const DEPTH_MAX: usize = 128;
+/// Maximum size in bytes of a payload that is held as a tree, and of the JSON text of any payload.
+const PAYLOAD_SIZE_MAX: usize = 8 << 20;
+/// Maximum number of messages of one comparison.
+const MESSAGE_COUNT_MAX: usize = 20;
+
+/// The format of a schema.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum SchemaType {
+    /// Apache Avro.
+    #[default]
+    Avro,
+    /// Protocol Buffers.
+    Protobuf,
+    /// JSON Schema.
+    Json,
+}
+
+impl SchemaType {
+    /// Returns the name for people.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Avro => "Avro",
+            Self::Protobuf => "Protobuf",
+            Self::Json => "JSON Schema",
+        }
+    }
+}
+
+/// The form of Avro data as JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JsonStyle {
+    /// A decimal is its digits, and only a union of several types besides null names its branch.
+    Plain,
+    /// The JSON encoding of Avro's specification: a decimal is bytes, and every union names its branch.
+    Avro,
+}
+
+/// The text of a schema, with those of all schemas that it refers to.
+#[derive(Clone, Debug)]
+pub struct Source {
+    /// The format.
+    pub schema_type: SchemaType,
+    /// The text. For Protobuf it may also be a `FileDescriptorProto` in base64.
+    pub text: Arc<str>,
+    /// The name and the text of each import, after those that it refers to itself.
+    pub imports: Vec<(String, Arc<str>)>,
+}
+
+impl Source {
+    /// Creates a source without imports.
+    pub fn new(schema_type: SchemaType, text: impl Into<Arc<str>>) -> Self {
+        Self { schema_type, text: text.into(), imports: Vec::new() }
+    }
+
+    /// Returns the size of all texts in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.text.len() + self.imports.iter().map(|(_, text)| text.len()).sum::<usize>()
+    }
+
+    /// Returns the parsed schema, from the process's cache if possible. It may take a second, so it belongs
+    /// in a job.
+    ///
+    /// Errors: the schema is invalid or exceeds a limit, or the fuel is used up.
+    pub fn parse(&self, fuel: &mut Fuel) -> Result<Arc<Parsed>, Fault> {
+        if self.text.len() > TEXT_SIZE_MAX || self.size() > SOURCE_SIZE_MAX {
+            return Err(Fault::limit(format!(
+                "a schema may have {TEXT_SIZE_MAX} bytes, and {SOURCE_SIZE_MAX} with its references"
+            )));
+        }
+        fuel.spend(self.size() / 64)?;
+        cache::get_or_parse(self, || {
+            fuel.spend(2_000 + 2 * self.size())?;
+            if self.schema_type != SchemaType::Protobuf {
+                let texts = self.imports.iter().map(|(_, text)| text).chain([&self.text]);
+                check_tree_size(texts.map(|text| text.as_bytes()))?;
+            }
+            Ok(Parsed(match self.schema_type {
+                SchemaType::Avro => Format::Avro(avro::Avro::parse(self)?),
+                SchemaType::Protobuf => Format::Protobuf(protobuf::Protobuf::parse(self)?),
+                SchemaType::Json => Format::Json(json::JsonSchema::parse(self)?),
+            }))
+        })
+    }
+}
+
+/// A valid schema.
+pub struct Parsed(Format);
+
+enum Format {
+    Avro(avro::Avro),
+    Protobuf(protobuf::Protobuf),
+    Json(json::JsonSchema),
+}
+
+/// The rules for properties in a comparison of JSON schemas (`compatibilityPolicy`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Policy {
+    /// The reader must accept every document that the writer accepts.
+    #[default]
+    Strict,
+    /// An open object may also gain optional properties, and a closed one may lose them.
+    Lenient,
+}
+
+impl Parsed {
+    /// Returns the format.
+    #[must_use]
+    pub const fn schema_type(&self) -> SchemaType {
+        match self.0 {
+            Format::Avro(_) => SchemaType::Avro,
+            Format::Protobuf(_) => SchemaType::Protobuf,
+            Format::Json(_) => SchemaType::Json,
+        }
+    }
+
+    /// Returns the text to store. It parses to the same schema.
+    ///
+    /// Errors: a serialized Protobuf descriptor has no text form.
+    pub fn text(&self) -> Result<String, Fault> {
+        match &self.0 {
+            Format::Avro(schema) => Ok(schema.text.clone()),
+            Format::Protobuf(schema) => schema.text(protobuf::Order::Declared),
+            Format::Json(schema) => Ok(schema.text.clone()),
+        }
+    }
+
+    /// Like [`Self::text`], with a fixed order wherever the order has no meaning.
+    pub fn normalized_text(&self) -> Result<String, Fault> {
+        match &self.0 {
+            Format::Avro(schema) => Ok(schema.text.clone()),
+            Format::Protobuf(schema) => schema.text(protobuf::Order::Sorted),
+            Format::Json(schema) => Ok(schema.sorted_text()),
+        }
+    }
+
+    /// Returns a Protobuf schema as a `FileDescriptorProto` in base64, and `None` for other formats.
+    #[must_use]
+    pub fn serialized(&self) -> Option<String> {
+        if let Format::Protobuf(schema) = &self.0 { Some(schema.serialized()) } else { None }
+    }
+
+    /// Errors: a default of Avro does not fit its field.
+    pub fn check_defaults(&self, fuel: &mut Fuel) -> Result<(), Fault> {
+        if let Format::Avro(schema) = &self.0 { schema.check_defaults(fuel) } else { Ok(()) }
+    }
+
+    /// Returns the reasons why this schema cannot read all data of `writer`; none if it can.
+    ///
+    /// Errors: the comparison exceeds a limit.
+    pub fn read_problems(
+        &self,
+        writer: &Self,
+        policy: Policy,
+        fuel: &mut Fuel,
+    ) -> Result<Vec<String>, Fault> {
+        let mut problems = match (&self.0, &writer.0) {
+            (Format::Avro(reader), Format::Avro(writer)) => reader.read_problems(writer, fuel)?,
+            (Format::Protobuf(reader), Format::Protobuf(writer)) => reader.read_problems(writer, fuel)?,
+            (Format::Json(reader), Format::Json(writer)) => reader.read_problems(writer, policy, fuel)?,
+            _ => vec![format!(
+                "the reader is {}, but the writer is {}",
+                self.schema_type().name(),
+                writer.schema_type().name()
+            )],
+        };
+        problems.truncate(MESSAGE_COUNT_MAX);
+        Ok(problems)
+    }
+
+    /// Returns the full name of the record, or of the Protobuf message at `indexes`; for JSON the title.
+    #[must_use]
+    pub fn record_name(&self, indexes: &[usize]) -> Option<String> {
+        match &self.0 {
+            Format::Avro(schema) => schema.name().map(str::to_owned),
+            Format::Protobuf(schema) => schema.message(indexes).ok().map(|it| it.full_name().to_owned()),
+            Format::Json(schema) => schema.title.clone(),
+        }
+    }
+
+    /// Checks a payload. `indexes` select the message of a Protobuf schema.
+    ///
+    /// Errors: the first field that does not fit, or a limit.
+    pub fn validate(&self, indexes: &[usize], payload: &[u8], fuel: &mut Fuel) -> Result<(), Fault> {
+        match &self.0 {
+            Format::Avro(schema) => schema.decode(payload, None, fuel).map(drop),
+            Format::Protobuf(schema) => schema.validate(indexes, payload, fuel),
+            Format::Json(schema) => schema.validate(&json::parse_payload(payload)?, fuel),
+        }
+    }
+
+    /// Returns a payload as compact JSON. Errors: as for [`Self::validate`], but JSON need only be
+    /// well-formed.
+    pub fn decode(
+        &self,
+        indexes: &[usize],
+        payload: &[u8],
+        style: JsonStyle,
+        fuel: &mut Fuel,
+    ) -> Result<String, Fault> {
+        match &self.0 {
+            Format::Avro(schema) => schema.decode(payload, Some(style), fuel),
+            Format::Protobuf(schema) => schema.decode(indexes, payload),
+            Format::Json(_) => {
+                json::parse_payload(payload)?;
+                Ok(compact_json(&String::from_utf8_lossy(payload)))
+            }
+        }
+    }
+
+    /// Appends the payload for a JSON text to `out`. For Protobuf it starts with the indexes of the message
+    /// named `message`, or of the first one.
+    ///
+    /// Errors: the text is not JSON, or does not fit the schema.
+    pub fn encode(
+        &self,
+        text: &[u8],
+        message: Option<&str>,
+        style: JsonStyle,
+        out: &mut Vec<u8>,
+        fuel: &mut Fuel,
+    ) -> Result<(), Fault> {
+        let value: Value = json::parse_payload(text)?;
+        match &self.0 {
+            Format::Avro(schema) => schema.encode(&value, style, out, fuel),
+            Format::Protobuf(schema) => schema.encode(message, &value, out, fuel),
+            Format::Json(schema) => {
+                schema.validate(&value, fuel)?;
+                out.extend(compact_json(&String::from_utf8_lossy(text)).bytes());
+                Ok(())
+            }
+        }
+    }
+
+    /// Returns the estimated memory in bytes beyond that of a usual schema of the same size.
+    const fn extra_memory(&self) -> usize {
+        match &self.0 {
+            Format::Avro(_) => 0,
+            // The descriptors of built-in imports.
+            Format::Protobuf(_) => 128 << 10,
+            Format::Json(schema) => schema.memory,
+        }
+    }
+}
+
+/// Reads a variable-length integer of at most 64 bits, as Avro and Protobuf write it.
+fn read_varint(bytes: &mut &[u8]) -> Result<u64, Fault> {
+    let mut value = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = take(bytes, 1)?[0];
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Ok(value);
+        }
+    }
+    Err(Fault::new("a number has more than 10 bytes"))
+}
+
+fn read_zigzag(bytes: &mut &[u8]) -> Result<i64, Fault> {
+    read_varint(bytes).map(|value| (value >> 1).cast_signed() ^ -(value & 1).cast_signed())
+}
+
+fn write_zigzag(value: i64, out: &mut Vec<u8>) {
+    prost_reflect::prost::encoding::encode_varint(((value << 1) ^ (value >> 63)).cast_unsigned(), out);
+}
+
+fn take<'a>(bytes: &mut &'a [u8], size: usize) -> Result<&'a [u8], Fault> {
+    bytes.split_off(..size).ok_or_else(|| Fault::new("the payload ends too early"))
+}

@@ -1,0 +1,138 @@
+//! Schema resolution of Avro. Source: Java `SchemaCompatibility`, whose verdicts this must equal.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Avro, Field, Name, Node, NodeId, split_name};
+use crate::schema::{Fault, Fuel, MESSAGE_COUNT_MAX};
+
+impl Avro {
+    pub fn read_problems(&self, writer: &Self, fuel: &mut Fuel) -> Result<Vec<String>, Fault> {
+        let mut comparison = Comparison { reader: self, writer, fuel, results: BTreeMap::new() };
+        Ok(comparison.compare(self.root, writer.root, 0)?.iter().map(Fault::to_string).collect())
+    }
+}
+
+struct Comparison<'a> {
+    reader: &'a Avro,
+    writer: &'a Avro,
+    fuel: &'a mut Fuel,
+    /// The first problem of each pair of named types. A pair has none while it is being compared.
+    results: BTreeMap<(NodeId, NodeId), Option<Fault>>,
+}
+
+impl Comparison<'_> {
+    fn compare(&mut self, reader: NodeId, writer: NodeId, depth: usize) -> Result<Vec<Fault>, Fault> {
+        self.fuel.enter(depth)?;
+        let (own, other) = (&self.reader.nodes[reader], &self.writer.nodes[writer]);
+        let is_named = match (own.name(), other.name()) {
+            (Some(own), Some(other)) => {
+                self.fuel.spend(own.aliases.len())?;
+                if !has_name(own, other) {
+                    return Ok(vec![Fault::new(format!(
+                        "the reader's type is named {}, and has no alias for the writer's {}",
+                        own.full, other.full
+                    ))]);
+                }
+                true
+            }
+            _ => false,
+        };
+        if is_named {
+            if let Some(result) = self.results.get(&(reader, writer)) {
+                return Ok(Vec::from_iter(result.clone()));
+            }
+            self.fuel.spend(50)?;
+            self.results.insert((reader, writer), None);
+        }
+        let mut problems = self.compare_nodes(reader, writer, depth + 1)?;
+        problems.truncate(MESSAGE_COUNT_MAX);
+        self.fuel.spend(5 * problems.len())?;
+        if is_named {
+            self.results.insert((reader, writer), problems.first().cloned());
+        }
+        Ok(problems)
+    }
+
+    fn compare_nodes(&mut self, reader: NodeId, writer: NodeId, depth: usize) -> Result<Vec<Fault>, Fault> {
+        let (own, other) = (&self.reader.nodes[reader], &self.writer.nodes[writer]);
+        let reason = match (own, other) {
+            (_, Node::Union(branches)) => {
+                let mut problems = Vec::new();
+                for branch in branches {
+                    problems.extend(self.compare(reader, *branch, depth)?);
+                    problems.truncate(MESSAGE_COUNT_MAX);
+                }
+                return Ok(problems);
+            }
+            (Node::Union(branches), _) => {
+                let mut closest = None;
+                for branch in branches {
+                    let problems = self.compare(*branch, writer, depth)?;
+                    if problems.is_empty() {
+                        return Ok(problems);
+                    }
+                    if self.reader.nodes[*branch].label() == other.label() {
+                        closest = Some(problems);
+                    }
+                }
+                let missing =
+                    || Fault::new(format!("the reader's union lacks the writer's {}", other.label()));
+                return Ok(closest.unwrap_or_else(|| vec![missing()]));
+            }
+            (Node::Null, Node::Null)
+            | (Node::Boolean, Node::Boolean)
+            | (Node::Int, Node::Int)
+            | (Node::Long, Node::Int | Node::Long)
+            | (Node::Float, Node::Int | Node::Long | Node::Float)
+            | (Node::Double, Node::Int | Node::Long | Node::Float | Node::Double)
+            | (Node::String | Node::Bytes { .. }, Node::String | Node::Bytes { .. }) => None,
+            (Node::Array(own), Node::Array(other)) | (Node::Map(own), Node::Map(other)) => {
+                return self.compare(*own, *other, depth);
+            }
+            (Node::Record { fields, .. }, Node::Record { fields: written, .. }) => {
+                return self.compare_fields(fields, written, depth);
+            }
+            (Node::Fixed { size, .. }, Node::Fixed { size: written, .. }) => (size != written)
+                .then(|| format!("the reader's size is {size}, but the writer's is {written}")),
+            (Node::Enum { symbols, has_default, .. }, Node::Enum { symbols: written, .. }) => {
+                self.fuel.spend(symbols.len() + written.len())?;
+                let known: BTreeSet<_> = symbols.iter().collect();
+                let missing = written.iter().find(|symbol| !has_default && !known.contains(symbol));
+                missing
+                    .map(|it| format!("the reader's enum has neither the writer's symbol {it} nor a default"))
+            }
+            _ => Some(format!("the reader's {} cannot read the writer's {}", own.label(), other.label())),
+        };
+        Ok(Vec::from_iter(reason.map(Fault::new)))
+    }
+
+    fn compare_fields(
+        &mut self,
+        fields: &[Field],
+        written: &[Field],
+        depth: usize,
+    ) -> Result<Vec<Fault>, Fault> {
+        self.fuel.spend(written.len())?;
+        let written: BTreeMap<_, _> = written.iter().map(|field| (&field.name, field.node)).collect();
+        let mut problems = Vec::new();
+        for field in fields {
+            self.fuel.spend(1 + field.aliases.len())?;
+            let mut matches = field.aliases.iter().chain([&field.name]).filter_map(|name| written.get(name));
+            let found = match (matches.next(), matches.next()) {
+                (Some(node), None) => self.compare(field.node, *node, depth)?,
+                (Some(_), Some(_)) => {
+                    vec![Fault::new("its name and aliases match several fields of the writer")]
+                }
+                (None, _) if field.default.is_some() => Vec::new(),
+                (None, _) => vec![Fault::new("the writer lacks it, and the reader has no default for it")],
+            };
+            let room = MESSAGE_COUNT_MAX.saturating_sub(problems.len());
+            problems.extend(found.into_iter().take(room).map(|problem| problem.within(&field.name)));
+        }
+        Ok(problems)
+    }
+}
+
+fn has_name(reader: &Name, writer: &Name) -> bool {
+    split_name(&reader.full).1 == split_name(&writer.full).1 || reader.aliases.contains(&writer.full)
+}

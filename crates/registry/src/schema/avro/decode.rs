@@ -1,0 +1,173 @@
+//! Avro's binary encoding, read into JSON text without building a tree.
+//!
+//! Nulls and empty records take no bytes, so the size of a payload does not bound its work. Fuel does.
+
+use serde::Serialize;
+
+use super::{Avro, Node, NodeId};
+use crate::schema::{Fault, Fuel, JsonStyle, PAYLOAD_SIZE_MAX, read_zigzag, take};
+
+/// Largest scale of a decimal that is shown as digits. It is the number of digits of an `i128`.
+pub(super) const SCALE_MAX: usize = 38;
+
+impl Avro {
+    /// Returns the payload as JSON. Without a style, it only checks the payload.
+    pub fn decode(&self, payload: &[u8], style: Option<JsonStyle>, fuel: &mut Fuel) -> Result<String, Fault> {
+        let mut decoder = Decoder { schema: self, bytes: payload, style, out: Vec::new(), fuel };
+        decoder.value(self.root, 0)?;
+        if !decoder.bytes.is_empty() {
+            return Err(Fault::new(format!("{} bytes follow the end of the data", decoder.bytes.len())));
+        }
+        String::from_utf8(decoder.out).map_err(Fault::new)
+    }
+}
+
+struct Decoder<'a> {
+    schema: &'a Avro,
+    bytes: &'a [u8],
+    style: Option<JsonStyle>,
+    out: Vec<u8>,
+    fuel: &'a mut Fuel,
+}
+
+impl<'a> Decoder<'a> {
+    fn value(&mut self, node: NodeId, depth: usize) -> Result<(), Fault> {
+        self.fuel.enter(depth)?;
+        if self.out.len() > PAYLOAD_SIZE_MAX {
+            return Err(Fault::limit(format!("as JSON it has more than {PAYLOAD_SIZE_MAX} bytes")));
+        }
+        match &self.schema.nodes[node] {
+            Node::Null => self.push("null"),
+            Node::Boolean => match take(&mut self.bytes, 1)? {
+                [byte @ (0 | 1)] => self.print(*byte == 1),
+                _ => return Err(Fault::new("a boolean is neither 0 nor 1")),
+            },
+            Node::Int => {
+                let number = i32::try_from(read_zigzag(&mut self.bytes)?);
+                self.print(number.map_err(|_| Fault::new("an int has more than 32 bits"))?);
+            }
+            Node::Long => read_zigzag(&mut self.bytes).map(|number| self.print(number))?,
+            Node::Float => self.array().map(f32::from_le_bytes).map(|it| self.print_float(it, it.into()))?,
+            Node::Double => self.array().map(f64::from_le_bytes).map(|it| self.print_float(it, it))?,
+            Node::String => self.string().map(|text| self.print(text))?,
+            Node::Bytes { scale } => self.sized().map(|bytes| self.print_bytes(bytes, *scale))?,
+            Node::Fixed { size, scale, .. } => {
+                take(&mut self.bytes, *size).map(|it| self.print_bytes(it, *scale))?
+            }
+            Node::Enum { symbols, .. } => self.select(symbols, "symbol").map(|symbol| self.print(symbol))?,
+            Node::Array(item) => self.blocks(["[", "]"], |this, index| {
+                this.value(*item, depth + 1).map_err(|fault| fault.within(index))
+            })?,
+            Node::Map(item) => self.blocks(["{", "}"], |this, _| {
+                let key = this.string()?;
+                this.member(key, *item, depth)
+            })?,
+            Node::Union(branches) => {
+                let branch = *self.select(branches, "branch")?;
+                let is_named = self.style == Some(JsonStyle::Avro) || self.schema.is_ambiguous(branches);
+                if is_named && !matches!(self.schema.nodes[branch], Node::Null) {
+                    self.push("{");
+                    self.member(self.schema.nodes[branch].label(), branch, depth)?;
+                    self.push("}");
+                } else {
+                    self.value(branch, depth + 1)?;
+                }
+            }
+            Node::Record { fields, .. } => {
+                self.push("{");
+                for (index, field) in fields.iter().enumerate() {
+                    self.push(if index == 0 { "" } else { "," });
+                    self.member(&field.name, field.node, depth)?;
+                }
+                self.push("}");
+            }
+        }
+        Ok(())
+    }
+
+    fn member(&mut self, name: &str, node: NodeId, depth: usize) -> Result<(), Fault> {
+        self.print(name);
+        self.push(":");
+        self.value(node, depth + 1).map_err(|fault| fault.within(name))
+    }
+
+    /// Reads the items of an array or a map.
+    fn blocks(
+        &mut self,
+        [open, close]: [&str; 2],
+        mut item: impl FnMut(&mut Self, u64) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        self.push(open);
+        let mut index = 0;
+        loop {
+            let count = read_zigzag(&mut self.bytes)?;
+            if count == 0 {
+                self.push(close);
+                return Ok(());
+            }
+            if count < 0 {
+                let _block_size = read_zigzag(&mut self.bytes)?;
+            }
+            for _ in 0..count.unsigned_abs() {
+                self.push(if index == 0 { "" } else { "," });
+                item(self, index)?;
+                index += 1;
+            }
+        }
+    }
+
+    fn select<T>(&mut self, items: &'a [T], what: &str) -> Result<&'a T, Fault> {
+        let index = read_zigzag(&mut self.bytes)?;
+        let item = usize::try_from(index).ok().and_then(|index| items.get(index));
+        item.ok_or_else(|| Fault::new(format!("there is no {what} with the index {index}")))
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
+        take(&mut self.bytes, N)?.try_into().map_err(Fault::new)
+    }
+
+    fn sized(&mut self) -> Result<&'a [u8], Fault> {
+        let size = usize::try_from(read_zigzag(&mut self.bytes)?);
+        take(&mut self.bytes, size.map_err(|_| Fault::new("a length is negative"))?)
+    }
+
+    fn string(&mut self) -> Result<&'a str, Fault> {
+        str::from_utf8(self.sized()?).map_err(|_| Fault::new("a string is not UTF-8"))
+    }
+
+    fn push(&mut self, text: &str) {
+        if self.style.is_some() {
+            self.out.extend_from_slice(text.as_bytes());
+        }
+    }
+
+    fn print(&mut self, value: impl Serialize) {
+        if self.style.is_some() {
+            let _ = serde_json::to_writer(&mut self.out, &value);
+        }
+    }
+
+    fn print_float(&mut self, number: impl Serialize, wide: f64) {
+        match wide {
+            f64::INFINITY => self.print("Infinity"),
+            f64::NEG_INFINITY => self.print("-Infinity"),
+            _ if wide.is_nan() => self.print("NaN"),
+            _ => self.print(number),
+        }
+    }
+
+    fn print_bytes(&mut self, bytes: &[u8], scale: Option<usize>) {
+        match (self.style, scale) {
+            (None, _) => {}
+            (Some(JsonStyle::Plain), Some(scale @ ..=SCALE_MAX)) if bytes.len() <= size_of::<i128>() => {
+                let sign = bytes.first().map_or(0, |byte| i128::from(byte.cast_signed() >> 7));
+                let unscaled = bytes.iter().fold(sign, |number, byte| number << 8 | i128::from(*byte));
+                let digits = format!("{:01$}", unscaled.unsigned_abs(), scale + 1);
+                let (whole, fraction) = digits.split_at(digits.len() - scale);
+                let (sign, point) = (if unscaled < 0 { "-" } else { "" }, if scale > 0 { "." } else { "" });
+                self.print(format!("{sign}{whole}{point}{fraction}"));
+            }
+            _ => self.print(bytes.iter().copied().map(char::from).collect::<String>()),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The comparison of Protobuf schemas, by the rules of Confluent's registry. Fields are matched by number.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
+
+use super::{Protobuf, all_messages};
+use crate::schema::fault::shortened;
+use crate::schema::{Fault, Fuel, MESSAGE_COUNT_MAX};
+
+impl Protobuf {
+    pub fn read_problems(&self, writer: &Self, fuel: &mut Fuel) -> Result<Vec<String>, Fault> {
+        let (package, written) = (self.file.package_name(), writer.file.package_name());
+        if package != written {
+            return Ok(vec![format!("the reader's package is `{package}`, but the writer's is `{written}`")]);
+        }
+        let mut comparison = Comparison { pending: all_messages(&writer.file), ..Comparison::default() };
+        comparison.pending.retain(|message| !message.is_map_entry());
+        comparison.pending.reverse();
+        let mut compared = BTreeSet::new();
+        while let Some(written) =
+            comparison.pending.pop().filter(|_| comparison.problems.len() < MESSAGE_COUNT_MAX)
+        {
+            if !compared.insert(written.full_name().to_owned()) {
+                continue;
+            }
+            // A message may have moved to an import.
+            match self.file.parent_pool().get_message_by_name(written.full_name()) {
+                Some(message) => {
+                    fuel.spend(10 * (1 + message.fields().len() + written.fields().len()))?;
+                    comparison.compare(&message, &written);
+                }
+                None => comparison.report(written.full_name(), "the reader lacks this message"),
+            }
+        }
+        Ok(comparison.problems)
+    }
+}
+
+#[derive(Default)]
+struct Comparison {
+    /// The writer's messages that remain to be compared.
+    pending: Vec<MessageDescriptor>,
+    problems: Vec<String>,
+}
+
+impl Comparison {
+    fn compare(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
+        let oneofs =
+            |it: &MessageDescriptor| it.fields().filter_map(|it| oneof_of(&it)).collect::<BTreeSet<_>>();
+        let (own_oneofs, written_oneofs) = (oneofs(reader), oneofs(writer));
+        for written in writer.fields() {
+            let field = reader.get_field(written.number());
+            if is_required(&written) && !field.as_ref().is_some_and(is_required) {
+                self.report(written.full_name(), "the writer requires it, but the reader does not");
+            }
+            if let Some(oneof) = oneof_of(&written).filter(|it| own_oneofs.contains(it))
+                && field.as_ref().and_then(oneof_of).as_ref() != Some(&oneof)
+            {
+                self.report(written.full_name(), &format!("it is no longer in the oneof {oneof}"));
+            }
+        }
+        // For each new oneof, the origin of its first field: a oneof of the writer, or none.
+        let mut origins = BTreeMap::new();
+        for field in reader.fields() {
+            let written = writer.get_field(field.number());
+            if is_required(&field) && !written.as_ref().is_some_and(is_required) {
+                self.report(field.full_name(), "the reader requires it, but the writer does not");
+            }
+            let Some(written) = written else { continue };
+            self.compare_types(&field, &written, field.full_name());
+            let origin = oneof_of(&written);
+            let Some(oneof) = oneof_of(&field).filter(|it| Some(it) != origin.as_ref()) else { continue };
+            if written_oneofs.contains(&oneof) {
+                self.report(field.full_name(), &format!("it has moved into the existing oneof {oneof}"));
+            } else if origins
+                .insert(oneof.clone(), origin.clone())
+                .is_some_and(|it| it.is_none() || it != origin)
+            {
+                self.report(field.full_name(), &format!("several fields have moved into the oneof {oneof}"));
+            }
+        }
+    }
+
+    fn compare_types(&mut self, field: &FieldDescriptor, written: &FieldDescriptor, name: &str) {
+        let (kind, written_kind) = (field.kind(), written.kind());
+        let is_readable = match (&kind, &written_kind) {
+            (Kind::Message(own), Kind::Message(other)) if own.is_map_entry() && other.is_map_entry() => {
+                own.fields()
+                    .zip(other.fields())
+                    .for_each(|(own, other)| self.compare_types(&own, &other, name));
+                true
+            }
+            (Kind::Message(own), Kind::Message(other)) => {
+                self.pending.extend(Some(other.clone()).filter(|it| !it.is_map_entry()));
+                own.full_name() == other.full_name() && field.is_group() == written.is_group()
+            }
+            _ => encoding(&kind) == encoding(&written_kind),
+        };
+        let is_number = !matches!(kind, Kind::String | Kind::Bytes | Kind::Message(_));
+        if !is_readable {
+            self.report(name, &format!("the reader's {kind:?} cannot read the writer's {written_kind:?}"));
+        } else if is_number && field.is_list() != written.is_list() {
+            self.report(name, "a number is repeated in only one of the schemas");
+        }
+    }
+
+    fn report(&mut self, name: &str, reason: &str) {
+        self.problems.push(format!("{name}: {}", shortened(reason.to_owned())));
+    }
+}
+
+/// Returns a number that is equal for the types that can read each other.
+const fn encoding(kind: &Kind) -> u8 {
+    match kind {
+        Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => 0,
+        Kind::Sint32 | Kind::Sint64 => 1,
+        Kind::String | Kind::Bytes => 2,
+        Kind::Fixed32 | Kind::Sfixed32 => 3,
+        Kind::Fixed64 | Kind::Sfixed64 => 4,
+        Kind::Float => 5,
+        Kind::Double => 6,
+        Kind::Message(_) => 7,
+    }
+}
+
+fn is_required(field: &FieldDescriptor) -> bool {
+    field.cardinality() == Cardinality::Required
+}
+
+/// Returns the name of a field's oneof, unless that only marks the field as optional.
+fn oneof_of(field: &FieldDescriptor) -> Option<String> {
+    let oneof = field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional());
+    oneof.map(|it| it.name().to_owned())
+}

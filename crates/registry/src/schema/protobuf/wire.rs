@@ -1,0 +1,158 @@
+//! Protobuf's binary encoding: the check of a payload, and its reading without a schema.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use prost_reflect::prost::encoding::WireType;
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
+use serde_json::{Value, json};
+
+use crate::schema::{Fault, Fuel, NESTING_MAX, read_varint, read_zigzag, take};
+
+/// Maximum size in bytes and nesting of a payload that is read without a schema.
+const GUESS_SIZE_MAX: usize = 256 << 10;
+const GUESS_DEPTH_MAX: usize = 12;
+
+/// Reads the position of a record's message in its schema. It is empty for the first message.
+///
+/// Errors: the indexes are malformed.
+pub(crate) fn read_indexes(bytes: &mut &[u8]) -> Result<Vec<usize>, Fault> {
+    let mut read = || usize::try_from(read_zigzag(bytes).ok()?).ok();
+    let indexes =
+        read().filter(|count| *count <= NESTING_MAX).and_then(|count| (0..count).map(|_| read()).collect());
+    indexes.ok_or_else(|| Fault::new("the indexes of the Protobuf message are malformed"))
+}
+
+/// Checks the fields of a message, up to the end of `bytes` or of the `group` with that number.
+pub(super) fn check_message(
+    message: &MessageDescriptor,
+    bytes: &mut &[u8],
+    group: Option<u32>,
+    depth: usize,
+    fuel: &mut Fuel,
+) -> Result<(), Fault> {
+    fuel.enter(depth)?;
+    let mut required = BTreeSet::new();
+    if message.parent_file().syntax() == prost_reflect::Syntax::Proto2 {
+        fuel.spend(message.fields().len() / 4)?;
+        required.extend(
+            message.fields().filter(|it| it.cardinality() == Cardinality::Required).map(|it| it.number()),
+        );
+    }
+    while !bytes.is_empty() || group.is_some() {
+        let (number, wire_type) = read_tag(bytes)?;
+        if wire_type == WireType::EndGroup && group == Some(number) {
+            break;
+        }
+        fuel.spend(1)?;
+        required.remove(&number);
+        match message.get_field(number) {
+            Some(field) => {
+                check_field(&field, wire_type, bytes, depth, fuel).map_err(|it| it.within(field.name()))?
+            }
+            None if message.extension_ranges().any(|it| it.contains(&number)) => {
+                fuel.spend(message.extension_ranges().len() / 16)?;
+                read_value(wire_type, bytes)?;
+            }
+            None => {
+                return Err(Fault::new(format!(
+                    "{} has no field with the number {number}",
+                    message.full_name()
+                )));
+            }
+        }
+    }
+    match required.first().and_then(|number| message.get_field(*number)) {
+        Some(field) => Err(Fault::new("it is required, but missing").within(field.name())),
+        None => Ok(()),
+    }
+}
+
+fn check_field(
+    field: &FieldDescriptor,
+    wire_type: WireType,
+    bytes: &mut &[u8],
+    depth: usize,
+    fuel: &mut Fuel,
+) -> Result<(), Fault> {
+    let kind = field.kind();
+    let expected = if field.is_group() { WireType::StartGroup } else { kind.wire_type() };
+    if field.is_list() && wire_type == WireType::LengthDelimited && expected != wire_type && !field.is_group()
+    {
+        let mut packed = read_sized(bytes)?;
+        while !packed.is_empty() {
+            read_value(expected, &mut packed)?;
+        }
+        return Ok(());
+    }
+    match &kind {
+        _ if wire_type != expected => {
+            Err(Fault::new(format!("the wire type {wire_type:?} does not fit {kind:?}")))
+        }
+        Kind::Message(it) if field.is_group() => {
+            check_message(it, bytes, Some(field.number()), depth + 1, fuel)
+        }
+        Kind::Message(it) => check_message(it, &mut read_sized(bytes)?, None, depth + 1, fuel),
+        Kind::String => {
+            str::from_utf8(read_sized(bytes)?).map(drop).map_err(|_| Fault::new("a string is not UTF-8"))
+        }
+        _ => read_value(wire_type, bytes).map(drop),
+    }
+}
+
+/// Returns the fields by number, if all of `bytes` is a well-formed message.
+pub(crate) fn without_schema(bytes: &[u8]) -> Option<Value> {
+    if bytes.is_empty() || bytes.len() > GUESS_SIZE_MAX { None } else { guess(bytes, 0) }
+}
+
+fn guess(mut bytes: &[u8], depth: usize) -> Option<Value> {
+    let mut fields = BTreeMap::<u32, Vec<Value>>::new();
+    while !bytes.is_empty() {
+        // Real schemas have small numbers, and random bytes mostly do not.
+        let (number, wire_type) = read_tag(&mut bytes).ok().filter(|(number, _)| *number < 2_000)?;
+        fields.entry(number).or_default().push(match read_value(wire_type, &mut bytes).ok()? {
+            Raw::Number(number) => number.cast_signed().into(),
+            Raw::Bytes(inner) => match str::from_utf8(inner).ok().filter(|it| !it.contains(char::is_control))
+            {
+                Some(text) => text.into(),
+                None => (depth < GUESS_DEPTH_MAX)
+                    .then(|| guess(inner, depth + 1))
+                    .flatten()
+                    .unwrap_or_else(|| json!({ "base64": STANDARD.encode(inner) })),
+            },
+        });
+    }
+    let single = |mut values: Vec<Value>| if values.len() == 1 { values.remove(0) } else { values.into() };
+    Some(fields.into_iter().map(|(number, values)| (number.to_string(), single(values))).collect())
+}
+
+enum Raw<'a> {
+    Number(u64),
+    Bytes(&'a [u8]),
+}
+
+fn read_tag(bytes: &mut &[u8]) -> Result<(u32, WireType), Fault> {
+    let tag = read_varint(bytes)?;
+    let number = u32::try_from(tag >> 3).ok().filter(|number| *number > 0);
+    number
+        .zip(WireType::try_from(tag & 7).ok())
+        .ok_or_else(|| Fault::new(format!("{tag} is not a valid tag")))
+}
+
+fn read_value<'a>(wire_type: WireType, bytes: &mut &'a [u8]) -> Result<Raw<'a>, Fault> {
+    let little_endian =
+        |bytes: &[u8]| Raw::Number(bytes.iter().rfold(0, |sum, byte| sum << 8 | u64::from(*byte)));
+    match wire_type {
+        WireType::Varint => read_varint(bytes).map(Raw::Number),
+        WireType::ThirtyTwoBit => take(bytes, 4).map(little_endian),
+        WireType::SixtyFourBit => take(bytes, 8).map(little_endian),
+        WireType::LengthDelimited => read_sized(bytes).map(Raw::Bytes),
+        WireType::StartGroup | WireType::EndGroup => Err(Fault::new("a group is not expected here")),
+    }
+}
+
+fn read_sized<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Fault> {
+    let size = usize::try_from(read_varint(bytes)?).unwrap_or(usize::MAX);
+    take(bytes, size)
+}

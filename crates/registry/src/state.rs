@@ -1,0 +1,348 @@
+//! The registry's state, which only the records of `_schemas` change.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::{OrdMap, OrdSet};
+use serde_json::Value;
+
+use crate::framing::{Guid, SchemaId};
+use crate::record::{Key, Record, Reference, Schema, Setting, Version, memory_of_value};
+use crate::schema::{Fault, IMPORT_COUNT_MAX, Source};
+use crate::subject::{self, DEFAULT_CONTEXT};
+
+/// A subject and one of its versions.
+type VersionKey = (Arc<str>, i32);
+
+/// The subjects, schemas and settings after some records. Clones share their memory, and take O(1).
+#[derive(Clone, Debug, Default)]
+pub struct State {
+    versions: OrdMap<VersionKey, Version>,
+    by_id: OrdSet<(i32, VersionKey)>,
+    by_guid: OrdSet<(Guid, VersionKey)>,
+    /// Each referenced version with each version that refers to it.
+    referrers: OrdSet<(VersionKey, VersionKey)>,
+    /// By context. They never decrease.
+    highest_ids: OrdMap<Arc<str>, i32>,
+    settings: OrdMap<(Setting, Arc<str>), StoredSetting>,
+    /// The keys that were written in another form than Ottla's. Each needs its own tombstone.
+    spellings: OrdSet<(Key, Bytes)>,
+    /// Estimated bytes, by user.
+    memory: OrdMap<Arc<str>, usize>,
+}
+
+#[derive(Clone, Debug)]
+struct StoredSetting {
+    value: Arc<Value>,
+    user: Arc<str>,
+    size: usize,
+}
+
+/// The reason why a record has no effect.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplayError {
+    /// Its key or value is not what its type requires.
+    #[error("it is malformed: {0}")]
+    Malformed(#[from] serde_json::Error),
+    /// It gives this id, which is in use, to another schema.
+    #[error("it gives the id {0} to a second schema")]
+    IdInUse(i32),
+}
+
+impl State {
+    /// Applies one record. `user` is the value of its [header](crate::record::USER_HEADER), or empty.
+    ///
+    /// Errors: the record is skipped.
+    pub fn replay(&mut self, key_bytes: &[u8], value: Option<&[u8]>, user: &str) -> Result<(), ReplayError> {
+        let Some(key) = Key::parse(key_bytes)? else { return Ok(()) };
+        if matches!(key, Key::Schema(..) | Key::Setting(..)) && key.to_bytes() != key_bytes {
+            let spelling = (key.clone(), Bytes::copy_from_slice(key_bytes));
+            drop(if value.is_some() {
+                self.spellings.insert(spelling)
+            } else {
+                self.spellings.remove(&spelling)
+            });
+        }
+        let user =
+            self.memory.get_key_value(user).map_or_else(|| user.into(), |(known, _)| Arc::clone(known));
+        let number = |value: &[u8], name: &str| -> Result<i32, serde_json::Error> {
+            serde_json::from_value(
+                serde_json::from_slice::<Value>(value)?.get(name).cloned().unwrap_or_default(),
+            )
+        };
+        match (key, value) {
+            (Key::Schema(subject, number), None) => self.remove(&(subject, number)),
+            (Key::Schema(subject, number), Some(value)) => {
+                self.insert(Version::parse(subject, number, value, user)?)?
+            }
+            (Key::Setting(kind, subject), value) => {
+                let value: Option<Value> = value.map(serde_json::from_slice).transpose()?;
+                if let Some(old) = self.settings.remove(&(kind, Arc::clone(&subject))) {
+                    self.release(&old.user, old.size);
+                }
+                if let Some(value) = value.filter(Value::is_object) {
+                    let size = subject.len() + memory_of_value(&value);
+                    *self.memory.entry(Arc::clone(&user)).or_default() += size;
+                    self.settings
+                        .insert((kind, subject), StoredSetting { value: Arc::new(value), user, size });
+                }
+            }
+            (Key::DeleteSubject(subject), Some(value)) => {
+                let last = number(value, "version")?;
+                let numbers: Vec<_> =
+                    self.versions(&subject).map(|it| it.number).filter(|it| *it <= last).collect();
+                for number in numbers {
+                    self.versions[&(Arc::clone(&subject), number)].is_deleted = true;
+                }
+            }
+            (Key::ClearSubject(scope), Some(_)) => {
+                let cleared = self.in_scope(&scope).filter(|it| it.is_deleted).map(key_of);
+                cleared.collect::<Vec<_>>().iter().for_each(|key| self.remove(key));
+            }
+            (Key::HighestId(context), Some(value)) => self.raise_highest_id(&context, number(value, "id")?),
+            (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_), None) => {}
+        }
+        Ok(())
+    }
+
+    /// Returns the state before any record, except that no id of this one is assigned again.
+    #[must_use]
+    pub fn emptied(&self) -> Self {
+        Self { highest_ids: self.highest_ids.clone(), ..Self::default() }
+    }
+
+    /// Returns the number of versions, including soft-deleted ones.
+    #[must_use]
+    pub fn version_count(&self) -> usize {
+        self.versions.len()
+    }
+
+    /// Returns the estimated memory in bytes. O(users).
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.memory.values().sum()
+    }
+
+    /// Returns the number of live versions of `earlier` whose id this state lacks, or gives to another
+    /// schema.
+    #[must_use]
+    pub fn count_lost_from(&self, earlier: &Self) -> usize {
+        let is_kept =
+            |old: &Version| self.with_id(old.context(), old.id).any(|it| it.schema.guid == old.schema.guid);
+        earlier.all().filter(|old| !old.is_deleted && !is_kept(old)).count()
+    }
+
+    /// Returns `true` if `user` may store `size` more bytes. Above `limit` the largest user is refused, and a
+    /// quarter above it everyone is.
+    pub(crate) fn admits(&self, user: &str, size: usize, limit: usize) -> bool {
+        let (total, own) = (self.memory() + size, self.memory.get(user).unwrap_or(&0) + size);
+        total <= limit
+            || (total <= limit.saturating_add(limit / 4) && self.memory.values().any(|other| *other > own))
+    }
+
+    /// Returns all versions, by subject and number.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Version> {
+        self.versions.values()
+    }
+
+    /// Returns the versions whose text Ottla has not printed.
+    pub(crate) fn foreign(&self) -> impl Iterator<Item = &Version> {
+        self.memory.get("").into_iter().flat_map(|_| self.all()).filter(|it| it.user.is_empty())
+    }
+
+    /// Returns the versions of a subject, oldest first.
+    pub(crate) fn versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = &Version> + use<'_> {
+        let subject = Arc::<str>::from(subject);
+        self.versions
+            .range((Arc::clone(&subject), i32::MIN)..=(subject, i32::MAX))
+            .map(|(_, version)| version)
+    }
+
+    /// Returns the versions of a subject, of a context, or of the default context if `scope` is empty.
+    pub(crate) fn in_scope<'a>(&'a self, scope: &'a str) -> Box<dyn Iterator<Item = &'a Version> + 'a> {
+        match subject::split(scope) {
+            (context, "") => Box::new(self.all().filter(move |it| it.context() == context)),
+            _ => Box::new(self.versions(scope)),
+        }
+    }
+
+    pub(crate) fn version(&self, subject: &str, number: i32) -> Option<&Version> {
+        self.versions.get(&(subject.into(), number))
+    }
+
+    /// Returns the versions with this id in any context.
+    pub(crate) fn with_id_anywhere(&self, id: i32) -> impl Iterator<Item = &Version> {
+        let keys = self.by_id.range((id, first_key())..).take_while(move |(it, _)| *it == id);
+        keys.map(|(_, key)| &self.versions[key])
+    }
+
+    pub(crate) fn with_id<'a, 'c>(
+        &'a self,
+        context: &'c str,
+        id: i32,
+    ) -> impl Iterator<Item = &'a Version> + use<'a, 'c> {
+        self.with_id_anywhere(id).filter(move |it| it.context() == context)
+    }
+
+    /// Returns the versions with this GUID in any context.
+    pub(crate) fn with_guid(&self, guid: Guid) -> impl Iterator<Item = &Version> {
+        let keys = self.by_guid.range((guid, first_key())..).take_while(move |(it, _)| *it == guid);
+        keys.map(|(_, key)| &self.versions[key])
+    }
+
+    /// Returns the versions of `subject` that have the schema `id`, or all that have it if `subject` is
+    /// empty. O(log n) for the first.
+    pub(crate) fn with_schema<'a>(
+        &'a self,
+        id: SchemaId,
+        subject: &str,
+    ) -> Box<dyn Iterator<Item = &'a Version> + 'a> {
+        let first = (Arc::<str>::from(subject), i32::MIN);
+        let name = Arc::clone(&first.0);
+        let keys: Box<dyn Iterator<Item = &VersionKey>> = match id {
+            SchemaId::Number(id) => {
+                Box::new(self.by_id.range((id, first)..).take_while(move |it| it.0 == id).map(|it| &it.1))
+            }
+            SchemaId::Guid(id) => {
+                Box::new(self.by_guid.range((id, first)..).take_while(move |it| it.0 == id).map(|it| &it.1))
+            }
+        };
+        Box::new(keys.take_while(move |key| name.is_empty() || key.0 == name).map(|key| &self.versions[key]))
+    }
+
+    /// Returns the versions that refer to `version`.
+    pub(crate) fn referrers(&self, version: &Version) -> impl Iterator<Item = &Version> + use<'_> {
+        let key = key_of(version);
+        let pairs = self.referrers.range((key.clone(), first_key())..).take_while(move |(it, _)| *it == key);
+        pairs.map(|(_, referrer)| &self.versions[referrer])
+    }
+
+    pub(crate) fn highest_id(&self, context: &str) -> i32 {
+        self.highest_ids.get(context).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn contexts(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(DEFAULT_CONTEXT)
+            .chain(self.highest_ids.keys().map(|it| &**it).filter(|it| *it != DEFAULT_CONTEXT))
+    }
+
+    /// Returns the object that is stored for exactly this subject or context, or globally if `scope` is
+    /// empty.
+    pub(crate) fn setting(&self, kind: Setting, scope: &str) -> Option<&Value> {
+        self.settings.get(&(kind, scope.into())).map(|stored| &*stored.value)
+    }
+
+    /// Returns the settings that apply to `subject`: its own, its context's and the global ones.
+    pub(crate) fn settings_for(
+        &self,
+        kind: Setting,
+        subject: &str,
+    ) -> impl DoubleEndedIterator<Item = &Value> + use<'_> {
+        let context = subject::qualify(subject::split(subject).0, "");
+        [subject, &context, ""].map(|scope| self.setting(kind, scope)).into_iter().flatten()
+    }
+
+    /// Returns the records that remove `key` for good.
+    pub(crate) fn tombstones(&self, key: &Key) -> Vec<Record> {
+        let spellings = self.spellings.range((key.clone(), Bytes::new())..).take_while(|(it, _)| it == key);
+        let keys = spellings.map(|(_, bytes)| bytes.clone()).chain([key.to_bytes()]);
+        keys.map(|key| Record { key, value: None, user: Arc::default() }).collect()
+    }
+
+    /// Returns the text of a schema in `context` with those of its references.
+    ///
+    /// Errors: a reference is missing, or there are too many.
+    pub(crate) fn source(&self, context: &str, schema: &Schema) -> Result<Source, Fault> {
+        let mut source = Source::new(schema.schema_type, Arc::clone(&schema.text));
+        self.add_imports(context, schema, &mut BTreeSet::new(), &mut source)?;
+        Ok(source)
+    }
+
+    fn add_imports<'a>(
+        &'a self,
+        context: &str,
+        schema: &'a Schema,
+        names: &mut BTreeSet<&'a str>,
+        source: &mut Source,
+    ) -> Result<(), Fault> {
+        for reference in &schema.references {
+            if !names.insert(&reference.name) {
+                continue;
+            }
+            if names.len() > IMPORT_COUNT_MAX {
+                return Err(Fault::limit(format!("a schema may depend on {IMPORT_COUNT_MAX} references")));
+            }
+            let (subject, number) = referenced(context, reference);
+            let missing =
+                || Fault::new(format!("the reference to version {number} of `{subject}` does not exist"));
+            let version = self.version(&subject, number).ok_or_else(missing)?;
+            self.add_imports(version.context(), &version.schema, names, source)?;
+            source.imports.push((reference.name.clone(), Arc::clone(&version.schema.text)));
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, mut version: Version) -> Result<(), ReplayError> {
+        let known = self.with_id(version.context(), version.id).next();
+        if let Some(known) = known {
+            if known.schema.text != version.schema.text {
+                return Err(ReplayError::IdInUse(version.id));
+            }
+            if known.schema.has_same_attributes(&version.schema) {
+                version.schema = Arc::clone(&known.schema);
+            }
+        }
+        let key = key_of(&version);
+        self.remove(&key);
+        self.raise_highest_id(version.context(), version.id);
+        self.by_id.insert((version.id, key.clone()));
+        self.by_guid.insert((version.schema.guid, key.clone()));
+        for reference in &version.schema.references {
+            self.referrers.insert((referenced(version.context(), reference), key.clone()));
+        }
+        *self.memory.entry(Arc::clone(&version.user)).or_default() += version.size;
+        self.versions.insert(key, version);
+        Ok(())
+    }
+
+    fn remove(&mut self, key: &VersionKey) {
+        // A failed removal would copy shared nodes.
+        let Some(version) = self.versions.contains_key(key).then(|| self.versions.remove(key)).flatten()
+        else {
+            return;
+        };
+        self.by_id.remove(&(version.id, key.clone()));
+        self.by_guid.remove(&(version.schema.guid, key.clone()));
+        for reference in &version.schema.references {
+            self.referrers.remove(&(referenced(version.context(), reference), key.clone()));
+        }
+        self.release(&version.user, version.size);
+    }
+
+    fn release(&mut self, user: &str, size: usize) {
+        self.memory[user] -= size;
+        if self.memory[user] == 0 {
+            self.memory.remove(user);
+        }
+    }
+
+    fn raise_highest_id(&mut self, context: &str, id: i32) {
+        match self.highest_ids.get_mut(context) {
+            Some(highest) => *highest = id.max(*highest),
+            None => drop(self.highest_ids.insert(context.into(), id)),
+        }
+    }
+}
+
+fn key_of(version: &Version) -> VersionKey {
+    (Arc::clone(&version.subject), version.number)
+}
+
+fn first_key() -> VersionKey {
+    (Arc::default(), i32::MIN)
+}
+
+fn referenced(context: &str, reference: &Reference) -> VersionKey {
+    (subject::qualify(context, &reference.subject).into(), reference.version)
+}

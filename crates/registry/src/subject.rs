@@ -1,0 +1,43 @@
+//! The names of subjects, and the resources whose ACLs apply to them.
+//!
+//! A subject outside the default context is named `:.CONTEXT:NAME`. Each context has its own ids.
+
+/// The name of the default context.
+pub const DEFAULT_CONTEXT: &str = ".";
+/// Maximum size in bytes of a subject with its context.
+const NAME_SIZE_MAX: usize = 1024;
+
+/// Splits a subject into its context and its name. The name is empty if it stands for the whole context.
+#[must_use]
+pub fn split(subject: &str) -> (&str, &str) {
+    match subject.strip_prefix(':').filter(|rest| rest.starts_with('.')) {
+        Some(rest) => rest.split_once(':').unwrap_or((rest, "")),
+        None => (DEFAULT_CONTEXT, subject),
+    }
+}
+
+/// Returns the stored form of `subject`, which belongs to `context` unless it names its own.
+#[must_use]
+pub fn qualify(context: &str, subject: &str) -> String {
+    match if subject.starts_with(":.") { split(subject) } else { (context, subject) } {
+        (DEFAULT_CONTEXT, name) => name.to_owned(),
+        (context, name) => format!(":{context}:{name}"),
+    }
+}
+
+/// Returns the topic of `TOPIC-key`, `TOPIC-value` or `TOPIC-RECORD`. Record names have no `-`, and import
+/// paths with one have a `/` or end in `.proto`. Such subjects are *shared*, and have no topic.
+#[must_use]
+pub fn topic_of(subject: &str) -> Option<&str> {
+    let (topic, rest) = split(subject).1.rsplit_once('-')?;
+    (!topic.contains('/') && !rest.contains('/') && !rest.ends_with(".proto")).then_some(topic)
+}
+
+/// Returns `true` if a schema or a setting may be stored under this qualified name.
+pub(crate) fn is_valid(subject: &str) -> bool {
+    let name = split(subject).1;
+    subject.len() <= NAME_SIZE_MAX
+        && !subject.contains(char::is_control)
+        && !name.starts_with(":.")
+        && !["*", "__GLOBAL", "__EMPTY"].contains(&name)
+}

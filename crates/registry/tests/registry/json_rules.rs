@@ -1,0 +1,80 @@
+//! Each rule for the evolution of JSON schemas.
+
+use ottla_registry::schema::{Fuel, Policy, SchemaType};
+
+use crate::parse;
+
+/// Each line is a verdict, the old schema and the new one. `looser` means that the new one reads the old
+/// one's data but not the reverse; `lenient` that it does so only with that policy.
+const RULES: &str = r##"
+    looser | {"maxLength":3} | {"maxLength":4}
+    looser | {"maxLength":3} | {}
+    looser | {"minLength":3} | {"minLength":2}
+    looser | {"maximum":3} | {"maximum":4}
+    looser | {"exclusiveMaximum":3} | {"maximum":3}
+    looser | {"minimum":3} | {"exclusiveMinimum":2}
+    looser | {"minimum":3} | {}
+    looser | {"maxItems":3,"minItems":2} | {"maxItems":4,"minItems":1}
+    looser | {"maxProperties":3} | {"maxProperties":4}
+    looser | {"minProperties":3} | {}
+    looser | {"pattern":"a"} | {}
+    neither | {"pattern":"a"} | {"pattern":"b"}
+    looser | {"multipleOf":6} | {"multipleOf":3}
+    looser | {"multipleOf":6} | {}
+    neither | {"multipleOf":6} | {"multipleOf":4}
+    looser | {"uniqueItems":true} | {"uniqueItems":false}
+    looser | {"required":["a","b"]} | {"required":["a"]}
+    both | {"properties":{"a":{"default":1}}} | {"properties":{"a":{"default":1}},"required":["a"]}
+    looser | {"dependencies":{"a":["b","c"]}} | {"dependencies":{"a":["b"]}}
+    looser | {"dependencies":{"a":{"required":["b"]}}} | {}
+    looser | {"type":"integer"} | {"type":"number"}
+    looser | {"type":"string"} | {"type":["string","null"]}
+    neither | {"type":"string"} | {"type":"integer"}
+    looser | {"enum":["a"]} | {"enum":["a","b"]}
+    looser | {"const":"a"} | {"type":"string"}
+    looser | {"oneOf":[{"type":"string"}]} | {"oneOf":[{"type":"null"},{"type":"string"}]}
+    looser | {"anyOf":[{"type":"string"}]} | {"anyOf":[{"type":"null"},{"type":"string"}]}
+    looser | {"type":"string"} | {"oneOf":[{"type":"null"},{"type":"string"}]}
+    both | {"type":["string","null"]} | {"oneOf":[{"type":"null"},{"type":"string"}]}
+    looser | {"allOf":[{"type":"string"},{"maxLength":3}]} | {"allOf":[{"type":"string"}]}
+    looser | {"not":{"type":"number"}} | {"not":{"type":"integer"}}
+    looser | {"additionalProperties":false} | {"additionalProperties":true}
+    looser | {"additionalProperties":{"type":"integer"}} | {"additionalProperties":{"type":"number"}}
+    looser | {"properties":{"a":{"type":"integer"}}} | {"properties":{"a":{"type":"number"}}}
+    looser | {"properties":{"a":{"type":"string"}}} | {}
+    lenient | {} | {"properties":{"a":{"type":"string"}}}
+    both | {} | {"properties":{"a":{}}}
+    looser | {"additionalProperties":false} | {"additionalProperties":false,"properties":{"a":{"type":"string"}}}
+    lenient | {"additionalProperties":false,"properties":{"a":{}}} | {"additionalProperties":false}
+    neither | {"additionalProperties":false} | {"additionalProperties":false,"properties":{"a":{}},"required":["a"]}
+    looser | {"additionalProperties":{"type":"integer"}} | {"additionalProperties":{"type":"integer"},"properties":{"a":{"type":"number"}}}
+    neither | {"additionalProperties":{"type":"integer"}} | {"additionalProperties":{"type":"integer"},"properties":{"a":{"type":"string"}}}
+    both | {"patternProperties":{"^a":{"type":"null"}}} | {"patternProperties":{"^a":{"type":"null"}},"properties":{"ab":{"type":"null"}}}
+    neither | {"patternProperties":{"^a":{"type":"null"}}} | {"patternProperties":{"^a":{"type":"null"}},"properties":{"ab":{"type":"string"}}}
+    looser | {"items":{"type":"integer"}} | {"items":{"type":"number"}}
+    looser | {"items":[{},{"type":"string"}]} | {"items":[{}]}
+    both | {"items":[{}]} | {"items":[{},{}]}
+    looser | {"items":[{}],"additionalItems":false} | {"items":[{},{"type":"string"}],"additionalItems":false}
+    looser | {"items":[{}],"additionalItems":{"type":"integer"}} | {"items":[{},{"type":"number"}],"additionalItems":{"type":"integer"}}
+    both | {"title":"a","description":"b"} | {"title":"c"}
+    looser | {"properties":{"n":{"$ref":"#"},"v":{"type":"integer"}}} | {"properties":{"n":{"$ref":"#"},"v":{"type":"number"}}}
+    both | {"items":{"type":"null"}} | {"items":{"$ref":"#/definitions/n"},"definitions":{"n":{"type":"null"}}}"##;
+
+#[test]
+fn each_change_has_its_verdict_in_both_directions() {
+    for line in RULES.trim().lines() {
+        let [verdict, old, new] = Vec::from_iter(line.split('|').map(str::trim)).try_into().unwrap();
+        let [old, new] = [old, new].map(|text| parse(SchemaType::Json, text).unwrap());
+        let reads = |reader: &ottla_registry::schema::Parsed, writer, policy| {
+            reader.read_problems(writer, policy, &mut Fuel::for_request()).unwrap().is_empty()
+        };
+        let actual = match (reads(&new, &old, Policy::Strict), reads(&old, &new, Policy::Strict)) {
+            (true, true) => "both",
+            (true, false) => "looser",
+            (false, true) if reads(&new, &old, Policy::Lenient) => "lenient",
+            (false, true) => "stricter",
+            (false, false) => "neither",
+        };
+        assert_eq!(actual, verdict, "{line}");
+    }
+}

@@ -1,0 +1,106 @@
+//! Tests of the registry's state machine and formats.
+
+mod api;
+mod hostile;
+mod json_rules;
+mod log;
+mod payloads;
+mod protobuf_rules;
+
+use std::sync::Arc;
+
+use ottla_metadata::authorizer::{AclOperation, ResourceType};
+use ottla_registry::api::{Caller, Decision, Request, decide};
+use ottla_registry::record::Record;
+use ottla_registry::schema::{Fault, Fuel, Parsed, SchemaType, Source};
+use ottla_registry::state::State;
+use serde_json::{Value, json};
+
+type Rights = fn(AclOperation, ResourceType, &str) -> bool;
+
+/// A registry on a log in memory.
+#[derive(Clone)]
+struct Registry {
+    state: State,
+    log: Vec<Record>,
+    user: &'static str,
+    rights: Rights,
+    memory_max: usize,
+}
+
+impl Registry {
+    fn new() -> Self {
+        Self {
+            state: State::default(),
+            log: Vec::new(),
+            user: "admin",
+            rights: |_, _, _| true,
+            memory_max: 1 << 30,
+        }
+    }
+
+    /// `line` is a method and a path.
+    fn decide(&self, line: &str, body: &Value) -> Decision {
+        let (method, path) = line.split_once(' ').unwrap();
+        let caller = Caller {
+            user: self.user.into(),
+            is_allowed: &self.rights,
+            cluster_id: "c",
+            memory_max: self.memory_max,
+        };
+        decide(
+            &self.state,
+            &Request { method: method.into(), path: path.into(), body: body.to_string() },
+            &caller,
+        )
+    }
+
+    fn replay(&mut self, records: impl IntoIterator<Item = Record>) {
+        for record in records {
+            self.state.replay(&record.key, record.value.as_deref(), &record.user).unwrap();
+            self.log.push(record);
+        }
+    }
+
+    /// Returns the response, or only its `error_code`.
+    fn send(&mut self, line: &str, body: &Value) -> Value {
+        let Decision { response, records } = self.decide(line, body);
+        self.replay(records);
+        let mut value: Value = serde_json::from_str(&response.body).unwrap_or(response.body.into());
+        if response.status == 200 { value } else { value["error_code"].take() }
+    }
+
+    fn call(&mut self, line: &str) -> Value {
+        self.send(line, &Value::Null)
+    }
+
+    /// Returns the id, or the `error_code`.
+    fn register(&mut self, subject: &str, body: &Value) -> Value {
+        let response = self.send(&format!("POST /subjects/{subject}/versions"), body);
+        response.get("id").cloned().unwrap_or(response)
+    }
+
+    /// Returns a registry that has replayed this one's log after its compaction.
+    fn after_compaction(&self) -> Self {
+        let is_last =
+            |(index, record): &(usize, &Record)| self.log[index + 1..].iter().all(|it| it.key != record.key);
+        let kept = self.log.iter().enumerate().filter(is_last).filter(|(_, it)| it.value.is_some());
+        let mut registry = Self { state: State::default(), log: Vec::new(), ..*self };
+        registry.replay(kept.map(|(_, record)| record.clone()));
+        registry
+    }
+}
+
+/// Returns the body for an Avro record with these fields: `name`, or `name?` for one with a default.
+fn record(fields: &str) -> Value {
+    let field = |name: &str| match name.strip_suffix('?') {
+        Some(name) => json!({ "name": name, "type": "int", "default": 0 }),
+        None => json!({ "name": name, "type": "int" }),
+    };
+    let fields: Value = fields.split_whitespace().map(field).collect();
+    json!({ "schema": json!({ "type": "record", "name": "R", "fields": fields }).to_string() })
+}
+
+fn parse(schema_type: SchemaType, text: &str) -> Result<Arc<Parsed>, Fault> {
+    Source::new(schema_type, text).parse(&mut Fuel::for_request())
+}

@@ -1,0 +1,453 @@
+//! The schema registry of a broker (docs/decisions/0063).
+//!
+//! ```text
+//! HTTP, OttlaQuery ──► Service::call ──► decide ──► writer ──► _schemas
+//!                                          ▲                      │
+//! Produce ──► SharedRegistry::check ──► Snapshot ◄── reader ◄─────┘
+//! ```
+//! It reads nothing until its first use.
+
+mod reader;
+mod writer;
+
+use ottla_protocol::record::validate::RejectedRecord;
+use ottla_registry::validation;
+use rustix::time::{ClockId, clock_gettime};
+use std::convert::Infallible;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwapOption;
+use ottla_broker::schemas::{Refresh, SchemaValidator, Verdict};
+use ottla_client::{BoxFuture, Client};
+use ottla_metadata::authorizer;
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::config::schemas::SchemaRules;
+use ottla_monitor::report::RegistryReport;
+use ottla_monitor::{Monitor, Route};
+use ottla_protocol::budget::Reservation;
+use ottla_protocol::record::RecordView;
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
+use ottla_registry::Registry;
+use ottla_registry::api::{self, ApiError, Caller, Code, Decision, Needs, Request, Response};
+use ottla_registry::state::State;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::turns::{self, Turns};
+use super::{Context, Definition};
+use crate::http::{Api, ApiListener, ApiRequest, RequestMemory, Requester};
+use crate::security::NodeSecurity;
+
+pub(super) const SERVICE: Definition = Definition {
+    name: "registry",
+    has_role: |sources| sources.inter_broker_address.is_some(),
+    run: |context| Box::pin(run(context)),
+};
+
+/// Maximum time for one request. It is below the timeout of a query.
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+/// Time after which a read uses the schemas that the node has, although there may be newer ones.
+const STALE_READ_AFTER: Duration = Duration::from_secs(2);
+/// Maximum CPU time for the check of one batch.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(1);
+/// Maximum number of requests that parse or compare at once.
+const JOB_COUNT_MAX: usize = 2;
+
+/// The part of the registry that other threads use.
+pub(crate) struct SharedRegistry {
+    /// `None` until the topic has been read.
+    snapshot: ArcSwapOption<Snapshot>,
+    /// The last refresh that was requested, and the last that has finished.
+    requested: watch::Sender<Refresh>,
+    finished: watch::Sender<Refresh>,
+    calls: (mpsc::UnboundedSender<Call>, tokio::sync::Mutex<mpsc::UnboundedReceiver<Call>>),
+    memory: RequestMemory,
+    /// The registry of `ottla.registry.external.url`.
+    external: Option<Registry>,
+    is_broker: bool,
+    report: Mutex<RegistryReport>,
+    pub(super) produced_count: AtomicU64,
+    listener: Option<Arc<ApiListener>>,
+    pub(super) rest_listener: Option<Arc<ApiListener>>,
+}
+
+/// The state after a prefix of the topic.
+#[derive(Clone)]
+struct Snapshot {
+    state: State,
+    /// `None` if the topic does not exist.
+    topic_id: Option<TopicId>,
+    end: Offset,
+    /// The epoch of the last leader that has confirmed that its log has this prefix.
+    leader_epoch: LeaderEpoch,
+}
+
+/// A request from another thread.
+type Call = (Request, Requester, Reservation, oneshot::Sender<Response>);
+
+impl SharedRegistry {
+    /// Binds the listeners of a broker. The registry's is left out if it `is_default` and its port is taken.
+    ///
+    /// Errors: a listener cannot be bound, or the external registry's settings are invalid.
+    pub fn bind(
+        config: &BrokerConfig,
+        security: &Arc<NodeSecurity>,
+        is_default: bool,
+    ) -> anyhow::Result<Arc<Self>> {
+        let (own, is_broker) = (&config.registry, config.node.roles.broker);
+        let bind = |name, address: &Option<String>, is_optional| match address.as_ref().filter(|_| is_broker)
+        {
+            Some(address) => ApiListener::bind(name, address, is_optional, config, security),
+            None => Ok(None),
+        };
+        let ca_file = own.external_ca_file.as_ref().map(std::path::Path::new);
+        let external = own.external_url.as_ref().map(|url| Registry::at_url(&url.0, ca_file)).transpose();
+        let external = external.map_err(|error| anyhow::anyhow!("ottla.registry.external.url: {error}"))?;
+        let (sender, receiver) = mpsc::unbounded_channel();
+        Ok(Arc::new(Self {
+            snapshot: ArcSwapOption::empty(),
+            requested: watch::Sender::default(),
+            finished: watch::Sender::default(),
+            calls: (sender, receiver.into()),
+            memory: RequestMemory::new(config),
+            is_broker,
+            report: Mutex::default(),
+            produced_count: AtomicU64::new(0),
+            listener: if external.is_some() && is_default {
+                None
+            } else {
+                bind("registry", &own.listener, is_default)?
+            },
+            rest_listener: bind("rest", &own.rest_listener, false)?,
+            external,
+        }))
+    }
+
+    /// Returns the listeners that are bound.
+    pub fn listeners(&self) -> impl Iterator<Item = &ApiListener> {
+        self.listener.iter().chain(&self.rest_listener).map(|listener| &**listener)
+    }
+
+    /// Passes a request to the registry's thread.
+    pub fn call(&self, request: Request, requester: Requester) -> BoxFuture<'static, Response> {
+        let (reply, response) = oneshot::channel();
+        let admitted = match self.is_broker {
+            true => self.memory.admit(&requester, request.path.len() + request.body.len()),
+            false => Err(Code::Forwarding.error("this node is only a controller; use a broker")),
+        };
+        let sent = admitted.map(|reserved| drop(self.calls.0.send((request, requester, reserved, reply))));
+        Box::pin(async move {
+            let stopped = || Code::Store.error("the node is stopping");
+            async {
+                sent?;
+                response.await.map_err(|_| stopped())
+            }
+            .await
+            .unwrap_or_else(Response::from)
+        })
+    }
+
+    /// Returns the state for the metrics and the findings.
+    pub fn report(&self) -> RegistryReport {
+        let mut report = RegistryReport {
+            produced_count: self.produced_count.load(Ordering::Relaxed),
+            ..self.lock_report().clone()
+        };
+        if let Some(snapshot) = &*self.snapshot.load() {
+            (report.version_count, report.memory_bytes) =
+                (snapshot.state.version_count(), snapshot.state.memory());
+        }
+        for listener in self.listeners() {
+            report.responses.extend(
+                listener.responses().into_iter().map(|(class, count)| ((listener.name, class), count)),
+            );
+        }
+        report
+    }
+
+    fn lock_report(&self) -> MutexGuard<'_, RegistryReport> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for SharedRegistry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedRegistry").finish_non_exhaustive()
+    }
+}
+
+impl SchemaValidator for SharedRegistry {
+    fn check(
+        &self,
+        rules: &SchemaRules,
+        records: &mut dyn Iterator<Item = RecordView<'_>>,
+        size: usize,
+    ) -> Verdict {
+        let (snapshot, empty) = (self.snapshot.load(), State::default());
+        let state = snapshot.as_ref().map_or(&empty, |it| &it.state);
+        if rules.needs_only_ids() {
+            return validation::check(state, rules, records, size);
+        }
+        // Reading the CPU time is a system call, so the clock is read first.
+        let (started, cpu_limit, mut late_index) = (Instant::now(), cpu_time() + CHECK_TIME_MAX, None);
+        let timely = records.zip(0..).map_while(|(record, index)| {
+            late_index = (started.elapsed() > CHECK_TIME_MAX && cpu_time() > cpu_limit).then_some(index);
+            late_index.is_none().then_some(record)
+        });
+        let verdict = validation::check(state, rules, &mut { timely }, size);
+        late_index.map_or(verdict, |batch_index| {
+            let message = "checking the batch takes too long: use smaller batches, or a simpler schema";
+            Verdict::Invalid(RejectedRecord { batch_index, message: message.to_owned() })
+        })
+    }
+
+    fn refresh(&self) -> Refresh {
+        let mut own = Refresh::default();
+        self.requested.send_modify(|last| {
+            last.0 += 1;
+            own = *last;
+        });
+        own
+    }
+
+    fn has_finished(&self, refresh: Refresh) -> bool {
+        *self.finished.borrow() >= refresh
+    }
+}
+
+/// The state of the registry's thread.
+struct Service {
+    monitor: Arc<Monitor>,
+    shared: Arc<SharedRegistry>,
+    /// Notified with each new snapshot.
+    published: watch::Sender<()>,
+    /// The clients for the long polls and for everything else, with the route that they were opened on.
+    clients: tokio::sync::Mutex<Option<(Route, [Client; 2])>>,
+    jobs: Turns,
+    /// One write at a time, so that those of this node do not conflict.
+    writes: Turns,
+    producer: Mutex<Option<writer::Producer>>,
+    /// `ottla.registry.memory.max.bytes`, with the image that it is from.
+    memory_max: Mutex<(std::sync::Weak<ottla_metadata::image::MetadataImage>, usize)>,
+}
+
+async fn run(Context { monitor, registry, connection_count_max }: Context) {
+    let service = Arc::new(Service {
+        memory_max: Mutex::new((Default::default(), monitor.sources.config.registry.memory_max)),
+        monitor: Arc::clone(&monitor),
+        shared: Arc::clone(&registry),
+        published: watch::Sender::default(),
+        clients: Default::default(),
+        jobs: Turns::new(JOB_COUNT_MAX),
+        writes: Turns::new(1),
+        producer: Mutex::default(),
+    });
+    let serving = async {
+        match registry.listener.clone() {
+            Some(listener) => listener.serve(Arc::clone(&service) as _, monitor, connection_count_max).await,
+            None => std::future::pending().await,
+        }
+    };
+    let Err(error) = tokio::select! {
+        result = serving => result,
+        never = service.follow() => Ok(never),
+        never = service.serve_refreshes() => Ok(never),
+        never = service.serve_calls() => Ok(never),
+    };
+    tracing::warn!(%error, "failed to serve the schema registry; retrying");
+}
+
+impl Service {
+    async fn serve_calls(self: &Arc<Self>) -> Infallible {
+        let (mut calls, mut running) = (self.shared.calls.1.lock().await, JoinSet::new());
+        loop {
+            let Some((request, requester, mut reserved, reply)) = calls.recv().await else { continue };
+            let service = Arc::clone(self);
+            running.spawn(async move {
+                let is_read = request.method == "GET";
+                let response = service.call(request, requester).await;
+                let room =
+                    service.shared.memory.grow(&mut reserved, if is_read { response.body.len() } else { 0 });
+                drop(reply.send(room.map_or_else(Response::from, |()| response)));
+            });
+            while running.try_join_next().is_some() {}
+        }
+    }
+
+    async fn call(self: &Arc<Self>, request: Request, requester: Requester) -> Response {
+        let result = timeout(CALL_TIMEOUT, self.respond(Arc::new((request, requester)))).await;
+        let timed_out = || {
+            let cause = self
+                .shared
+                .lock_report()
+                .read_error
+                .clone()
+                .unwrap_or_else(|| "see `ottla diagnose`".to_owned());
+            Code::Timeout
+                .error(format!("The operation timed out, and a change may still take effect: {cause}"))
+        };
+        result.unwrap_or_else(|_| Err(timed_out())).unwrap_or_else(Response::from)
+    }
+
+    async fn respond(self: &Arc<Self>, call: Arc<(Request, Requester)>) -> Result<Response, ApiError> {
+        let (request, requester) = &*call;
+        if let Some(external) = &self.shared.external {
+            self.as_caller(requester, |caller| api::check_forwarding(request, caller))?;
+            let _turn = self.jobs.take(&requester.tenant).await;
+            return Ok(external.forward(request.clone()).await);
+        }
+        let needs = api::needs(request);
+        let job = |snapshot: &Arc<Snapshot>| {
+            let (service, snapshot, call) = (Arc::clone(self), Arc::clone(snapshot), Arc::clone(&call));
+            move || service.as_caller(&call.1, |caller| api::decide(&snapshot.state, &call.0, caller))
+        };
+        let decide = async |snapshot: &Arc<Snapshot>| match needs {
+            Needs::Nothing | Needs::Index => Ok(job(snapshot)()),
+            Needs::AnyState | Needs::CurrentState => self.jobs.run(&requester.tenant, job(snapshot)).await,
+        };
+        if needs == Needs::Nothing {
+            return Ok(self
+                .as_caller(requester, |caller| api::decide(&State::default(), request, caller))
+                .response);
+        }
+        let mut refreshing = std::pin::pin!(self.refreshed());
+        let known = self.shared.snapshot.load_full();
+        let mut snapshot = match needs {
+            Needs::CurrentState => timeout(STALE_READ_AFTER, &mut refreshing).await.ok(),
+            _ => None,
+        };
+        if let Some(known) = known.filter(|_| snapshot.is_none()) {
+            // An older state can confirm that something exists, but not that it is missing.
+            let Decision { response, records } = decide(&known).await?;
+            if response.status == 200 && records.is_empty() {
+                return Ok(response);
+            }
+        }
+        let mut snapshot = match snapshot.take() {
+            Some(snapshot) => snapshot,
+            None => refreshing.await,
+        };
+        let mut decision = decide(&snapshot).await?;
+        if decision.records.is_empty() {
+            return Ok(decision.response);
+        }
+        let turn = Arc::new(self.writes.take(&requester.tenant).await);
+        loop {
+            let latest = self.shared.snapshot.load_full().unwrap_or_else(|| Arc::clone(&snapshot));
+            if !Arc::ptr_eq(&latest, &snapshot) {
+                (decision, snapshot) = (turns::run_in(Arc::clone(&turn), job(&latest)).await?, latest);
+            }
+            if decision.records.is_empty() || self.write(&snapshot, &decision.records).await? {
+                return Ok(decision.response);
+            }
+            self.refreshed().await;
+        }
+    }
+
+    fn as_caller<T>(&self, requester: &Requester, work: impl FnOnce(&Caller<'_>) -> T) -> T {
+        let (sources, image) = (&self.monitor.sources, self.monitor.sources.image());
+        let memory_max = {
+            let mut cached = self.memory_max.lock().unwrap_or_else(PoisonError::into_inner);
+            if cached.0.as_ptr() != Arc::as_ptr(&image) {
+                let resolved =
+                    sources.config_resolver.broker(&image).map(|config| config.registry.memory_max);
+                *cached = (Arc::downgrade(&image), resolved.unwrap_or(cached.1));
+                self.shared.lock_report().memory_bytes_max = cached.1;
+            }
+            cached.1
+        };
+        let (config, user) = (&sources.config.authorizer, Arc::clone(&requester.user));
+        let requester = authorizer::Requester { user: &requester.user, address: requester.address };
+        let is_allowed = |operation, resource_type, name: &str| {
+            !config.is_enabled
+                || authorizer::decide(config, &image.acls, requester, operation, resource_type, name)
+                    .is_allowed()
+        };
+        work(&Caller { user, is_allowed: &is_allowed, cluster_id: &sources.cluster_id, memory_max })
+    }
+
+    /// Returns a snapshot with all writes that completed before this call.
+    async fn refreshed(&self) -> Arc<Snapshot> {
+        let refresh = self.shared.refresh();
+        let _ = self.shared.finished.subscribe().wait_for(|finished| *finished >= refresh).await.map(drop);
+        self.snapshot_with(|_| true).await
+    }
+
+    async fn snapshot_with(&self, condition: impl Fn(&Snapshot) -> bool) -> Arc<Snapshot> {
+        let mut published = self.published.subscribe();
+        loop {
+            if let Some(snapshot) = self.shared.snapshot.load_full().filter(|it| condition(it)) {
+                return snapshot;
+            }
+            let _ = published.changed().await;
+        }
+    }
+
+    /// Returns the client for long polls, and that for everything else.
+    async fn clients(&self) -> anyhow::Result<[Client; 2]> {
+        let (sources, mut cached) = (&self.monitor.sources, self.clients.lock().await);
+        let route = sources.route();
+        if let Some((_, clients)) = cached.as_ref().filter(|(known, _)| *known == route) {
+            return Ok(clients.clone());
+        }
+        let connecting = sources.connect(|options| {
+            "ottla-registry".clone_into(&mut options.connection.client_id);
+            options.connection.connect_timeout = Duration::from_secs(2);
+            options.api_timeout = CALL_TIMEOUT / 2;
+        });
+        let client = connecting.await?;
+        Ok(cached.insert((route, [client.with_own_connections(), client])).1.clone())
+    }
+}
+
+impl Api for Service {
+    fn memory(&self) -> &RequestMemory {
+        &self.shared.memory
+    }
+
+    fn body_size_max(&self) -> usize {
+        api::BODY_SIZE_MAX
+    }
+
+    fn handle<'a>(
+        self: Arc<Self>,
+        request: ApiRequest,
+        _: &'a mut Reservation,
+    ) -> BoxFuture<'a, (Response, &'static str)> {
+        Box::pin(async move {
+            let media_type = request.media_type("content-type");
+            let is_json =
+                matches!(&*media_type, "" | "application/octet-stream") || media_type.ends_with("json");
+            let accepted = [api::MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json"];
+            let response_type = accepted
+                .into_iter()
+                .find(|it| *it == request.media_type("accept"))
+                .unwrap_or(api::MEDIA_TYPE);
+            let response = match String::from_utf8(request.body.into()) {
+                Ok(body) if is_json || body.is_empty() => {
+                    let path = request.head.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
+                    self.call(
+                        Request { method: request.head.method.to_string(), path, body },
+                        request.requester,
+                    )
+                    .await
+                }
+                _ => ApiError {
+                    code: 415,
+                    message: format!("The body must be UTF-8, with Content-Type: {}", api::MEDIA_TYPE),
+                }
+                .into(),
+            };
+            (response, response_type)
+        })
+    }
+}
+
+/// Returns the CPU time that this thread has used.
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}

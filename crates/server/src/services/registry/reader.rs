@@ -1,0 +1,295 @@
+//! The replay of `_schemas`, and the refreshes that wait for it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use ottla_client::{AutoCreate, IsolationLevel, NewTopic, OffsetSpec};
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::topic_name::SCHEMAS;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::record::BatchView;
+use ottla_protocol::record::legacy::AnyHeader;
+use ottla_protocol::record::visit::{StoredRecord, complete_batches, visit_records};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_registry::record::USER_HEADER;
+use ottla_registry::state::State;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Service, Snapshot};
+
+const FETCH_SIZE: i32 = 4 << 20;
+const FETCH_WAIT_MS: i32 = 10_000;
+const DECOMPRESSED_SIZE_MAX: usize = 128 << 20;
+/// Maximum time of one attempt to refresh, and the pause after a failed attempt.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+const BACKOFF: Duration = Duration::from_millis(50);
+/// Time for which attempts fail before that is reported, and before they slow down.
+const FAILURE_TIME_MIN: Duration = Duration::from_secs(5);
+/// Time without a response after which the topic is read again, because tombstones may have been removed.
+const RELOAD_AFTER: Duration = Duration::from_secs(600);
+/// Maximum number of skipped records that are reported.
+const SKIPPED_COUNT_MAX: usize = 5;
+
+/// The topic's incarnation, its leader and the leader's epoch.
+type Leadership = (TopicId, BrokerId, LeaderEpoch);
+
+/// A pass over the topic.
+struct Replay {
+    snapshot: Snapshot,
+    /// The epoch of the last batch, with which a leader detects that its log differs.
+    last_epoch: LeaderEpoch,
+    /// `false` until the pass has reached the end. An earlier state may have deleted schemas.
+    is_published: bool,
+    skipped: Vec<String>,
+    responded_at: Instant,
+}
+
+/// A series of failed attempts.
+#[derive(Default)]
+struct Failures(Option<Instant>);
+
+pub(super) fn leadership(image: &MetadataImage) -> Option<Leadership> {
+    let topic = image.topics.by_name(SCHEMAS)?;
+    topic.partitions.get(&0).map(|partition| (topic.id, partition.leader, partition.leader_epoch))
+}
+
+impl Service {
+    /// Publishes a snapshot after each change of the topic, from the first refresh on.
+    pub(super) async fn follow(&self) -> Infallible {
+        let _ = self.shared.requested.subscribe().wait_for(|refresh| refresh.0 > 0).await.map(drop);
+        let (mut replay, mut failures) = (self.new_replay(None), Failures::default());
+        let mut was_lost = None;
+        loop {
+            let current = leadership(&self.monitor.sources.image());
+            let topic_id = current.map(|it| it.0);
+            if replay.snapshot.topic_id != topic_id
+                || (current.is_some() && replay.responded_at.elapsed() > RELOAD_AFTER)
+            {
+                replay = self.new_replay(topic_id);
+            }
+            let Some(leader) = current else {
+                self.publish(&mut replay, &mut was_lost);
+                self.until_changed(None).await;
+                continue;
+            };
+            let fetched = tokio::select! {
+                fetched = self.fetch(&mut replay, leader) => fetched,
+                () = self.until_changed(current) => continue,
+            };
+            let result = match fetched {
+                Ok(data) => {
+                    let high_watermark = Offset(data.high_watermark);
+                    let applying = tokio::task::spawn_blocking(move || (replay.apply(&data), replay));
+                    let Ok((result, applied)) = applying.await else { return std::future::pending().await };
+                    replay = applied;
+                    (replay.snapshot.leader_epoch, replay.responded_at) = (leader.2, Instant::now());
+                    if replay.is_published || replay.snapshot.end >= high_watermark {
+                        self.publish(&mut replay, &mut was_lost);
+                    }
+                    result
+                }
+                Err(error) => Err(error),
+            };
+            self.report_attempt(&mut failures, result).await;
+        }
+    }
+
+    /// Finishes the requested refreshes. Those that arrive during one share the next.
+    pub(super) async fn serve_refreshes(&self) -> Infallible {
+        let (mut requested, mut failures) = (self.shared.requested.subscribe(), Failures::default());
+        loop {
+            let finished = *self.shared.finished.borrow();
+            let Ok(refresh) = requested.wait_for(|it| *it > finished).await.map(|it| *it) else { continue };
+            let current = leadership(&self.monitor.sources.image());
+            let result = tokio::select! {
+                result = timeout(ATTEMPT_TIMEOUT, self.catch_up(current)) => result,
+                () = self.until_changed(current) => continue,
+            };
+            let result = result.unwrap_or_else(|_| Err(anyhow!("the topic {SCHEMAS} was not read in time")));
+            if result.is_ok() {
+                self.shared.finished.send_replace(refresh);
+            }
+            self.report_attempt(&mut failures, result).await;
+        }
+    }
+
+    /// Waits for a snapshot with all committed records.
+    async fn catch_up(&self, leadership: Option<Leadership>) -> anyhow::Result<()> {
+        let [_, client] = self.clients().await?;
+        let Some((topic_id, _, epoch)) = leadership else {
+            // This node's image may lack a topic that another node has just created. The controller knows.
+            let results =
+                client.admin().validate_topics(&[NewTopic::new(SCHEMAS).replication_factor(1)]).await?;
+            results.into_iter().try_for_each(|(_, result)| result.map(drop))?;
+            self.snapshot_with(|it| it.topic_id.is_none()).await;
+            return Ok(());
+        };
+        let partition = TopicPartition::new(SCHEMAS, 0);
+        let listed = client
+            .admin()
+            .list_offset(&partition, OffsetSpec::Latest, IsolationLevel::ReadUncommitted)
+            .await?;
+        let (end, epoch) =
+            (listed.offset.context("the leader returned no offset")?, epoch.max(listed.leader_epoch));
+        self.snapshot_with(|it| it.topic_id == Some(topic_id) && it.end >= end && it.leader_epoch >= epoch)
+            .await;
+        Ok(())
+    }
+
+    /// Waits until the topic or its leader differs from `known`.
+    pub(super) async fn until_changed(&self, known: Option<Leadership>) {
+        if self.monitor.sources.images.clone().wait_for(|image| leadership(image) != known).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    async fn fetch(
+        &self,
+        replay: &mut Replay,
+        (topic_id, leader, epoch): Leadership,
+    ) -> anyhow::Result<PartitionData> {
+        anyhow::ensure!(leader.0 >= 0, "the topic {SCHEMAS} has no leader");
+        let [client, _] = self.clients().await?;
+        if !client.cluster().brokers.contains_key(&leader) {
+            client.refresh(&[], AutoCreate::Forbidden).await?;
+        }
+        let partition = FetchPartition {
+            current_leader_epoch: epoch.0,
+            fetch_offset: replay.snapshot.end.0,
+            last_fetched_epoch: replay.last_epoch.0,
+            partition_max_bytes: FETCH_SIZE,
+            ..Default::default()
+        };
+        let topic =
+            FetchTopic { topic: SCHEMAS.to_owned(), topic_id: topic_id.0, partitions: vec![partition] };
+        // Refreshes wait for the first response of a new leader.
+        let is_following = replay.is_published && replay.snapshot.leader_epoch == epoch;
+        let request = FetchRequest {
+            max_wait_ms: if is_following { FETCH_WAIT_MS } else { 0 },
+            min_bytes: 1,
+            max_bytes: FETCH_SIZE,
+            session_epoch: -1,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        // An abandoned long poll would hold up the next request on its connection.
+        let client = if is_following { client } else { self.renew_poll_client().await? };
+        let response = client.send_to(leader, &request).await?;
+        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let data = data
+            .with_context(|| format!("the leader returned no data (error code {})", response.error_code))?;
+        if data.diverging_epoch.end_offset >= 0
+            || ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE
+        {
+            let partition = TopicPartition::new(SCHEMAS, 0);
+            let first = client
+                .admin()
+                .list_offset(&partition, OffsetSpec::Earliest, IsolationLevel::ReadUncommitted)
+                .await?;
+            *replay = self.new_replay(Some(topic_id));
+            replay.snapshot.end = first.offset.unwrap_or_default();
+            bail!("the topic {SCHEMAS} was truncated");
+        }
+        ottla_client::ApiError::check(data.error_code, None)?;
+        Ok(data)
+    }
+
+    async fn renew_poll_client(&self) -> anyhow::Result<ottla_client::Client> {
+        let mut cached = self.clients.lock().await;
+        let (_, [polls, _]) = cached.as_mut().context("not connected")?;
+        *polls = polls.with_own_connections();
+        Ok(polls.clone())
+    }
+
+    fn new_replay(&self, topic_id: Option<TopicId>) -> Replay {
+        let state = self.shared.snapshot.load().as_ref().map_or_else(State::default, |it| it.state.emptied());
+        Replay {
+            snapshot: Snapshot { state, topic_id, end: Offset::ZERO, leader_epoch: LeaderEpoch::UNKNOWN },
+            last_epoch: LeaderEpoch::UNKNOWN,
+            is_published: false,
+            skipped: Vec::new(),
+            responded_at: Instant::now(),
+        }
+    }
+
+    /// `was_lost` is the state before the topic lost records, until they are back.
+    fn publish(&self, replay: &mut Replay, was_lost: &mut Option<State>) {
+        let (new, old) = (&replay.snapshot, self.shared.snapshot.load_full());
+        let position = |it: &Snapshot| (it.topic_id, it.end, it.leader_epoch);
+        let is_first = !std::mem::replace(&mut replay.is_published, true);
+        if !is_first && old.as_deref().map(position) == Some(position(new)) {
+            return;
+        }
+        // After a long pause the topic is read again, and deletions in that time are no loss.
+        let is_rewound = |old: &Snapshot| {
+            old.topic_id != new.topic_id || old.end > new.end || old.leader_epoch != new.leader_epoch
+        };
+        if let Some(old) = old.filter(|old| is_first && is_rewound(old)) {
+            was_lost.get_or_insert_with(|| old.state.clone());
+        }
+        let lost_count = was_lost.as_ref().map_or(0, |earlier| new.state.count_lost_from(earlier));
+        was_lost.take_if(|_| lost_count == 0);
+        if is_first && lost_count > 0 {
+            tracing::error!(
+                lost_count,
+                "the topic {SCHEMAS} has lost schemas; this node does not reuse their ids"
+            );
+        }
+        self.shared.snapshot.store(Some(Arc::new(new.clone())));
+        self.published.send_replace(());
+        let mut report = self.shared.lock_report();
+        (report.lost_count, report.skipped) = (lost_count, replay.skipped.clone());
+    }
+
+    /// Reports a failure that has lasted, and pauses after any.
+    async fn report_attempt(&self, failures: &mut Failures, result: anyhow::Result<()>) {
+        let Err(error) = result else {
+            if failures.0.take().is_some() {
+                self.shared.lock_report().read_error = None;
+            }
+            return;
+        };
+        let has_lasted = failures.0.get_or_insert_with(Instant::now).elapsed() >= FAILURE_TIME_MIN;
+        let error = format!("{error:#}");
+        if has_lasted && self.shared.lock_report().read_error.replace(error.clone()).is_none() {
+            tracing::warn!(error, "failed to read the topic of the schema registry; retrying");
+        }
+        sleep(if has_lasted { 10 * BACKOFF } else { BACKOFF }).await;
+    }
+}
+
+impl Replay {
+    /// Errors: a batch is corrupt. Skipping it could give its ids to other schemas.
+    fn apply(&mut self, data: &PartitionData) -> anyhow::Result<()> {
+        for (header, batch) in complete_batches(data.records.as_deref().unwrap_or_default()) {
+            let corrupt = || anyhow!("the batch that ends at the offset {} is corrupt", header.last_offset());
+            if let AnyHeader::Current(header) = &header {
+                BatchView::first_of(batch).ok().and_then(|it| it.verify_crc().ok()).ok_or_else(corrupt)?;
+                self.last_epoch = header.leader_epoch;
+            }
+            visit_records(&header, batch, DECOMPRESSED_SIZE_MAX, &mut |record| self.apply_record(record))
+                .map_err(|_| corrupt())?;
+            self.snapshot.end = self.snapshot.end.max(header.next_offset());
+        }
+        Ok(())
+    }
+
+    fn apply_record(&mut self, StoredRecord { offset, key, value, headers, .. }: StoredRecord<'_>) {
+        let user = headers
+            .into_iter()
+            .find(|it| it.key == USER_HEADER.as_bytes())
+            .and_then(|it| str::from_utf8(it.value?).ok());
+        if offset >= self.snapshot.end
+            && let Err(error) =
+                self.snapshot.state.replay(key.unwrap_or_default(), value, user.unwrap_or_default())
+            && self.skipped.len() < SKIPPED_COUNT_MAX
+        {
+            tracing::warn!(%offset, %error, "skipped a record of the topic {SCHEMAS}");
+            self.skipped.push(format!("The record at offset {offset}: {error}."));
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! The conditional appends to `_schemas`, and the checks that allow them.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use ottla_broker::config::CONSUMER_OFFSETS;
+use ottla_broker::config::source::EffectiveTopicConfig;
+use ottla_client::{AutoCreate, Client, NewTopic};
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::topic_name::SCHEMAS;
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
+use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use ottla_protocol::record::queue_headers::EXPECTED_OFFSET;
+use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression, RecordHeader};
+use ottla_protocol::types::{ProducerEpoch, ProducerId, TopicId};
+use ottla_registry::api::{ApiError, Code};
+use ottla_registry::record::{Record, USER_HEADER};
+use tokio::time::sleep;
+
+use super::reader::leadership;
+use super::{CALL_TIMEOUT, Service, Snapshot};
+
+/// Size in bytes from which a batch is compressed, so that the tombstones of a large subject fit one.
+const COMPRESSED_SIZE_MIN: usize = 512 << 10;
+/// Pause after a conflict, and after a failure.
+const CONFLICT_BACKOFF: Duration = Duration::from_millis(2);
+const BACKOFF: Duration = Duration::from_millis(50);
+
+/// The identity with which this node appends. It is dropped whenever the result of an append is unknown.
+pub(super) struct Producer {
+    topic_id: TopicId,
+    options: BatchOptions,
+}
+
+impl Service {
+    /// Appends `records` if the topic still ends where `snapshot` does, and waits until they are replayed.
+    /// Returns `false` if the request must be decided again.
+    ///
+    /// Errors: this node may not write.
+    pub(super) async fn write(&self, snapshot: &Snapshot, records: &[Record]) -> Result<bool, ApiError> {
+        let image = self.monitor.sources.image();
+        self.check_cluster(&image).map_err(|reason| Code::NotPermitted.error(reason))?;
+        let attempt = async {
+            let [_, client] = self.clients().await?;
+            // This follows the replay. So a registry that starts later reads these records, or writes first.
+            self.check_other_registry(&client, &image).await?;
+            match snapshot.topic_id {
+                Some(topic_id) => self.append(&client, topic_id, snapshot, records).await,
+                None => self.create_topic(&client, &image).await.map(|()| false),
+            }
+        };
+        match attempt.await.map_err(anyhow::Error::downcast) {
+            Ok(is_written) => Ok(is_written),
+            Err(Ok(refusal)) => Err(refusal),
+            Err(Err(error)) => {
+                let code = error.downcast_ref().and_then(ottla_client::Error::code);
+                if code.is_some_and(|code| !code.is_retriable()) {
+                    return Err(Code::Store.error(format!("Cannot write to the topic {SCHEMAS}: {error:#}")));
+                }
+                tracing::debug!(
+                    error = format!("{error:#}"),
+                    "failed to write to the topic {SCHEMAS}; retrying"
+                );
+                sleep(BACKOFF).await;
+                Ok(false)
+            }
+        }
+    }
+
+    /// Errors: the reason why the cluster allows no write, with its remedy.
+    fn check_cluster(&self, image: &MetadataImage) -> Result<(), String> {
+        let config = &self.monitor.sources.config;
+        if config.registry.listener.is_none() {
+            return Err(
+                "The schema registry is off on this node: set ottla.registry.listener on all brokers"
+                    .to_owned(),
+            );
+        }
+        if let Some(broker) = image.cluster.brokers.values().find(|broker| !broker.is_ottla()) {
+            return Err(format!("The registry is read-only while broker {} runs Apache Kafka", broker.id));
+        }
+        let Some(topic) = image.topics.by_name(SCHEMAS) else { return Ok(()) };
+        let policy = EffectiveTopicConfig::of_topic(SCHEMAS, image, config).topic.cleanup_policy;
+        let problem = if policy.delete || !policy.compact {
+            Some(format!(
+                "Retention would delete schemas: run `ottla topic alter {SCHEMAS} --set cleanup.policy=compact`."
+            ))
+        } else {
+            (topic.partitions.len() != 1).then(|| format!("The topic {SCHEMAS} must have one partition: copy its first one to a new topic of that name."))
+        };
+        self.shared.lock_report().topic_problem.clone_from(&problem);
+        problem.map_or(Ok(()), Err)
+    }
+
+    /// Errors: an [`ApiError`] if Confluent's registry or Karapace is running, since they write without
+    /// conditions.
+    async fn check_other_registry(&self, client: &Client, image: &MetadataImage) -> anyhow::Result<()> {
+        // Describing a group would create that topic.
+        if image.topics.by_name(CONSUMER_OFFSETS).is_none() {
+            return Ok(());
+        }
+        let id = &self.monitor.sources.config.registry.group_id;
+        match client.admin().describe_group(id).await {
+            Ok(group) if !group.members.is_empty() => Err(Code::NotPermitted
+                .error(format!(
+                    "The registry is read-only while another one runs: the group {id} has members"
+                ))
+                .into()),
+            Err(error) if error.code() != Some(ErrorCode::GROUP_ID_NOT_FOUND) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn create_topic(&self, client: &Client, image: &MetadataImage) -> anyhow::Result<()> {
+        let mut topic = NewTopic::new(SCHEMAS).partitions(1);
+        if self
+            .monitor
+            .sources
+            .config_resolver
+            .layers(image)
+            .automatic_replication_factor_max(SCHEMAS)
+            .is_none()
+        {
+            // Kafka's default of one replica would be too few.
+            topic = topic.replication_factor(image.cluster.brokers.len().clamp(1, 3) as i16);
+        }
+        let topic =
+            topic.config("cleanup.policy", "compact").config("unclean.leader.election.enable", "false");
+        match client.admin().create_topic(&topic).await {
+            Err(error) if error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn append(
+        &self,
+        client: &Client,
+        topic_id: TopicId,
+        snapshot: &Snapshot,
+        records: &[Record],
+    ) -> anyhow::Result<bool> {
+        let known = self.producer.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let mut producer =
+            match known.filter(|it| it.topic_id == topic_id && it.options.base_sequence < i32::MAX / 2) {
+                Some(producer) => producer,
+                None => new_producer(client, topic_id).await?,
+            };
+        let data = PartitionProduceData {
+            index: 0,
+            records: Some(self.encode(producer.options, snapshot, records)?.into()),
+        };
+        let topic =
+            TopicProduceData { name: SCHEMAS.to_owned(), topic_id: topic_id.0, partition_data: vec![data] };
+        let timeout_ms = CALL_TIMEOUT.as_millis() as i32;
+        let request =
+            ProduceRequest { transactional_id: None, acks: -1, timeout_ms, topic_data: vec![topic] };
+        // A retry of the same batch reveals whether it was written. Deciding again would report a deletion
+        // that has succeeded as failed.
+        let is_written = loop {
+            let current = leadership(&self.monitor.sources.image());
+            let (_, leader, _) = current.filter(|it| it.0 == topic_id).context("the topic was deleted")?;
+            let sending = async {
+                if !client.cluster().brokers.contains_key(&leader) {
+                    client.refresh(&[], AutoCreate::Forbidden).await?;
+                }
+                let connection = client.connection(leader).await?;
+                ensure!(
+                    connection.versions().range(ApiKey::OttlaQuery).is_some(),
+                    "the leader would ignore the condition"
+                );
+                let partitions = connection
+                    .send(&request)
+                    .await?
+                    .responses
+                    .into_iter()
+                    .flat_map(|it| it.partition_responses);
+                partitions.into_iter().next().context("empty response")
+            };
+            let result = tokio::select! {
+                result = sending => result,
+                () = self.until_changed(current) => continue,
+            };
+            match result.map(|it| (ErrorCode(it.error_code), it.error_message.unwrap_or_default())) {
+                Ok((ErrorCode::NONE, _)) => break true,
+                Ok((ErrorCode::INVALID_RECORD, message)) if message.contains(EXPECTED_OFFSET) => break false,
+                Ok((ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE, _)) => {
+                    return Err(Code::TooLarge
+                        .error(format!("The change exceeds max.message.bytes of the topic {SCHEMAS}"))
+                        .into());
+                }
+                Ok((
+                    code @ (ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER | ErrorCode::UNKNOWN_PRODUCER_ID),
+                    _,
+                )) => anyhow::bail!(code.name()),
+                Ok((code, message)) if !code.is_retriable() => {
+                    return Err(Code::Store
+                        .error(format!("Cannot write to the topic {SCHEMAS}: {} {message}", code.name()))
+                        .into());
+                }
+                _ => sleep(BACKOFF).await,
+            }
+        };
+        producer.options.base_sequence += if is_written { records.len() as i32 } else { 0 };
+        *self.producer.lock().unwrap_or_else(PoisonError::into_inner) = Some(producer);
+        if is_written {
+            self.snapshot_with(|it| it.end > snapshot.end || it.topic_id != Some(topic_id)).await;
+        } else {
+            sleep(CONFLICT_BACKOFF).await;
+        }
+        Ok(is_written)
+    }
+
+    fn encode(
+        &self,
+        mut options: BatchOptions,
+        snapshot: &Snapshot,
+        records: &[Record],
+    ) -> anyhow::Result<Vec<u8>> {
+        if records.len() > 1 && records.iter().map(|it| it.key.len()).sum::<usize>() > COMPRESSED_SIZE_MIN {
+            options.compression = Compression::Lz4;
+        }
+        let (mut batch, now, offset) =
+            (BatchBuilder::new(options), self.monitor.sources.host.now().wall, snapshot.end.to_string());
+        for (index, Record { key, value, user }) in records.iter().enumerate() {
+            let headers = [(EXPECTED_OFFSET, if index == 0 { &*offset } else { "" }), (USER_HEADER, user)];
+            let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());
+            let headers: Vec<_> = headers
+                .map(|(key, value)| RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) })
+                .collect();
+            batch.append(now, Some(key), value.as_deref(), &headers)?;
+        }
+        Ok(batch.build())
+    }
+}
+
+async fn new_producer(client: &Client, topic_id: TopicId) -> anyhow::Result<Producer> {
+    let request = InitProducerIdRequest {
+        transactional_id: None,
+        transaction_timeout_ms: i32::MAX,
+        ..Default::default()
+    };
+    let response = client.send_to_any(&request).await?;
+    ottla_client::ApiError::check(response.error_code, None)?;
+    let (producer_id, producer_epoch) =
+        (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
+    Ok(Producer {
+        topic_id,
+        options: BatchOptions { producer_id, producer_epoch, base_sequence: 0, ..BatchOptions::default() },
+    })
+}

@@ -1,0 +1,212 @@
+//! The batches of one request, and their delivery with `acks=all`.
+//!
+//! Requests share no batch, so a record that a topic rejects fails only its own request.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use ottla_client::{AutoCreate, Record, Timestamp, Topic, partition_for_key};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use ottla_protocol::messages::produce_response::PartitionProduceResponse;
+use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader};
+use ottla_registry::api::{ApiError, Code};
+use tokio::time::{Instant, sleep};
+
+use super::{Call, from_client, from_code, unavailable};
+
+/// Size in bytes at which a new batch begins. It is half of the default `max.message.bytes`.
+const BATCH_SIZE: usize = 512 << 10;
+/// Maximum number of partitions of one request that are in flight.
+const IN_FLIGHT_MAX: usize = 32;
+/// Time after which a batch is not sent again, and the pause before that.
+const RETRY_TIME: Duration = Duration::from_secs(10);
+const BACKOFF: Duration = Duration::from_millis(100);
+/// Time for which a leader waits for its replicas.
+const REPLICATION_TIMEOUT_MS: i32 = 8_000;
+/// Maximum size in bytes of an error that the response repeats for each record of a batch.
+const MESSAGE_SIZE_MAX: usize = 400;
+
+/// A record in the log.
+#[derive(Clone, Copy)]
+pub(super) struct Delivered {
+    pub partition: i32,
+    pub offset: i64,
+    pub timestamp: Timestamp,
+    /// The sizes of the key and the value in bytes.
+    pub sizes: [usize; 2],
+}
+
+/// An encoded batch, with the position in the request and the properties of each record.
+pub(super) struct Batch<T = Bytes> {
+    bytes: T,
+    records: Vec<(usize, Delivered)>,
+}
+
+pub(super) struct Batches {
+    partition_count: i32,
+    /// The partition of all records without a key.
+    default_partition: i32,
+    now: Timestamp,
+    by_partition: BTreeMap<i32, Vec<Batch<BatchBuilder>>>,
+    count: usize,
+    size: usize,
+}
+
+impl Batches {
+    pub fn new(topic: &Topic, now: Timestamp) -> Self {
+        let available: Vec<_> = topic.partitions.iter().filter(|it| it.leader.is_some()).collect();
+        let chosen = available.get(getrandom::u32().unwrap_or(0) as usize % available.len().max(1));
+        Self {
+            partition_count: i32::try_from(topic.partitions.len().max(1)).unwrap_or(i32::MAX),
+            default_partition: chosen.map_or(0, |it| it.index),
+            now,
+            by_partition: BTreeMap::new(),
+            count: 0,
+            size: 0,
+        }
+    }
+
+    /// Errors: the timestamp is invalid, or all records together exceed `size_max` bytes.
+    pub fn add(&mut self, record: &Record, size_max: usize) -> Result<(), ApiError> {
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let by_key =
+            || key.map_or(self.default_partition, |key| partition_for_key(key, self.partition_count));
+        let (partition, timestamp) =
+            (record.partition.unwrap_or_else(by_key), record.timestamp.unwrap_or(self.now));
+        let headers: Vec<_> = record
+            .headers
+            .iter()
+            .map(|it| RecordHeader { key: it.name.as_bytes(), value: it.value.as_deref() })
+            .collect();
+        let sizes = [key, value].map(|field| field.map_or(0, <[u8]>::len));
+        let size = sizes[0]
+            + sizes[1]
+            + headers.iter().map(|it| it.key.len() + it.value.map_or(0, <[u8]>::len)).sum::<usize>();
+        self.size += size;
+        if self.size > size_max || timestamp.0 < 0 {
+            return Err(
+                Code::Unprocessable.error("it is before 1970, or its schema's defaults make it too large")
+            );
+        }
+        let batches = self.by_partition.entry(partition).or_default();
+        let last = batches.pop_if(|last| last.bytes.uncompressed_size() + size <= BATCH_SIZE);
+        let mut batch = last.unwrap_or_else(|| Batch {
+            bytes: BatchBuilder::new(BatchOptions::default()),
+            records: Vec::new(),
+        });
+        batch
+            .bytes
+            .append(timestamp, key, value, &headers)
+            .map_err(|error| Code::Unprocessable.error(error.to_string()))?;
+        batch.records.push((
+            self.count,
+            Delivered { partition, offset: batch.records.len() as i64, timestamp, sizes },
+        ));
+        batches.push(batch);
+        self.count += 1;
+        Ok(())
+    }
+
+    pub fn finish(self) -> Vec<(i32, Vec<Batch>)> {
+        let build = |it: Batch<BatchBuilder>| Batch { bytes: it.bytes.build().into(), records: it.records };
+        self.by_partition
+            .into_iter()
+            .map(|(index, batches)| (index, batches.into_iter().map(build).collect()))
+            .collect()
+    }
+}
+
+impl Call<'_> {
+    /// Returns the result of each record, in the order of the request.
+    pub(super) async fn deliver(
+        &self,
+        topic: &str,
+        partitions: Vec<(i32, Vec<Batch>)>,
+    ) -> Vec<Result<Delivered, ApiError>> {
+        let deadline = Instant::now() + RETRY_TIME;
+        let deliveries: Vec<_> = partitions
+            .into_iter()
+            .map(|(index, it)| self.deliver_partition(topic, index, it, deadline))
+            .collect();
+        let mut results: Vec<_> = stream::iter(deliveries).buffer_unordered(IN_FLIGHT_MAX).concat().await;
+        results.sort_unstable_by_key(|(position, _)| *position);
+        let delivered_count = results.iter().filter(|(_, result)| result.is_ok()).count();
+        self.service.registry.produced_count.fetch_add(delivered_count as u64, Ordering::Relaxed);
+        results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    /// After a failure the later batches fail too, so that a partition has its records in order.
+    async fn deliver_partition(
+        &self,
+        topic: &str,
+        index: i32,
+        batches: Vec<Batch>,
+        deadline: Instant,
+    ) -> Vec<(usize, Result<Delivered, ApiError>)> {
+        let (mut results, mut result) = (Vec::new(), Ok(PartitionProduceResponse::default()));
+        for Batch { bytes, records } in batches {
+            while result.is_ok() {
+                match self.send(topic, index, &bytes).await {
+                    Err(error) if error.status() == 503 && Instant::now() < deadline => {
+                        sleep(BACKOFF).await;
+                        let _ = self.client.refresh(&[topic], AutoCreate::Forbidden).await;
+                    }
+                    sent => {
+                        result = sent;
+                        break;
+                    }
+                }
+            }
+            results.extend(records.into_iter().map(|(position, record)| {
+                let locate = |it: &PartitionProduceResponse| Delivered {
+                    offset: it.base_offset + record.offset,
+                    timestamp: if it.log_append_time_ms >= 0 {
+                        Timestamp(it.log_append_time_ms)
+                    } else {
+                        record.timestamp
+                    },
+                    ..record
+                };
+                (position, result.as_ref().map(locate).map_err(Clone::clone))
+            }));
+        }
+        results
+    }
+
+    async fn send(
+        &self,
+        name: &str,
+        index: i32,
+        bytes: &Bytes,
+    ) -> Result<PartitionProduceResponse, ApiError> {
+        let topic = self.topic(name).await?;
+        let leader = topic
+            .partition(index)
+            .and_then(|it| it.leader)
+            .ok_or_else(|| unavailable(format!("partition {index} has no leader")))?;
+        let data = PartitionProduceData { index, records: Some(bytes.clone()) };
+        let data =
+            TopicProduceData { name: name.to_owned(), topic_id: topic.id.0, partition_data: vec![data] };
+        let request = ProduceRequest {
+            transactional_id: None,
+            acks: -1,
+            timeout_ms: REPLICATION_TIMEOUT_MS,
+            topic_data: vec![data],
+        };
+        let response = self.client.send_to(leader, &request).await.map_err(|error| from_client(&error))?;
+        let response = response.responses.into_iter().flat_map(|it| it.partition_responses).next();
+        let response = response.ok_or_else(|| unavailable("the leader's response is empty"))?;
+        match ErrorCode(response.error_code) {
+            ErrorCode::NONE => Ok(response),
+            code => {
+                let message = response.error_message.unwrap_or_else(|| code.message().to_owned());
+                let message = &message[..message.floor_char_boundary(MESSAGE_SIZE_MAX)];
+                Err(from_code(Some(code), format!("{}: {message}", code.name())))
+            }
+        }
+    }
+}

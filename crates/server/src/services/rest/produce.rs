@@ -1,0 +1,434 @@
+//! The requests that produce, in versions 2 and 3.
+//!
+//! Unlike Confluent's proxy, this never returns the status 200 if a record failed, because log shippers check
+//! nothing else. A request with a malformed record produces none.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ottla_client::{Header, Record, Timestamp, Topic};
+use ottla_registry::api::{ApiError, Code, Response};
+use ottla_registry::framing::{Part, SchemaId};
+use ottla_registry::schema::{Fuel, JsonStyle, SchemaType, compact_json};
+use ottla_registry::{Encoder, Entry, encode_segment};
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::delivery::{Batch, Batches, Delivered};
+use super::{Call, FORMATS, Format, partition_index};
+
+/// Maximum number of records, and of different schemas, in one request.
+const RECORD_COUNT_MAX: usize = 10_000;
+const SCHEMA_COUNT_MAX: usize = 16;
+/// The id of a schema of the request that is not registered yet.
+const UNREGISTERED: i32 = 0;
+/// Estimated bytes of a record's state and response, without its data.
+const RECORD_MEMORY: usize = 600;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BodyV2 {
+    #[serde(deserialize_with = "bounded")]
+    records: Vec<RecordV2>,
+    key_schema: Option<String>,
+    key_schema_id: Option<i32>,
+    value_schema: Option<String>,
+    value_schema_id: Option<i32>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RecordV2 {
+    key: Option<Box<RawValue>>,
+    value: Option<Box<RawValue>>,
+    partition: Option<i32>,
+    #[serde(default, deserialize_with = "bounded")]
+    headers: Vec<NewHeader>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RecordV3 {
+    key: Option<FieldV3>,
+    value: Option<FieldV3>,
+    partition_id: Option<i32>,
+    #[serde(default, deserialize_with = "bounded")]
+    headers: Vec<NewHeader>,
+    /// RFC 3339.
+    timestamp: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FieldV3 {
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    data: Option<Box<RawValue>>,
+    subject: Option<String>,
+    subject_name_strategy: Option<String>,
+    schema_id: Option<i32>,
+    schema_version: Option<i32>,
+    schema: Option<String>,
+}
+
+#[derive(Clone, Deserialize)]
+struct NewHeader {
+    #[serde(alias = "key")]
+    name: String,
+    /// Base64.
+    value: Option<String>,
+}
+
+/// The encoding that a request names for a key or a value.
+#[derive(Clone, PartialEq, Eq)]
+struct Encoding {
+    format: Format,
+    subject: String,
+    id: Option<i32>,
+    version: Option<i32>,
+    /// A schema to register.
+    text: Option<String>,
+}
+
+/// A record of either version.
+#[derive(Clone)]
+struct Draft {
+    /// The key and the value, each with the index of its [`Encoding`].
+    fields: [Option<(usize, Box<RawValue>)>; 2],
+    partition: Option<i32>,
+    headers: Vec<NewHeader>,
+    timestamp: Option<Timestamp>,
+}
+
+impl Call<'_> {
+    pub(super) async fn produce_v2(
+        &mut self,
+        name: &str,
+        partition: Option<&str>,
+    ) -> Result<Response, ApiError> {
+        let media_type = self.request.media_type("content-type");
+        let format = FORMATS.into_iter().find(|(name, _)| *name == media_type).map(|(_, format)| format);
+        let format = format.ok_or_else(|| unsupported(&FORMATS.map(|(name, _)| name).join(", ")))?;
+        let topic = self.topic(name).await?;
+        let partition = partition.map(|text| partition_index(&topic, text)).transpose()?;
+        let bytes = self.request.body.clone();
+        let body: BodyV2 = self.run_job(move || serde_json::from_slice(&bytes).map_err(malformed)).await?;
+        let has_schema = body.key_schema_id.or(body.value_schema_id).is_some()
+            || body.key_schema.as_ref().or(body.value_schema.as_ref()).is_some();
+        if has_schema && !matches!(format, Format::Schema(_)) {
+            return Err(malformed("it has a schema, but the Content-Type is of a format without one"));
+        }
+        if body.records.iter().any(|it| it.partition.zip(partition).is_some_and(|(own, path)| own != path)) {
+            return Err(malformed("a record has another partition than the path"));
+        }
+        let parts = [
+            (Part::Key, body.key_schema_id, body.key_schema),
+            (Part::Value, body.value_schema_id, body.value_schema),
+        ];
+        let encodings = parts.map(|(part, id, text)| Encoding {
+            format,
+            subject: part.subject(name),
+            id,
+            version: None,
+            text,
+        });
+        let drafts = body.records.into_iter().map(|it| Draft {
+            fields: [it.key.map(|raw| (0, raw)), it.value.map(|raw| (1, raw))],
+            partition: partition.or(it.partition),
+            headers: it.headers,
+            timestamp: None,
+        });
+        let (ids, results) = self.produce(topic, &encodings, drafts.collect()).await?;
+        let offsets = results.iter().map(|result| match result {
+            Ok(Delivered { partition, offset, .. }) => {
+                format!(r#"{{"partition":{partition},"offset":{offset},"error_code":null,"error":null}}"#)
+            }
+            Err(error) => {
+                let code = if error.status() == 503 { 2 } else { 1 };
+                json!({ "partition": null, "offset": null, "error_code": code, "error": error.message })
+                    .to_string()
+            }
+        });
+        let (offsets, [key_id, value_id]) =
+            (offsets.collect::<Vec<_>>().join(","), [0, 1].map(|it| json!(ids[it])));
+        let body =
+            format!(r#"{{"offsets":[{offsets}],"key_schema_id":{key_id},"value_schema_id":{value_id}}}"#);
+        Ok(Response { status: status_of(&results), body })
+    }
+
+    /// The body may have several JSON objects. The response has one line for each.
+    pub(super) async fn produce_v3(&mut self, name: &str) -> Result<Response, ApiError> {
+        if self.request.media_type("content-type") != "application/json" {
+            return Err(unsupported("application/json"));
+        }
+        let (topic, bytes) = (self.topic(name).await?, self.request.body.clone());
+        let own_name = name.to_owned();
+        let (encodings, drafts) = self.run_job(move || parse_v3(&own_name, &bytes)).await?;
+        let used: Vec<_> = drafts
+            .iter()
+            .map(|it| it.fields.each_ref().map(|it| it.as_ref().map(|(index, _)| *index)))
+            .collect();
+        let (ids, results) = self.produce(topic, &encodings, drafts).await?;
+        let lines = results.iter().zip(used).map(|(result, used)| match result {
+            Ok(it) => {
+                let [key, value] = [0, 1].map(|part| used[part].map(|index| json!({ "size": it.sizes[part], "schema_id": ids[index] })));
+                json!({
+                    "error_code": 200,
+                    "cluster_id": self.service.monitor.sources.cluster_id,
+                    "topic_name": name,
+                    "partition_id": it.partition,
+                    "offset": it.offset,
+                    "timestamp": jiff::Timestamp::from_millisecond(it.timestamp.0).ok().map(|it| it.to_string()),
+                    "key": key,
+                    "value": value,
+                })
+            }
+            Err(error) => json!({ "error_code": error.code, "message": error.message }),
+        });
+        Ok(Response { status: status_of(&results), body: lines.map(|line| format!("{line}\n")).collect() })
+    }
+
+    /// Returns the schema id of each encoding, and the result of each record.
+    async fn produce(
+        &mut self,
+        topic: Arc<Topic>,
+        encodings: &[Encoding],
+        drafts: Vec<Draft>,
+    ) -> Result<(Vec<Option<i32>>, Vec<Result<Delivered, ApiError>>), ApiError> {
+        if drafts.is_empty() {
+            return Err(Code::Unprocessable.error("the request has no record"));
+        }
+        // The defaults of a schema can make the records larger than the request.
+        let size_max = 2 * self.request.body.len() + 256 * drafts.len() + (16 << 10);
+        self.service.memory.grow(self.reserved, 2 * size_max + RECORD_MEMORY * drafts.len())?;
+        let mut encoders = Vec::new();
+        for (index, encoding) in encodings.iter().enumerate() {
+            let is_used = drafts.iter().flat_map(|it| &it.fields).flatten().any(|(it, _)| *it == index);
+            encoders.push((encoding.format, if is_used { self.encoder(encoding).await? } else { None }));
+        }
+        let is_new = |encoder: &Encoder| encoder.id == UNREGISTERED;
+        if encoders.iter().filter_map(|it| it.1.as_ref()).any(is_new) {
+            // The schema of a malformed request must not become the one that later schemas are compared with.
+            self.encode(&topic, encoders.clone(), drafts.clone(), size_max).await?;
+            for ((_, encoder), encoding) in encoders.iter_mut().zip(encodings) {
+                if let Some(encoder) = encoder.as_mut().filter(|it| is_new(it)) {
+                    let registered = self.send_schema(encoding, "/versions").await;
+                    encoder.id = registered.map_err(|error| encoding.explain(&error))?.id;
+                }
+            }
+        }
+        let ids = encoders.iter().map(|(_, encoder)| encoder.as_ref().map(|it| it.id)).collect();
+        let batches = self.encode(&topic, encoders, drafts, size_max).await?;
+        Ok((ids, self.deliver(&topic.name, batches).await))
+    }
+
+    async fn encode(
+        &self,
+        topic: &Arc<Topic>,
+        encoders: Vec<(Format, Option<Encoder>)>,
+        drafts: Vec<Draft>,
+        size_max: usize,
+    ) -> Result<Vec<(i32, Vec<Batch>)>, ApiError> {
+        let (now, topic) = (self.service.monitor.sources.host.now().wall, Arc::clone(topic));
+        let encoding = self.run_job(move || {
+            let (mut batches, mut fuel) = (Batches::new(&topic, now), Fuel::for_payloads(size_max));
+            for (index, draft) in drafts.into_iter().enumerate() {
+                let added = draft
+                    .encode(&topic, &encoders, &mut fuel)
+                    .and_then(|record| batches.add(&record, size_max));
+                added.map_err(|error| ApiError { message: format!("record {index}: {error}"), ..error })?;
+            }
+            Ok(batches.finish())
+        });
+        encoding.await
+    }
+
+    /// Looks up the schema text of `encoding`, or with the `suffix` `/versions` registers it.
+    async fn send_schema(&self, encoding: &Encoding, suffix: &str) -> Result<Entry, ApiError> {
+        let path = format!("/subjects/{}{suffix}", encode_segment(&encoding.subject));
+        let body =
+            json!({ "schemaType": encoding.schema_type().unwrap_or_default(), "schema": encoding.text });
+        self.registry().call("POST", &path, &body).await
+    }
+
+    /// Returns `None` for a format without a schema. It registers nothing.
+    async fn encoder(&self, encoding: &Encoding) -> Result<Option<Encoder>, ApiError> {
+        let Encoding { format: Format::Schema(schema_type), subject, id, version, text } = encoding else {
+            return Ok(None);
+        };
+        let registry = self.registry();
+        let loading = async {
+            let entry = match (id, text) {
+                (Some(id), _) => registry.schema(SchemaId::Number(*id), subject).await?,
+                (None, Some(text)) => Entry {
+                    id: match self.send_schema(encoding, "").await {
+                        Err(error) if error.status() == 404 => UNREGISTERED,
+                        found => found?.id,
+                    },
+                    subject: subject.clone(),
+                    schema_type: schema_type.unwrap_or_default(),
+                    schema: text.clone(),
+                    ..Entry::default()
+                },
+                (None, None) => {
+                    registry
+                        .version(subject, &version.map_or("latest".to_owned(), |it| it.to_string()))
+                        .await?
+                }
+            };
+            if schema_type.is_some_and(|wanted| wanted != entry.schema_type) {
+                let actual = entry.schema_type.name();
+                return Err(Code::Unprocessable
+                    .error(format!("it is {actual}, but the request names another format")));
+            }
+            let _turn = self.service.jobs.take(&self.request.requester.tenant).await;
+            Encoder::new(&registry, &entry, JsonStyle::Avro).await
+        };
+        loading.await.map(Some).map_err(|error| encoding.explain(&error))
+    }
+}
+
+impl Encoding {
+    fn schema_type(&self) -> Option<SchemaType> {
+        if let Format::Schema(schema_type) = self.format { schema_type } else { None }
+    }
+
+    /// Converts an error of the registry.
+    fn explain(&self, error: &ApiError) -> ApiError {
+        let message = format!("the schema for {}: {error}", self.subject);
+        match error.status() {
+            403 | 409 | 429 => ApiError { message, code: error.code },
+            500.. => super::unavailable(message),
+            _ => Code::Unprocessable.error(message),
+        }
+    }
+}
+
+impl Draft {
+    fn encode(
+        self,
+        topic: &Topic,
+        encoders: &[(Format, Option<Encoder>)],
+        fuel: &mut Fuel,
+    ) -> Result<Record, ApiError> {
+        let invalid = |what: &str, reason: &dyn std::fmt::Display| {
+            Code::Unprocessable.error(format!("its {what} is invalid: {reason}"))
+        };
+        let base64 = |what, text: &str| STANDARD.decode(text).map_err(|_| invalid(what, &"it is not base64"));
+        let mut encode = |what, field: Option<(usize, Box<RawValue>)>| {
+            let Some((index, raw)) = field else { return Ok(None) };
+            let string = || {
+                serde_json::from_str::<String>(raw.get()).map_err(|_| invalid(what, &"it is not a string"))
+            };
+            let bytes = match &encoders[index] {
+                (_, Some(encoder)) => {
+                    encoder.encode(raw.get().as_bytes(), fuel).map_err(|fault| invalid(what, &fault))?
+                }
+                (Format::Binary, _) => base64(what, &string()?)?,
+                (Format::Text, _) => string()?.into_bytes(),
+                _ => compact_json(raw.get()).into_bytes(),
+            };
+            Ok::<_, ApiError>(Some(bytes.into()))
+        };
+        let header = |it: NewHeader| {
+            Ok(Header {
+                name: it.name.into(),
+                value: it.value.map(|text| base64("header", &text)).transpose()?.map(Into::into),
+            })
+        };
+        let [key, value] = self.fields;
+        Ok(Record {
+            topic: Arc::clone(&topic.name),
+            partition: self.partition.map(|index| partition_index(topic, &index.to_string())).transpose()?,
+            timestamp: self.timestamp,
+            key: encode("key", key)?,
+            value: encode("value", value)?,
+            headers: self.headers.into_iter().map(header).collect::<Result<_, ApiError>>()?,
+        })
+    }
+}
+
+fn parse_v3(topic: &str, body: &[u8]) -> Result<(Vec<Encoding>, Vec<Draft>), ApiError> {
+    let (mut encodings, mut drafts) = (Vec::new(), Vec::new());
+    for record in serde_json::Deserializer::from_slice(body).into_iter::<RecordV3>() {
+        let (record, mut fields) = (record.map_err(malformed)?, [None, None]);
+        for (slot, (part, field)) in
+            fields.iter_mut().zip([(Part::Key, record.key), (Part::Value, record.value)])
+        {
+            let Some((encoding, Some(data))) = field.map(|it| it.split(part, topic)).transpose()? else {
+                continue;
+            };
+            let index = encodings.iter().position(|it| *it == encoding).unwrap_or(encodings.len());
+            encodings.extend((index == encodings.len()).then_some(encoding));
+            *slot = Some((index, data));
+        }
+        if drafts.len() >= RECORD_COUNT_MAX || encodings.len() > SCHEMA_COUNT_MAX {
+            return Err(malformed(format!(
+                "it may have {RECORD_COUNT_MAX} records and {SCHEMA_COUNT_MAX} schemas"
+            )));
+        }
+        let timestamp =
+            record.timestamp.map(|text| text.parse::<jiff::Timestamp>()).transpose().map_err(malformed)?;
+        let timestamp = timestamp.map(|it| Timestamp(it.as_millisecond()));
+        drafts.push(Draft { fields, partition: record.partition_id, headers: record.headers, timestamp });
+    }
+    Ok((encodings, drafts))
+}
+
+impl FieldV3 {
+    fn split(self, part: Part, topic: &str) -> Result<(Encoding, Option<Box<RawValue>>), ApiError> {
+        let has_schema = self.subject.is_some()
+            || self.schema.is_some()
+            || self.schema_id.or(self.schema_version).is_some();
+        let format = match self.kind.map(|it| it.to_uppercase()).as_deref() {
+            None if has_schema => Format::Schema(None),
+            None | Some("JSON") if !has_schema => Format::Json,
+            Some("BINARY") if !has_schema => Format::Binary,
+            Some("STRING") if !has_schema => Format::Text,
+            Some("AVRO") => Format::Schema(Some(SchemaType::Avro)),
+            Some("PROTOBUF") => Format::Schema(Some(SchemaType::Protobuf)),
+            Some("JSONSCHEMA") => Format::Schema(Some(SchemaType::Json)),
+            _ => {
+                return Err(malformed(
+                    "a type is BINARY, JSON or STRING without a schema, or AVRO, PROTOBUF or JSONSCHEMA",
+                ));
+            }
+        };
+        if self.subject_name_strategy.is_some_and(|it| it != "TOPIC_NAME") {
+            return Err(malformed("the only subject_name_strategy is TOPIC_NAME; name the subject instead"));
+        }
+        let subject = self.subject.unwrap_or_else(|| part.subject(topic));
+        Ok((
+            Encoding { format, subject, id: self.schema_id, version: self.schema_version, text: self.schema },
+            self.data,
+        ))
+    }
+}
+
+/// Reads a list of at most [`RECORD_COUNT_MAX`] items, or null.
+fn bounded<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    let items = Option::<Vec<&RawValue>>::deserialize(deserializer)?.unwrap_or_default();
+    if items.len() > RECORD_COUNT_MAX {
+        return Err(serde::de::Error::custom(format!("a list may have {RECORD_COUNT_MAX} items")));
+    }
+    items.into_iter().map(|item| serde_json::from_str(item.get()).map_err(serde::de::Error::custom)).collect()
+}
+
+/// Returns 503 if a retry can help any record, and otherwise the status of the first failure.
+fn status_of(results: &[Result<Delivered, ApiError>]) -> u16 {
+    let mut failures = results.iter().filter_map(|result| result.as_ref().err()).map(ApiError::status);
+    failures.clone().find(|status| *status == 503).or_else(|| failures.next()).unwrap_or(200)
+}
+
+fn malformed(reason: impl std::fmt::Display) -> ApiError {
+    let reason = reason.to_string();
+    Code::Unprocessable.error(format!("the body is invalid: {}", &reason[..reason.floor_char_boundary(300)]))
+}
+
+fn unsupported(expected: &str) -> ApiError {
+    ApiError { code: 415, message: format!("the Content-Type must be one of: {expected}") }
+}

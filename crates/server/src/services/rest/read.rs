@@ -1,0 +1,235 @@
+//! The requests that read: metadata, and the records of one partition without a group.
+
+use std::time::Duration;
+
+use axum::extract::Query;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ottla_client::{AutoCreate, ConfigResource, IsolationLevel, OffsetSpec, Partition, TopicPartition};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_protocol::record::visit::{StoredRecord, complete_batches, visit_records};
+use ottla_registry::api::{ApiError, Code, Response};
+use ottla_registry::framing::Part;
+use ottla_registry::schema::{JsonStyle, compact_json};
+use ottla_registry::{Decoder, Guessing, RecordFields};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
+
+use super::{Call, FORMATS, Format, from_client, from_code, partition_index, unavailable};
+
+/// Default and maximum of `max_bytes`.
+const FETCH_SIZE_MAX: usize = 1 << 20;
+/// Maximum size in bytes of a decompressed batch.
+const DECOMPRESSED_SIZE_MAX: usize = 16 << 20;
+const WAIT_MAX: Duration = Duration::from_secs(20);
+/// Time between two fetches while a request waits. A long poll would hold up the user's other requests.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Deserialize)]
+struct Parameters {
+    offset: i64,
+    /// Milliseconds to wait for the first record.
+    #[serde(default)]
+    timeout: u64,
+    max_bytes: Option<usize>,
+}
+
+impl Call<'_> {
+    pub(super) async fn brokers(&self) -> Result<Value, ApiError> {
+        let cluster =
+            self.client.refresh(&[], AutoCreate::Forbidden).await.map_err(|error| from_client(&error))?;
+        Ok(json!({ "brokers": cluster.brokers.keys().map(|id| id.0).collect::<Vec<_>>() }))
+    }
+
+    pub(super) async fn topics(&self) -> Result<Value, ApiError> {
+        let topics = self.client.admin().list_topics().await.map_err(|error| from_client(&error))?;
+        Ok(topics.iter().filter(|it| !it.is_internal).map(|it| &*it.name).collect())
+    }
+
+    /// `path` is the part after the topic's name.
+    pub(super) async fn describe(&self, name: &str, path: &[&str]) -> Result<Value, ApiError> {
+        self.topic(name).await?;
+        self.client.refresh(&[name], AutoCreate::Forbidden).await.map_err(|error| from_client(&error))?;
+        let (topic, admin) = (self.topic(name).await?, self.client.admin());
+        let partitions = || topic.partitions.iter().map(partition_json).collect::<Value>();
+        match path {
+            [] => {
+                // A user may be allowed to describe the topic, but not its configs.
+                let configs =
+                    admin.describe_configs(&ConfigResource::Topic(name.to_owned())).await.unwrap_or_default();
+                let configs: Value = configs.into_iter().map(|it| (it.name, it.value)).collect();
+                Ok(json!({ "name": name, "configs": configs, "partitions": partitions() }))
+            }
+            ["partitions"] => Ok(partitions()),
+            ["partitions", index] => {
+                Ok(topic.partition(partition_index(&topic, index)?).map(partition_json).into())
+            }
+            ["partitions", index, "offsets"] => {
+                let (partition, mut offsets) =
+                    (TopicPartition::new(name, partition_index(&topic, index)?), json!({}));
+                for (key, spec) in
+                    [("beginning_offset", OffsetSpec::Earliest), ("end_offset", OffsetSpec::Latest)]
+                {
+                    let listed = admin.list_offset(&partition, spec, IsolationLevel::ReadUncommitted).await;
+                    offsets[key] = listed.map_err(|error| from_client(&error))?.offset.map(|it| it.0).into();
+                }
+                Ok(offsets)
+            }
+            _ => Err(Code::NotFound.error("HTTP 404 Not Found")),
+        }
+    }
+
+    /// Returns records in the format that `Accept` names, by default as base64.
+    pub(super) async fn read_records(&mut self, name: &str, index: &str) -> Result<Response, ApiError> {
+        let Query(Parameters { offset, timeout, max_bytes }) = Query::try_from_uri(&self.request.head.uri)
+            .map_err(|error| Code::BadRequest.error(error.body_text()))?;
+        let accepted = self.request.media_type("accept");
+        let format =
+            FORMATS.into_iter().find(|(name, _)| *name == accepted).map_or(Format::Binary, |it| it.1);
+        let (index, size) = (
+            partition_index(&*self.topic(name).await?, index)?,
+            max_bytes.unwrap_or(usize::MAX).min(FETCH_SIZE_MAX),
+        );
+        // The first batch is returned whole.
+        self.service.memory.grow(self.reserved, 2 * FETCH_SIZE_MAX)?;
+        let deadline = Instant::now() + Duration::from_millis(timeout).min(WAIT_MAX);
+        let batches = loop {
+            match self.fetch(name, index, offset, size).await? {
+                batches if batches.is_empty() && Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+                batches => break batches,
+            }
+        };
+        let decoder = Decoder::new(self.registry(), Guessing::Off, JsonStyle::Avro);
+        let mut page = Page { topic: name.to_owned(), index, format, decoder, text: String::new() };
+        let body = self.run_job(move || {
+            let mut result = Ok(());
+            for (header, batch) in complete_batches(&batches) {
+                let is_full = |page: &Page| !page.text.is_empty() && page.text.len() >= size;
+                let mut visit = |record: StoredRecord<'_>| {
+                    if record.offset.0 >= offset && result.is_ok() && !is_full(&page) {
+                        result = page.add(&record);
+                    }
+                };
+                let visited = visit_records(&header, batch, DECOMPRESSED_SIZE_MAX, &mut visit);
+                result = result.and(
+                    visited.map_err(|_| format!("the batch at offset {} is too large", header.last_offset())),
+                );
+                if result.is_err() || is_full(&page) {
+                    break;
+                }
+            }
+            // The next request starts at the record that has failed, and gets the error.
+            match (result, page.decoder.outage()) {
+                (Err(reason), Some(_)) if page.text.is_empty() => Err(unavailable(reason)),
+                (Err(reason), None) if page.text.is_empty() => Err(Code::Unprocessable.error(reason)),
+                _ => Ok(format!("[{}]", page.text)),
+            }
+        });
+        Ok(Response { status: 200, body: body.await? })
+    }
+
+    async fn fetch(
+        &self,
+        name: &str,
+        index: i32,
+        offset: i64,
+        size: usize,
+    ) -> Result<bytes::Bytes, ApiError> {
+        let (topic, size) = (self.topic(name).await?, size as i32);
+        let leader = self.client.leader(name, index).await.map_err(|error| from_client(&error))?;
+        let partition = FetchPartition {
+            partition: index,
+            fetch_offset: offset,
+            partition_max_bytes: size.max(64 << 10),
+            ..Default::default()
+        };
+        let topics =
+            vec![FetchTopic { topic: name.to_owned(), topic_id: topic.id.0, partitions: vec![partition] }];
+        let request =
+            FetchRequest { max_bytes: size.max(64 << 10), session_epoch: -1, topics, ..Default::default() };
+        let result =
+            self.client.send_to(leader.id, &request).await.map_err(|error| from_client(&error)).and_then(
+                |response| {
+                    let data = response
+                        .responses
+                        .into_iter()
+                        .flat_map(|topic| topic.partitions)
+                        .next()
+                        .unwrap_or_default();
+                    match ErrorCode(data.error_code) {
+                        ErrorCode::NONE => Ok(data.records.unwrap_or_default()),
+                        code => Err(from_code(Some(code), format!("{}: {}", code.name(), code.message()))),
+                    }
+                },
+            );
+        if result.as_ref().is_err_and(|error| error.status() == 503) {
+            let _ = self.client.refresh(&[name], AutoCreate::Forbidden).await;
+        }
+        result
+    }
+}
+
+/// The records of a response, separated by commas.
+struct Page {
+    topic: String,
+    index: i32,
+    format: Format,
+    decoder: Decoder,
+    text: String,
+}
+
+impl Page {
+    /// Errors: the record does not have the requested format.
+    fn add(&mut self, record: &StoredRecord<'_>) -> Result<(), String> {
+        let [key, value] = [Part::Key, Part::Value].map(|part| {
+            self.field(part, record)
+                .map_err(|reason| format!("the {} at offset {}: {reason}", part.name(), record.offset))
+        });
+        let (key, value, separator) = (key?, value?, if self.text.is_empty() { "" } else { "," });
+        let (topic, index, offset) = (&self.topic, self.index, record.offset);
+        self.text += &format!(
+            r#"{separator}{{"topic":"{topic}","key":{key},"value":{value},"partition":{index},"offset":{offset}}}"#
+        );
+        Ok(())
+    }
+
+    fn field(&mut self, part: Part, record: &StoredRecord<'_>) -> Result<String, String> {
+        let Some(bytes) = (if part == Part::Key { record.key } else { record.value }) else {
+            return Ok("null".to_owned());
+        };
+        match self.format {
+            Format::Schema(_) => {
+                let header = record
+                    .headers
+                    .into_iter()
+                    .filter(|it| it.key == part.header().as_bytes())
+                    .last()
+                    .and_then(|it| it.value);
+                let fields =
+                    RecordFields { topic: &self.topic, key: record.key, value: record.value, header };
+                #[expect(clippy::disallowed_methods, reason = "the decoder waits only for spawned tasks")]
+                let decoded = Handle::current().block_on(self.decoder.decode(part, fields))?;
+                match decoded {
+                    Some(decoded) => Ok(decoded.text),
+                    None if part == Part::Key => Ok(json!(String::from_utf8_lossy(bytes)).to_string()),
+                    None => Err("it has no schema id".to_owned()),
+                }
+            }
+            Format::Json => match serde_json::from_slice::<&serde_json::value::RawValue>(bytes) {
+                Ok(raw) => Ok(compact_json(raw.get())),
+                Err(_) => Err("it is not JSON".to_owned()),
+            },
+            Format::Binary | Format::Text => Ok(format!("\"{}\"", STANDARD.encode(bytes))),
+        }
+    }
+}
+
+fn partition_json(partition: &Partition) -> Value {
+    let replicas = partition.replicas.iter().map(|id| {
+        json!({ "broker": id.0, "leader": partition.leader == Some(*id), "in_sync": partition.isr.contains(id) })
+    });
+    json!({ "partition": partition.index, "leader": partition.leader.map_or(-1, |id| id.0), "replicas": replicas.collect::<Value>() })
+}
