@@ -9,6 +9,7 @@ mod amplification;
 mod jaas;
 mod record_targets;
 mod remote_targets;
+mod schema_targets;
 mod tls_targets;
 mod watchdog;
 
@@ -54,7 +55,8 @@ struct Arguments {
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let targets = TARGETS.iter().chain(record_targets::TARGETS).chain(ottla_broker::fuzzing::TARGETS);
-    let targets = targets.chain(remote_targets::TARGETS).chain(tls_targets::TARGETS);
+    let targets =
+        targets.chain(remote_targets::TARGETS).chain(tls_targets::TARGETS).chain(schema_targets::TARGETS);
     let all: Vec<Target> =
         targets.copied().chain([jaas::TARGET, jaas::KERBEROS_TARGET, amplification::TARGET]).collect();
     if arguments.list {
