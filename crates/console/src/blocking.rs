@@ -10,8 +10,9 @@ pub(crate) const SCAN_COUNT_MAX: usize = 4;
 /// Maximum number of other tasks that run at once.
 const TASK_COUNT_MAX: usize = 2;
 
-/// Maximum number of blocking threads that the console's handlers use. The runtime needs more than these.
-pub const BLOCKING_THREADS_MAX: usize = SCAN_COUNT_MAX + TASK_COUNT_MAX;
+/// Maximum number of blocking threads that the console's handlers use; a task may wait for one job. The
+/// runtime needs more than these.
+pub const BLOCKING_THREADS_MAX: usize = SCAN_COUNT_MAX + 2 * TASK_COUNT_MAX;
 
 static TASKS: Semaphore = Semaphore::const_new(TASK_COUNT_MAX);
 

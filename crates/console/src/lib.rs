@@ -15,6 +15,7 @@ mod error;
 mod groups;
 mod overview;
 mod queues;
+mod schemas;
 mod session;
 mod topics;
 mod transactions;
@@ -36,6 +37,7 @@ pub fn routes() -> Router {
         .merge(topics::routes())
         .merge(groups::routes())
         .merge(queues::routes())
+        .merge(schemas::routes())
         .merge(transactions::routes())
         .merge(clients::routes())
         .merge(access::routes())

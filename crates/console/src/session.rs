@@ -6,6 +6,7 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use ottla_monitor::Cluster;
+use ottla_registry::Registry;
 
 use crate::HttpError;
 
@@ -25,6 +26,11 @@ impl Session {
     #[must_use]
     pub fn anonymous(cluster: Cluster) -> Self {
         Self { cluster, user: None, is_read_only: false }
+    }
+
+    /// Returns the cluster's schema registry, with the user's rights.
+    pub(crate) fn registry(&self) -> Registry {
+        Registry::of_cluster(&self.cluster)
     }
 }
 

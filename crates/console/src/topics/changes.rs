@@ -1,5 +1,6 @@
 //! Creating and deleting topics, and adding partitions.
 
+use ottla_registry::SCHEMAS;
 use std::collections::BTreeMap;
 
 use axum::Json;
@@ -73,7 +74,7 @@ pub(super) async fn delete(
 
 /// Rejects changes that would lose the state of groups, transactions or tiering. The brokers allow them.
 async fn reject_internal(session: &Session, name: &str) -> Result<(), HttpError> {
-    if super::metadata::describe(session.cluster.client(), name).await?.is_internal {
+    if super::metadata::describe(session.cluster.client(), name).await?.is_internal || name == SCHEMAS {
         return Err(HttpError::bad_request(format!(
             "`{name}` is an internal topic; the console does not delete it or change its partitions"
         )));

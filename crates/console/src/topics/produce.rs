@@ -1,5 +1,8 @@
 //! Producing one record. It does not use `ottla_client::Producer`, which would create a missing topic.
 
+use ottla_registry::Encoder;
+use ottla_registry::framing::Part;
+use ottla_registry::schema::{Fuel, JsonStyle};
 use std::time::Duration;
 
 use axum::Json;
@@ -57,6 +60,8 @@ enum Encoding {
     Text,
     Hex,
     Base64,
+    /// JSON for the latest schema of the topic's subject.
+    Schema,
     /// The field is null, whatever its text is.
     Null,
 }
@@ -72,8 +77,10 @@ pub(super) async fn api(
     Path(name): Path<String>,
     Json(record): Json<NewRecord>,
 ) -> Result<(StatusCode, Json<Produced>), HttpError> {
-    let key = record.key_encoding.decode("the key", record.key.as_deref())?;
-    let batch = encode(key.as_deref(), &record)?;
+    let key = record.key_encoding.decode_part(&session, &name, Part::Key, record.key.as_deref()).await?;
+    let value =
+        record.value_encoding.decode_part(&session, &name, Part::Value, record.value.as_deref()).await?;
+    let batch = encode(key.as_deref(), value.as_deref(), &record)?;
     // Waiting for the replicas must not delay the session's other requests.
     let client = session.cluster.client().with_own_connections();
     let mut retry_count = 0;
@@ -113,6 +120,7 @@ pub(super) fn dialog(topic: &TopicSummary) -> Markup {
         html! {
             select name=(name) {
                 option value="text" { "Text" }
+                option value="schema" { "JSON for the schema" }
                 option value="hex" { "Hex" }
                 option value="base64" { "Base64" }
                 @if let Some(label) = null { option value="null" { (label) } }
@@ -124,7 +132,7 @@ pub(super) fn dialog(topic: &TopicSummary) -> Markup {
             (field("Key", "", html! { input.mono name="key" placeholder="null" spellcheck="false"; }))
             (field("Key format", "", encodings("key_encoding", None)))
         }
-        div data-when="value_encoding=text,hex,base64" {
+        div data-when="value_encoding=text,schema,hex,base64" {
             (field("Value", "", html! {
                 textarea name="value" rows="6" data-keep-empty spellcheck="false" {}
             }))
@@ -142,6 +150,31 @@ pub(super) fn dialog(topic: &TopicSummary) -> Markup {
 }
 
 impl Encoding {
+    /// Returns the bytes of the key or the value of a record of `topic`.
+    async fn decode_part(
+        self,
+        session: &Session,
+        topic: &str,
+        part: Part,
+        text: Option<&str>,
+    ) -> Result<Option<Vec<u8>>, HttpError> {
+        let what = format!("the {}", part.name());
+        let (Self::Schema, Some(text)) = (self, text.map(str::to_owned)) else {
+            return self.decode(&what, text);
+        };
+        let (registry, runtime) = (session.registry(), tokio::runtime::Handle::current());
+        let entry = registry.version(&part.subject(topic), "latest").await?;
+        // The slot also bounds the job that parses the schema.
+        crate::blocking::run(move || {
+            let encoder = runtime.block_on(Encoder::new(&registry, &entry, JsonStyle::Plain))?;
+            let encoded = encoder.encode(text.as_bytes(), &mut Fuel::for_payloads(text.len()));
+            encoded.map(Some).map_err(|fault| {
+                HttpError::bad_request(format!("{what} does not match {}: {fault}", entry.subject))
+            })
+        })
+        .await?
+    }
+
     /// Returns the bytes that `text` stands for. `what` names the field in errors.
     fn decode(self, what: &str, text: Option<&str>) -> Result<Option<Vec<u8>>, HttpError> {
         let Some(text) = text else { return Ok(None) };
@@ -150,6 +183,7 @@ impl Encoding {
         match self {
             Self::Null => Ok(None),
             Self::Text => Ok(Some(text.into())),
+            Self::Schema => Err(invalid("text, hex or Base64")),
             Self::Hex => from_hex(&digits()).map(Some).ok_or_else(|| invalid("pairs of hex digits")),
             Self::Base64 => STANDARD.decode(digits()).map(Some).map_err(|_| invalid("Base64 with padding")),
         }
@@ -162,15 +196,14 @@ fn from_hex(digits: &str) -> Option<Vec<u8>> {
     pairs.iter().map(|&[high, low]| u8::try_from(digit(high)? * 16 + digit(low)?).ok()).collect()
 }
 
-fn encode(key: Option<&[u8]>, record: &NewRecord) -> Result<Bytes, HttpError> {
-    let value = record.value_encoding.decode("the value", record.value.as_deref())?;
+fn encode(key: Option<&[u8]>, value: Option<&[u8]>, record: &NewRecord) -> Result<Bytes, HttpError> {
     let decode = |header: &NewHeader| header.encoding.decode("a header's value", header.value.as_deref());
     let values = record.headers.iter().map(decode).collect::<Result<Vec<_>, _>>()?;
     let headers: Vec<_> = (record.headers.iter().zip(&values))
         .map(|(header, value)| RecordHeader { key: header.name.as_bytes(), value: value.as_deref() })
         .collect();
     let mut batch = BatchBuilder::new(BatchOptions::default());
-    let appended = batch.append(Timestamp(format::now()), key, value.as_deref(), &headers);
+    let appended = batch.append(Timestamp(format::now()), key, value, &headers);
     appended.map_err(|error| HttpError::bad_request(error.to_string()))?;
     Ok(batch.build().into())
 }

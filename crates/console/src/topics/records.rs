@@ -5,13 +5,14 @@
 //!
 //! ```text
 //! params → browse → scan ⇄ leaders        (async: ListOffsets and Fetch)
-//!                    └→ reader → batches, filter, record   (blocking pool)
+//!                    └→ reader → batches, filter, decoding, record   (blocking pool)
 //! ```
 
 mod batches;
 mod browse;
 mod budget;
 mod cursor;
+mod decoding;
 mod filter;
 mod format;
 mod inspector;
@@ -62,7 +63,7 @@ async fn scan_as_json(
     Path(name): Path<String>,
     Query(params): Query<ScanParams>,
 ) -> Result<Response, HttpError> {
-    let page = browse(session.cluster.client(), &admission, &name, &params, Truncation::PREVIEW).await?;
+    let page = browse(&session, &admission, &name, &params, Truncation::PREVIEW).await?;
     crate::blocking::run(move || Json(page).into_response()).await
 }
 
@@ -72,7 +73,7 @@ async fn scan_as_rows(
     Path(name): Path<String>,
     Query(params): Query<ScanParams>,
 ) -> Result<Markup, HttpError> {
-    let page = browse(session.cluster.client(), &admission, &name, &params, Truncation::PREVIEW).await?;
+    let page = browse(&session, &admission, &name, &params, Truncation::PREVIEW).await?;
     crate::blocking::run(move || rows::render(&name, &params, &page)).await
 }
 
@@ -81,7 +82,7 @@ async fn record_as_json(
     Extension(admission): Extension<Admission>,
     Path(path): Path<RecordPath>,
 ) -> Result<Response, HttpError> {
-    let record = find(session.cluster.client(), &admission, &path, Truncation::DETAIL).await?;
+    let record = find(&session, &admission, &path, Truncation::DETAIL).await?;
     crate::blocking::run(move || Json(record).into_response()).await
 }
 
@@ -92,7 +93,7 @@ async fn download(
     Path((name, partition, offset, part)): Path<(String, u32, u64, Part)>,
 ) -> Result<Response, HttpError> {
     let path = (name, partition, offset);
-    let record = find(session.cluster.client(), &admission, &path, Truncation::DOWNLOAD).await?;
+    let record = find(&session, &admission, &path, Truncation::DOWNLOAD).await?;
     let (label, field) = match part {
         Part::Key => ("key", record.key),
         Part::Value => ("value", record.value),

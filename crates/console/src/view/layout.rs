@@ -14,6 +14,7 @@ pub enum Section {
     Topics,
     Groups,
     Queues,
+    Schemas,
     Transactions,
     Clients,
     Diagnosis,
@@ -24,11 +25,12 @@ pub enum Section {
 }
 
 /// The section, label, path and icon of each entry, and the heading that precedes it.
-const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 11] = [
+const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 12] = [
     (Section::Overview, "Overview", "/", Icon::Grid, None),
     (Section::Topics, "Topics", "/topics", Icon::Layers, None),
     (Section::Groups, "Groups", "/groups", Icon::People, None),
     (Section::Queues, "Queues", "/queues", Icon::Tray, None),
+    (Section::Schemas, "Schemas", "/schemas", Icon::Braces, None),
     (Section::Transactions, "Transactions", "/transactions", Icon::Arrows, None),
     (Section::Clients, "Clients", "/clients", Icon::Plug, None),
     (Section::Diagnosis, "Diagnosis", "/diagnosis", Icon::Pulse, Some("Health")),

@@ -1,9 +1,9 @@
 //! One page of a topic's records: the offsets with which a scan starts, and the summary of its result.
 
+use super::decoding::Decoding;
 use std::ops::Range;
 
 use axum::http::StatusCode;
-use ottla_client::Client;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
@@ -14,8 +14,8 @@ use super::params::{ScanParams, Start};
 use super::reader::{Problem, Reader, Selection};
 use super::record::{Record, Truncation};
 use super::scan::{Order, ROUND_SIZE_MAX, Scan};
-use crate::HttpError;
 use crate::topics::metadata;
+use crate::{HttpError, Session};
 
 /// Maximum `partition_max_bytes` of a partition's first fetch. Most pages need no more.
 const FIRST_FETCH_SIZE_MAX: usize = 128 << 10;
@@ -52,7 +52,7 @@ pub(super) struct RecordPage {
 /// Errors: a parameter is invalid, the topic does not exist, the user may not read it, or too many scans are
 /// running.
 pub(super) async fn browse(
-    client: &Client,
+    session: &Session,
     admission: &Admission,
     name: &str,
     params: &ScanParams,
@@ -60,7 +60,7 @@ pub(super) async fn browse(
 ) -> Result<RecordPage, HttpError> {
     let (start, limit, bounds) = (params.start()?, params.limit()?, params.bounds()?);
     let (is_read_committed, filter) = (params.is_read_committed()?, params.filter()?);
-    let permit = admission.admit().await?;
+    let (client, permit) = (session.cluster.client(), admission.admit().await?);
     let topic = metadata::describe(client, name).await?;
     let range = params.partitions(topic.partitions.len())?;
     let scope = CursorScope { topic_id: topic.topic_id, kind: start.kind(), first_partition: range.start };
@@ -82,7 +82,9 @@ pub(super) async fn browse(
     let opened: Vec<_> =
         readers.iter().map(|reader| (!reader.has_failed).then_some(reader.unread.end)).collect();
     let (budget, _cancel) = Budget::start(bounds, permit);
-    let selection = Selection { is_backward: start.is_backward(), is_read_committed, filter, truncation };
+    let decoding = Decoding::new(session.registry(), name, budget.deadline().into());
+    let selection =
+        Selection { is_backward: start.is_backward(), is_read_committed, filter, truncation, decoding };
     let scan = Scan { readers, selection, budget, limit, page: Vec::new() };
     let (mut scan, stop) = scan.run(&leaders).await?;
 
@@ -121,7 +123,7 @@ pub(super) async fn browse(
 ///
 /// Errors: as for [`browse`], and if the offset has no record or cannot be read.
 pub(super) async fn find(
-    client: &Client,
+    session: &Session,
     admission: &Admission,
     (name, partition, offset): &RecordPath,
     truncation: Truncation,
@@ -133,7 +135,7 @@ pub(super) async fn find(
         limit: "1".to_owned(),
         ..ScanParams::default()
     };
-    let page = browse(client, admission, name, &params, truncation).await?;
+    let page = browse(session, admission, name, &params, truncation).await?;
     let next = page.records.into_iter().next();
     let unavailable = |reason: &str| {
         HttpError::new(StatusCode::SERVICE_UNAVAILABLE, format!("failed to read the record: {reason}"))

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::browse::{RecordPath, find};
 use super::budget::Admission;
 use super::format::{hex_dump, is_json, is_printable, json, visible};
-use super::record::{Field, Record, Truncation};
+use super::record::{DecodedField, Field, Record, Truncation};
 use super::rows::{preview, record_url};
 use super::scan::blocking;
 use crate::view::{self, Page, Section, Tone, format};
@@ -38,7 +38,7 @@ pub(super) async fn page(
     Path(path): Path<RecordPath>,
     Query(options): Query<Options>,
 ) -> Result<Markup, HttpError> {
-    let record = find(session.cluster.client(), &admission, &path, Truncation::DETAIL).await?;
+    let record = find(&session, &admission, &path, Truncation::DETAIL).await?;
     blocking(move || {
         let (topic, partition, offset) = &path;
         let list = format!("{}?from=offset&offset={offset}&partition={partition}", view::topic_url(topic));
@@ -53,7 +53,7 @@ pub(super) async fn page(
 
 fn inspector(topic: &str, record: &Record, requested: Option<View>) -> Markup {
     let url = record_url(topic, record);
-    let shown = record.value.as_ref().or(record.key.as_ref());
+    let shown = record.readable().into_iter().flatten().last();
     let current = shown.map(|field| suitable(field, requested));
     let views = [(View::Json, "json", "JSON"), (View::Text, "text", "Text"), (View::Hex, "hex", "Hex")];
     let has_json = shown.is_some_and(|field| suitable(field, None) == View::Json);
@@ -66,8 +66,8 @@ fn inspector(topic: &str, record: &Record, requested: Option<View>) -> Markup {
                          not receive it."
                     }
                 } @else {
-                    (part("Key", record.key.as_ref(), requested, &format!("/api/v1{url}/key")))
-                    (part("Value", record.value.as_ref(), requested, &format!("/api/v1{url}/value")))
+                    (part("Key", record.key.as_ref(), record.key_decoded.as_ref(), requested, &format!("/api/v1{url}/key")))
+                    (part("Value", record.value.as_ref(), record.value_decoded.as_ref(), requested, &format!("/api/v1{url}/value")))
                 }
                 @if record.header_count > 0 { (headers(record)) }
             }
@@ -97,9 +97,24 @@ fn suitable(field: &Field, requested: Option<View>) -> View {
     }
 }
 
-fn part(label: &str, field: Option<&Field>, requested: Option<View>, download: &str) -> Markup {
-    let Some(field) = field.filter(|field| field.size > 0) else {
+fn part(
+    label: &str,
+    field: Option<&Field>,
+    decoded: Option<&DecodedField>,
+    requested: Option<View>,
+    download: &str,
+) -> Markup {
+    let Some(field) = field.filter(|field| field.size > 0 || decoded.is_some()) else {
         return html! { section.part { header.row { h3 { (label) } (preview(field, 0)) } } };
+    };
+    let size = field.size;
+    // The other views show the bytes.
+    let (field, origin) = match decoded.filter(|_| requested.is_none_or(|it| it == View::Json)) {
+        Some(DecodedField::Json { format, schema_id: Some(id), text }) => {
+            (text, Some(format!("{format}, schema {id}")))
+        }
+        Some(DecodedField::Json { format, text, .. }) => (text, Some((*format).to_owned())),
+        _ => (field, None),
     };
     let view = suitable(field, requested);
     let size_max = if view == View::Hex { HEX_SIZE_MAX } else { TEXT_SIZE_MAX };
@@ -108,7 +123,8 @@ fn part(label: &str, field: Option<&Field>, requested: Option<View>, download: &
         section.part {
             header.row {
                 h3 { (label) }
-                span.muted.small { (format::bytes(field.size as u64)) }
+                span.muted.small { (format::bytes(size as u64)) }
+                @if let Some(origin) = origin { (view::badge(Tone::Neutral, origin)) }
                 @if !field.is_utf8 { (view::badge(Tone::Neutral, "not UTF-8")) }
                 @if bytes.len() < field.size {
                     (view::badge(Tone::Warning, format!("first {} shown", format::bytes(bytes.len() as u64))))
@@ -117,6 +133,7 @@ fn part(label: &str, field: Option<&Field>, requested: Option<View>, download: &
                     "Download"
                 }
             }
+            @if let Some(DecodedField::Failed { error }) = decoded { p.muted.small { "Not decoded: " (error) } }
             // A browser drops a line break that directly follows the start tag.
             pre.hex[view == View::Hex] tabindex="0" {
                 "\n"

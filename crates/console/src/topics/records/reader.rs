@@ -4,6 +4,7 @@
 //! position. It enlarges the window while the responses are small, which also crosses the gaps of compacted
 //! logs quickly, and retries with a smaller one if a fetch does not reach the position.
 
+use super::decoding::Decoding;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -29,6 +30,19 @@ pub(super) struct Selection {
     pub is_read_committed: bool,
     pub filter: Filter,
     pub truncation: Truncation,
+    pub decoding: Decoding,
+}
+
+impl Selection {
+    /// Returns `true` if the filter matches `entry` with its key and its value as JSON.
+    fn matches_decoded(&self, entry: &Entry<'_>, buffer: &mut Vec<u8>) -> bool {
+        let [key, value] = self.decoding.decode(entry).map(|it| Some(it.ok()??.text));
+        let [key, value] = [&key, &value].map(|text| text.as_ref().map(String::as_bytes));
+        key.or(value).is_some()
+            && self
+                .filter
+                .matches(&Entry { key: key.or(entry.key), value: value.or(entry.value), ..*entry }, buffer)
+    }
 }
 
 /// A partition or a batch that a scan could not read.
@@ -239,7 +253,9 @@ impl Reader {
                 timestamp = Some(entry.timestamp);
             }
             count += 1;
-            if !selection.filter.matches(&entry, &mut buffer) {
+            if !selection.filter.matches(&entry, &mut buffer)
+                && !selection.matches_decoded(&entry, &mut buffer)
+            {
                 continue;
             }
             if is_full {
@@ -251,7 +267,8 @@ impl Reader {
                 break;
             }
         }
-        let copy = |entry| Record::new(self.partition, entry, info, selection.truncation);
+        let copy =
+            |entry| Record::new(self.partition, entry, info, selection.truncation, &selection.decoding);
         let mut records: Vec<Record> = matches.iter().map(copy).collect();
         if selection.is_backward {
             records.reverse();

@@ -1,5 +1,6 @@
 //! The copy of a record that a scan returns, with its fields truncated.
 
+use super::decoding::{Decoding, Readable};
 use ottla_monitor::json::Bytes;
 use ottla_protocol::record::records::RecordHeaders;
 use serde::ser::SerializeMap;
@@ -39,7 +40,7 @@ pub(super) struct Truncation {
 }
 
 impl Truncation {
-    /// The limits for lists, which keep a record below 10 KiB.
+    /// The limits for lists, which keep a record below 15 KiB.
     pub const PREVIEW: Self = Self { key: 1 << 10, value: 4 << 10, header: 128, header_count: 16 };
     /// The limits for a single record.
     pub const DETAIL: Self = Self { key: 64 << 10, value: 1 << 20, header: 4 << 10, header_count: 256 };
@@ -56,12 +57,38 @@ pub(super) struct Record {
     pub timestamp: i64,
     pub key: Option<Field>,
     pub value: Option<Field>,
+    /// The key and the value as JSON, if their format is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_decoded: Option<DecodedField>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_decoded: Option<DecodedField>,
     /// The first headers.
     pub headers: Vec<Header>,
     /// Number of all headers.
     pub header_count: usize,
     #[serde(flatten)]
     pub batch: BatchInfo,
+}
+
+/// A key or a value as JSON text, or the reason why its schema did not help.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub(super) enum DecodedField {
+    Json { format: &'static str, schema_id: Option<String>, text: Field },
+    Failed { error: String },
+}
+
+impl DecodedField {
+    fn new(readable: Readable, limit: usize) -> Option<Self> {
+        match readable {
+            Ok(decoded) => decoded.map(|it| Self::Json {
+                format: it.format,
+                schema_id: it.schema_id,
+                text: Field::new(it.text.as_bytes(), limit),
+            }),
+            Err(error) => Some(Self::Failed { error }),
+        }
+    }
 }
 
 /// One header of a record.
@@ -85,7 +112,14 @@ pub(super) struct Field {
 
 impl Record {
     /// Copies `entry`. A marker's key and value are part of the protocol and not data, so they are omitted.
-    pub fn new(partition: i32, entry: &Entry<'_>, batch: BatchInfo, limits: Truncation) -> Self {
+    pub fn new(
+        partition: i32,
+        entry: &Entry<'_>,
+        batch: BatchInfo,
+        limits: Truncation,
+        decoding: &Decoding,
+    ) -> Self {
+        let [key, value] = if batch.marker.is_none() { decoding.decode(entry) } else { [Ok(None), Ok(None)] };
         let field = |bytes: Option<&[u8]>, limit| {
             bytes.filter(|_| batch.marker.is_none()).map(|bytes| Field::new(bytes, limit))
         };
@@ -99,10 +133,20 @@ impl Record {
             timestamp: entry.timestamp,
             key: field(entry.key, limits.key),
             value: field(entry.value, limits.value),
+            key_decoded: DecodedField::new(key, limits.key),
+            value_decoded: DecodedField::new(value, limits.value),
             headers: headers.collect(),
             header_count: entry.headers.map_or(0, |headers| headers.len()),
             batch,
         }
+    }
+
+    /// Returns the key and the value in their most readable form.
+    pub fn readable(&self) -> [Option<&Field>; 2] {
+        [(&self.key_decoded, &self.key), (&self.value_decoded, &self.value)].map(|it| match it {
+            (Some(DecodedField::Json { text, .. }), _) => Some(text),
+            (_, field) => field.as_ref(),
+        })
     }
 }
 

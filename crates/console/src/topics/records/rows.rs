@@ -74,8 +74,8 @@ fn row(topic: &str, record: &Record) -> Markup {
                         }))
                     }
                 } @else {
-                    span.key.mono { (preview(record.key.as_ref(), PREVIEW_LENGTH_MAX)) }
-                    span.value.mono { (preview(record.value.as_ref(), PREVIEW_LENGTH_MAX)) }
+                    span.key.mono { (preview(record.readable()[0], PREVIEW_LENGTH_MAX)) }
+                    span.value.mono { (preview(record.readable()[1], PREVIEW_LENGTH_MAX)) }
                 }
             }
         }

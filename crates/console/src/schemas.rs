@@ -1,0 +1,165 @@
+//! The subjects of the schema registry, with their versions and topics.
+
+mod page;
+
+use std::collections::BTreeSet;
+
+use axum::extract::Query;
+use axum::http::StatusCode;
+use axum::routing::{get, put};
+use axum::{Json, Router};
+use ottla_client::AutoCreate;
+use ottla_registry::schema::SchemaType;
+use ottla_registry::{Entry, Registry, RegistryError, encode_segment, subject};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::view::{Confirmation, ListParams, Paged};
+use crate::{HttpError, Session};
+
+/// Maximum number of schemas that are followed to find the topics of a referenced subject.
+const REFERRER_COUNT_MAX: usize = 20;
+
+/// The query parameters of one subject.
+#[derive(Deserialize)]
+struct Selection {
+    subject: String,
+    /// By default the latest.
+    version: Option<i32>,
+    /// The version to compare with, by default the previous one.
+    base: Option<i32>,
+}
+
+/// One version of a subject, with its surroundings.
+#[derive(Serialize)]
+struct Detail {
+    #[serde(flatten)]
+    entry: Entry,
+    /// The numbers of all live versions.
+    versions: Vec<i32>,
+    base: Option<Entry>,
+    compatibility: String,
+    /// The subjects with a schema that refers to this version, directly or not.
+    referenced_by: BTreeSet<String>,
+    /// The existing topics of this subject and of those.
+    topics: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewSchema {
+    subject: String,
+    schema_type: SchemaType,
+    schema: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewLevel {
+    compatibility: String,
+}
+
+pub(crate) fn routes() -> Router {
+    let list_json = async |session: Session, params: ListParams| list(&session, &params).await.map(Json);
+    let view = async |session: Session, Query(selection)| load(&session, &selection).await.map(Json);
+    Router::new()
+        .route("/schemas", get(page::list))
+        .route("/schemas/view", get(page::detail))
+        .route("/api/v1/schemas", get(list_json).post(register))
+        .route("/api/v1/schemas/view", get(view).delete(delete))
+        .route("/api/v1/schemas/compatibility", put(set_level))
+}
+
+impl From<RegistryError> for HttpError {
+    fn from(error: RegistryError) -> Self {
+        // A rejected login to an external registry must not look like the end of the user's session.
+        let status =
+            StatusCode::from_u16(error.status()).ok().filter(|it| it.is_client_error() && *it != 401);
+        Self::new(status.unwrap_or(StatusCode::SERVICE_UNAVAILABLE), error.message)
+    }
+}
+
+async fn list(session: &Session, params: &ListParams) -> Result<Paged<Entry>, HttpError> {
+    let (registry, runtime, params) = (session.registry(), tokio::runtime::Handle::current(), params.clone());
+    // The list of all subjects may have megabytes to parse.
+    crate::blocking::run(move || {
+        let mut entries = runtime.block_on(registry.subjects(""))?;
+        entries.retain(|entry| params.matches(&entry.subject));
+        let total = entries.len();
+        Ok(params.select(entries.into_iter().map(|entry| Entry { schema: String::new(), ..entry }), total))
+    })
+    .await?
+}
+
+async fn load(
+    session: &Session,
+    Selection { subject, version, base }: &Selection,
+) -> Result<Detail, HttpError> {
+    let registry = session.registry();
+    let versions: Vec<i32> = registry.get(&format!("/subjects/{}/versions", encode_segment(subject))).await?;
+    let entry = registry.version(subject, &version.map_or("latest".to_owned(), |it| it.to_string())).await?;
+    let base = match base.or_else(|| versions.iter().copied().rfind(|it| *it < entry.version)) {
+        Some(number) => Some(registry.version(subject, &number.to_string()).await?),
+        None => None,
+    };
+    let referenced_by = referrers(&registry, &entry).await.unwrap_or_default();
+    let names: BTreeSet<_> =
+        referenced_by.iter().chain([subject]).filter_map(|it| subject::topic_of(it)).take(100).collect();
+    let names = Vec::from_iter(names);
+    let cluster = session.cluster.client().refresh(&names, AutoCreate::Forbidden).await?;
+    let topics =
+        names.into_iter().filter(|name| cluster.topics.contains_key(*name)).map(str::to_owned).collect();
+    Ok(Detail { compatibility: registry.level(subject).await?, entry, versions, base, referenced_by, topics })
+}
+
+async fn referrers(registry: &Registry, entry: &Entry) -> Result<BTreeSet<String>, RegistryError> {
+    let (mut pending, mut subjects, mut ids) = (vec![entry.clone()], BTreeSet::new(), BTreeSet::new());
+    while let Some(Entry { subject, version, .. }) = pending.pop() {
+        let subject = encode_segment(&subject);
+        for id in
+            registry.get::<Vec<i32>>(&format!("/subjects/{subject}/versions/{version}/referencedby")).await?
+        {
+            if ids.len() < REFERRER_COUNT_MAX && ids.insert(id) {
+                let users: Vec<Entry> =
+                    registry.get(&format!("/schemas/ids/{id}/versions?subject={subject}&limit=5")).await?;
+                subjects.extend(users.iter().map(|it| it.subject.clone()));
+                pending.extend(users);
+            }
+        }
+    }
+    Ok(subjects)
+}
+
+async fn register(session: Session, Json(new): Json<NewSchema>) -> Result<Json<Value>, HttpError> {
+    let (registry, subject) = (session.registry(), new.subject.trim());
+    // The form has no references, so a new version keeps those of the latest.
+    let latest = registry.version(subject, "latest").await.unwrap_or_default();
+    let body =
+        json!({ "schemaType": new.schema_type, "schema": new.schema, "references": latest.references });
+    Ok(Json(registry.call("POST", &format!("/subjects/{}/versions", encode_segment(subject)), &body).await?))
+}
+
+async fn set_level(
+    session: Session,
+    Query(it): Query<Selection>,
+    Json(new): Json<NewLevel>,
+) -> Result<Json<Value>, HttpError> {
+    // Without a subject, this would be the global level.
+    session.registry().version(&it.subject, "latest").await?;
+    let (path, body) =
+        (format!("/config/{}", encode_segment(&it.subject)), json!({ "compatibility": new.compatibility }));
+    Ok(Json(session.registry().call("PUT", &path, &body).await?))
+}
+
+async fn delete(
+    session: Session,
+    Query(it): Query<Selection>,
+    confirmation: Confirmation,
+) -> Result<Json<Value>, HttpError> {
+    confirmation.require(&it.subject)?;
+    let versions: Value = session
+        .registry()
+        .call("DELETE", &format!("/subjects/{}", encode_segment(&it.subject)), &Value::Null)
+        .await?;
+    Ok(Json(json!({ "subject": it.subject, "deleted_versions": versions })))
+}
