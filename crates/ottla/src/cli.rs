@@ -22,6 +22,7 @@ mod queue;
 mod quota;
 mod remote;
 mod restore;
+mod schema;
 mod serve;
 mod spellings;
 mod standard_form;
@@ -56,6 +57,7 @@ pub use self::queue::{DelayOptions, QueueArgs, QueueCommand};
 pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
 pub use self::remote::{RemoteArgs, RemoteCommand};
 pub use self::restore::RestoreOptions;
+pub use self::schema::{RegistryOptions, SchemaArgs, SchemaCommand, SchemaFile, SchemaFormat};
 pub use self::serve::{LogFormat, ServeOptions};
 pub use self::standard_form::standard_form;
 pub use self::storage::{
@@ -107,6 +109,8 @@ pub enum Command {
     Group(GroupArgs),
     /// Show the queues of share groups, delay their records, and inspect and send back dead letters.
     Queue(QueueArgs),
+    /// List, show, register, check and delete the schemas of the schema registry.
+    Schema(SchemaArgs),
     /// List and describe transactions, end them, and find and abort hanging ones.
     Txn(TxnArgs),
     /// Show the cluster status, and manage replicas, leaders, nodes, the quorum and features.

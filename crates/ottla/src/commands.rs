@@ -29,6 +29,7 @@ pub mod queue;
 pub mod quota;
 pub mod remote;
 pub mod restore;
+pub mod schema;
 pub mod storage;
 pub mod terminal;
 mod tiering;
@@ -62,6 +63,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Consume(options) => block_on(consume::run(options)),
         Command::Group(args) => block_on(group::run(args)),
         Command::Queue(args) => block_on(queue::run(args)),
+        Command::Schema(args) => block_on(schema::run(args)),
         Command::Txn(args) => block_on(txn::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),
         Command::Broker(args) => block_on(broker::run(args)),

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use ottla_client::{AcknowledgeType, IsolationLevel};
 
-use super::{ClusterOptions, KeyValue, OutputOptions, Seconds, Start};
+use super::{ClusterOptions, KeyValue, OutputOptions, RegistryOptions, Seconds, Start};
 
 /// Options of `ottla consume`.
 #[derive(Debug, Args)]
@@ -15,6 +15,9 @@ With --share-group, the topics are a queue: each record goes to one member of th
 after it was written to standard output. A pipe buffers what its reader has not read, so take a few records
 with --count, not with `head`. A new share group starts at the end unless --from beginning is given.
 `ottla group alter` sets its delivery limit, lock duration and isolation level.
+
+Keys and values with a schema (Avro, Protobuf or JSON Schema), and the records of the internal topics, are
+printed as JSON. With --json they are in key_decoded and value_decoded, beside the bytes.
 
 Fields of --format: {topic} {partition} {offset} {timestamp} {time} {key} {value} {headers} {key_size}
 {value_size}; escapes: \\n \\r \\t \\0 \\\\ \\{
@@ -58,6 +61,12 @@ pub struct ConsumeOptions {
     /// Text to print for a null key or value
     #[arg(long, default_value = "", value_name = "TEXT")]
     pub null: String,
+    /// Print the bytes of keys and values, also if they have a schema
+    #[arg(long)]
+    pub raw: bool,
+    /// Also decode integer keys, and Protobuf without a schema. This is the default on a terminal
+    #[arg(long, conflicts_with = "raw")]
+    pub guess: bool,
     /// A property of the formatter of Kafka's console consumer, such as print.key=true
     #[arg(long, alias = "formatter-property", hide = true, value_name = "KEY=VALUE")]
     #[arg(conflicts_with_all = ["print", "format", "null", "json"])]
@@ -85,6 +94,9 @@ pub struct ConsumeOptions {
     /// Connection options.
     #[command(flatten)]
     pub cluster: ClusterOptions,
+    /// The registry.
+    #[command(flatten)]
+    pub registry: RegistryOptions,
     /// Output options for the records.
     #[command(flatten)]
     pub output: OutputOptions,

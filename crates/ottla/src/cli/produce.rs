@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum, ValueHint};
 use ottla_client::{Acks, Compression};
 
-use super::{ClusterOptions, Escaped, KeyValue, OutputOptions};
+use super::{ClusterOptions, Escaped, KeyValue, OutputOptions, RegistryOptions};
 
 /// Options of `ottla produce`.
 #[derive(Debug, Args)]
@@ -17,6 +17,7 @@ Examples:
   echo hello | ottla produce greetings
   ottla produce orders --file orders.txt --key-separator : --compression zstd
   ottla produce orders --header source=import --partition 0 < orders.txt
+  echo '{\"id\": 7}' | ottla produce orders --schema
   ottla consume orders --json | ottla produce copy --input json")]
 pub struct ProduceOptions {
     /// Topic to send to
@@ -43,6 +44,16 @@ pub struct ProduceOptions {
     /// Key of every record
     #[arg(long, short, value_name = "TEXT", conflicts_with = "key_separator")]
     pub key: Option<String>,
+    /// Read each value as JSON, and encode it with the latest schema of TOPIC-value, or of this subject
+    #[arg(long, value_name = "SUBJECT[:VERSION]", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    #[arg(alias = "value-schema")]
+    pub schema: Option<String>,
+    /// The same for each key, with TOPIC-key
+    #[arg(long, value_name = "SUBJECT[:VERSION]", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    pub key_schema: Option<String>,
+    /// The Protobuf message of the values [default: the first of the schema]
+    #[arg(long, value_name = "NAME", requires = "schema")]
+    pub message: Option<String>,
     /// Header to add to every record; repeatable
     #[arg(long, short = 'H', value_name = "NAME=VALUE")]
     pub header: Vec<KeyValue>,
@@ -77,13 +88,17 @@ pub struct ProduceOptions {
     /// Connection options.
     #[command(flatten)]
     pub cluster: ClusterOptions,
+    /// The registry.
+    #[command(flatten)]
+    pub registry: RegistryOptions,
     /// Output options for the summary.
     #[command(flatten)]
     pub output: OutputOptions,
 }
 
 fn reject_record(_: &str) -> Result<String, &'static str> {
-    Err("records are read from standard input, as in `echo hello | ottla produce greetings`")
+    Err("records are read from standard input, as in `echo hello | ottla produce greetings`; a subject is \
+         given as --schema=SUBJECT")
 }
 
 /// The input format of `ottla produce`.

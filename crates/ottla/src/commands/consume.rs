@@ -1,5 +1,6 @@
 //! `ottla consume`: prints the records of topics.
 
+mod decoding;
 mod format;
 mod share;
 pub mod signals;
@@ -18,6 +19,7 @@ use ottla_client::{
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
 
+use self::decoding::Decoding;
 use self::format::Format;
 use self::signals::Signals;
 use super::explain::cluster_error;
@@ -91,6 +93,7 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
         Plan::make(client, options, partitions).await?
     };
     let is_from_end = options.group.is_some() && options.from == Some(Start::End);
+    let mut decoding = Decoding::new(client, options)?;
     let mut consumer = Consumer::builder(client)
         .isolation_level(options.isolation_level())
         .offset_reset(if is_from_end { OffsetReset::Latest } else { OffsetReset::Earliest })
@@ -118,7 +121,7 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
     let result = tokio::select! {
         // After the output was blocked, progress must be recorded before the watchdog checks the time.
         biased;
-        result = print(&mut consumer, &plan, options, format, &watchdog) => result,
+        result = print(&mut consumer, &plan, options, format, &mut decoding, &watchdog) => result,
         // No output is lost, because `print` flushes whole batches.
         result = watchdog.idle(idle_timeout) => result.map(|()| ExitCode::SUCCESS),
         () = interrupted => Ok(ExitCode::SUCCESS),
@@ -149,6 +152,7 @@ async fn print(
     plan: &Plan,
     options: &ConsumeOptions,
     format: &Format,
+    decoding: &mut Decoding,
     watchdog: &Watchdog,
 ) -> anyhow::Result<ExitCode> {
     let mut out = terminal::for_records(BufWriter::with_capacity(256 << 10, io::stdout().lock()));
@@ -172,7 +176,7 @@ async fn print(
             let is_beyond =
                 plan.end_of(&record.topic, record.partition).is_some_and(|end| record.offset >= end);
             if left > 0 && !is_beyond {
-                format.write(&record, &mut out).context("cannot print")?;
+                format.write(&record, &decoding.decode(&record).await?, &mut out).context("cannot print")?;
                 left -= 1;
                 last.insert((record.topic, record.partition), record.offset);
             }

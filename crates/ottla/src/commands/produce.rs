@@ -17,12 +17,15 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use ottla_client::{AutoCreate, Client, Delivery, ProduceError, Producer, ProducerOptions, Record};
 use ottla_monitor::format::counted;
 use ottla_protocol::error::ErrorCode;
+use ottla_registry::Encoder;
+use ottla_registry::framing::Part;
+use ottla_registry::schema::{Fuel, JsonStyle, SchemaType};
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use self::input::{Parser, Splitter};
 use super::watchdog::{Needs, Watchdog};
-use super::{lookup, output};
+use super::{lookup, output, schema};
 use crate::cli::ProduceOptions;
 
 /// Size in bytes of the chunks in which input is read.
@@ -56,7 +59,7 @@ pub async fn run(mut options: ProduceOptions) -> anyhow::Result<ExitCode> {
 }
 
 async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<ExitCode> {
-    let defaults = ProducerOptions::default();
+    let (defaults, encoders) = (ProducerOptions::default(), encoders(client, options).await?);
     // After a request to a frozen leader, half of the timeout remains for its successor.
     let request_timeout = defaults.request_timeout.min(options.cluster.timeout.0 / 2);
     let producer = Producer::builder(client)
@@ -80,7 +83,7 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         ..Needs::default()
     };
     let watchdog = Watchdog::new(client, needs);
-    let sender = RecordSender { client, options, producer, totals: RefCell::default() };
+    let sender = RecordSender { client, options, producer, encoders, totals: RefCell::default() };
     let started = Instant::now();
     let send = async {
         let result = sender.send_all(&progress).await;
@@ -99,8 +102,12 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
     match result {
         Err(error) if sent > 0 => {
             let later = deliveries.into_iter().filter_map(|mut delivery| delivery.try_result()?.ok());
-            return Err(error
-                .context(format!("{} of {sent} records were delivered", delivered + later.count() as u64)));
+            let delivered = delivered + later.count() as u64;
+            return Err(error.context(if delivered == sent {
+                format!("stopped after delivering {}", counted(sent, "record"))
+            } else {
+                format!("{delivered} of {sent} records were delivered")
+            }));
         }
         result => result?,
     }
@@ -115,6 +122,27 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         eprintln!("{records} ({size}) delivered to {} in {seconds:.2} s ({rate}/s)", options.topic);
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the encoders that `--key-schema` and `--schema` select.
+async fn encoders(client: &Client, options: &ProduceOptions) -> anyhow::Result<[Option<Encoder>; 2]> {
+    let (registry, mut encoders) = (schema::open(&options.registry, client)?, [None, None]);
+    for (slot, (part, option)) in
+        encoders.iter_mut().zip([(Part::Key, &options.key_schema), (Part::Value, &options.schema)])
+    {
+        let Some(text) = option else { continue };
+        let numbered = text.rsplit_once(':').filter(|(_, version)| version.parse::<i32>().is_ok());
+        let (subject, version) = numbered.unwrap_or((text, "latest"));
+        let subject = if subject.is_empty() { &part.subject(&options.topic) } else { subject };
+        let entry = schema::find(&registry, subject, version).await?;
+        let message = options.message.clone().filter(|_| part == Part::Value);
+        ensure!(
+            message.is_none() || entry.schema_type == SchemaType::Protobuf,
+            "--message needs a Protobuf schema"
+        );
+        slot.insert(Encoder::new(&registry, &entry, JsonStyle::Plain).await?).message = message;
+    }
+    Ok(encoders)
 }
 
 /// Checks that the topic exists, or has the broker create it.
@@ -144,6 +172,8 @@ struct RecordSender<'a> {
     client: &'a Client,
     options: &'a ProduceOptions,
     producer: Producer,
+    /// For the keys and for the values.
+    encoders: [Option<Encoder>; 2],
     totals: RefCell<Totals>,
 }
 
@@ -189,9 +219,20 @@ impl RecordSender<'_> {
 
     async fn send(&self, parser: &Parser, text: Bytes) -> anyhow::Result<()> {
         let number = self.totals.borrow().sent + 1;
-        let Some(record) = parser.parse(text).with_context(|| format!("record {number}"))? else {
+        let Some(mut record) = parser.parse(text).with_context(|| format!("record {number}"))? else {
             return Ok(());
         };
+        let fields = [("key", &mut record.key), ("value", &mut record.value)];
+        for ((name, field), encoder) in fields.into_iter().zip(&self.encoders) {
+            if let Some((text, encoder)) = field.as_mut().zip(encoder.as_ref()) {
+                let encoded = encoder.encode(text, &mut Fuel::for_payloads(text.len()));
+                *text = encoded
+                    .with_context(|| {
+                        format!("record {number}: its {name} does not match the schema {}", encoder.id)
+                    })?
+                    .into();
+            }
+        }
         if number == 1 {
             prepare_topic(self.client, self.options).await?;
         }

@@ -5,6 +5,7 @@ mod delete_records;
 mod filter;
 mod skip_corrupt;
 
+use ottla_metadata::topic_name::SCHEMAS;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
@@ -211,6 +212,11 @@ impl Topics {
     ) -> anyhow::Result<ExitCode> {
         let mode = confirmation.mode;
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        anyhow::ensure!(
+            confirmation.is_confirmed || !names.contains(&SCHEMAS),
+            "{SCHEMAS} has the only copy of the schemas\n  Without it, records cannot be decoded, or are decoded \
+             with a later schema that gets the same id. Add --yes to delete it anyway."
+        );
         let ignored = if_exists.then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         let mut results: EachResult<String, ()> = Vec::new();
         // A wrong name may be a misplaced word, and then the other names are in doubt too.

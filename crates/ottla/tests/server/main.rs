@@ -37,6 +37,7 @@ mod request_limits;
 mod restart;
 mod restore;
 mod sasl;
+mod schemas;
 mod secure_mode;
 mod service_manager;
 mod shards;

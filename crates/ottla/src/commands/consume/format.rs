@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use anyhow::{Context, bail};
 use ottla_client::{ConsumerRecord, ShareRecord};
 
+use super::decoding::Readable;
 use crate::cli::{ConsumeOptions, Field};
 use crate::commands::json_record::to_json;
 use crate::commands::time::format_rfc3339;
@@ -76,29 +77,51 @@ impl Format {
     }
 
     /// Prints one record of a share group. JSON includes its delivery count.
-    pub fn write_acquired(&self, acquired: &ShareRecord, out: &mut impl Write) -> io::Result<()> {
+    pub fn write_acquired(
+        &self,
+        acquired: &ShareRecord,
+        readable: &Readable,
+        out: &mut impl Write,
+    ) -> io::Result<()> {
         if *self != Self::Json {
-            return self.write(&acquired.record, out);
+            return self.write(&acquired.record, readable, out);
         }
         let mut json = to_json(&acquired.record);
         json["delivery_count"] = acquired.delivery_count.into();
-        serde_json::to_writer(&mut *out, &json)?;
-        out.write_all(b"\n")
+        write_json(&json, readable, out)
     }
 
     /// Prints one record.
-    pub fn write(&self, record: &ConsumerRecord, out: &mut impl Write) -> io::Result<()> {
+    pub fn write(
+        &self,
+        record: &ConsumerRecord,
+        readable: &Readable,
+        out: &mut impl Write,
+    ) -> io::Result<()> {
         match self {
-            Self::Json => {
-                serde_json::to_writer(&mut *out, &to_json(record))?;
-                out.write_all(b"\n")
-            }
-            Self::Template { parts, null } => parts.iter().try_for_each(|part| match part {
-                Part::Text(text) => out.write_all(text),
-                Part::Field(item) => write_item(*item, record, null, out),
+            Self::Json => write_json(&to_json(record), readable, out),
+            Self::Template { parts, null } => parts.iter().try_for_each(|part| match (part, readable) {
+                (Part::Text(text), _) => out.write_all(text),
+                (Part::Field(Item::Key), [Some(it), _]) | (Part::Field(Item::Value), [_, Some(it)]) => {
+                    out.write_all(it.text.as_bytes())
+                }
+                (Part::Field(item), _) => write_item(*item, record, null, out),
             }),
         }
     }
+}
+
+/// Prints the object `record` with its decoded fields. Their text is copied, which keeps its order and
+/// digits.
+fn write_json(record: &serde_json::Value, readable: &Readable, out: &mut impl Write) -> io::Result<()> {
+    let text = serde_json::to_vec(record)?;
+    out.write_all(&text[..text.len() - 1])?;
+    for (name, decoded) in ["key", "value"].into_iter().zip(readable) {
+        if let Some(decoded) = decoded {
+            write!(out, r#","{name}_decoded":{}"#, decoded.text)?;
+        }
+    }
+    out.write_all(b"}\n")
 }
 
 fn fields_then_value(fields: &[Field]) -> Vec<Part> {
@@ -205,7 +228,7 @@ mod tests {
 
     fn printed(format: &Format) -> Vec<u8> {
         let mut out = Vec::new();
-        format.write(&record(), &mut out).unwrap();
+        format.write(&record(), &Readable::default(), &mut out).unwrap();
         out
     }
 

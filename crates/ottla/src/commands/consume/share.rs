@@ -4,6 +4,7 @@
 //! printed loses one of its delivery attempts, so the command acquires no more than `--count` allows, and
 //! only a few records at a time until the output has proved to keep up.
 
+use super::decoding::Decoding;
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -69,6 +70,7 @@ pub async fn consume(
         consumer: ShareConsumer::builder(client, group).subscribe(&options.topics),
         acknowledge_type: options.acknowledge_type(),
         watchdog: super::watchdog(client, options),
+        decoding: Decoding::new(client, options)?,
         idle_timeout: options.idle_timeout.map(|seconds| seconds.0),
     };
     let result = member.run(options.count.unwrap_or(u64::MAX), format).await;
@@ -139,6 +141,7 @@ struct Member {
     acknowledge_type: AcknowledgeType,
     signals: Signals,
     watchdog: Watchdog,
+    decoding: Decoding,
     idle_timeout: Option<Duration>,
 }
 
@@ -175,7 +178,7 @@ impl Member {
     async fn print(&mut self, records: Vec<ShareRecord>, format: &Format) -> anyhow::Result<()> {
         let mut texts = vec![Vec::new(); records.len()];
         for (record, text) in records.iter().zip(&mut texts) {
-            format.write_acquired(record, text)?;
+            format.write_acquired(record, &self.decoding.decode(&record.record).await?, text)?;
         }
         // The number of records that are flushed and not yet acknowledged.
         let flushed = Arc::new(AtomicUsize::new(0));

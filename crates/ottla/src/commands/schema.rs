@@ -1,0 +1,307 @@
+//! `ottla schema`: lists, shows, registers, checks and deletes the schemas of a registry.
+
+use std::io::{self, Read};
+use std::process::ExitCode;
+
+use anyhow::{Context, anyhow, bail};
+use ottla_client::Client;
+use ottla_monitor::Cluster;
+use ottla_monitor::format::counted;
+use ottla_registry::api::Code;
+use ottla_registry::framing::SchemaId;
+use ottla_registry::schema::SchemaType;
+use ottla_registry::{Entry, Registry, RegistryError, encode_segment};
+use serde_json::{Value, json};
+
+use super::lookup;
+use super::output::{align_right, print, print_json, print_table, table};
+use crate::cli::{
+    Confirmation, KeyValue, RegistryOptions, SchemaArgs, SchemaCommand, SchemaFile, SchemaFormat,
+};
+
+/// Runs `ottla schema`.
+pub async fn run(args: SchemaArgs) -> anyhow::Result<ExitCode> {
+    let (registry, client) = match external(&args.registry)? {
+        Some(registry) => (registry, None),
+        None => {
+            let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
+            (open(&args.registry, &client)?, Some(client))
+        }
+    };
+    let (command, success) = (Command { registry, is_json: args.output.json }, |()| ExitCode::SUCCESS);
+    let result = match &args.command {
+        SchemaCommand::List { subject } => command.list(subject.as_deref()).await.map(success),
+        SchemaCommand::Show { subject, version, id } => {
+            command.show(subject.as_deref().unwrap_or_default(), version, *id).await.map(success)
+        }
+        SchemaCommand::Register(file) => command.register(file).await,
+        SchemaCommand::Check(file) => command.check(file).await,
+        SchemaCommand::Compatibility { subject, set } => {
+            command.compatibility(subject.as_deref().unwrap_or_default(), set.as_deref()).await.map(success)
+        }
+        SchemaCommand::Delete { subject, version, permanent, confirmation } => {
+            command.delete(subject, *version, *permanent, *confirmation).await.map(success)
+        }
+    };
+    if let Some(client) = &client {
+        super::close(client).await;
+    }
+    result
+}
+
+/// Returns the registry that `options` name, or else that of the cluster.
+pub(super) fn open(options: &RegistryOptions, client: &Client) -> anyhow::Result<Registry> {
+    // A lookup must not wait behind a consumer's long poll.
+    Ok(external(options)?
+        .unwrap_or_else(|| Registry::of_cluster(&Cluster::new(client.with_own_connections()))))
+}
+
+/// Returns a version of a subject. Errors: it does not exist; the message suggests a similar subject.
+pub(super) async fn find(registry: &Registry, subject: &str, version: &str) -> anyhow::Result<Entry> {
+    match registry.version(subject, version).await {
+        Err(error) if has_code(&error, Code::SubjectNotFound) => {
+            let known: Vec<String> = registry.get("/subjects").await.unwrap_or_default();
+            let of_topic = Some(format!("{subject}-value")).filter(|it| known.contains(it));
+            let hint = of_topic
+                .map(|it| format!("Did you mean `{it}`?"))
+                .or_else(|| lookup::suggestion(subject, known));
+            let hint = hint.unwrap_or_else(|| format!("`ottla schema register {subject} FILE` creates it."));
+            bail!("subject `{subject}` does not exist\n  {hint}")
+        }
+        Err(error) if has_code(&error, Code::VersionNotFound) => {
+            bail!("`{subject}` has no version {version}\n  `ottla schema list {subject}` shows its versions.")
+        }
+        result => Ok(result?),
+    }
+}
+
+fn external(options: &RegistryOptions) -> anyhow::Result<Option<Registry>> {
+    let url = options.url.as_deref().filter(|url| !url.is_empty());
+    anyhow::ensure!(url.is_some() || options.ca_file.is_none(), "--registry-ca needs --registry");
+    url.map(|url| Registry::at_url(url, options.ca_file.as_deref()))
+        .transpose()
+        .map_err(|error| anyhow!(error))
+}
+
+fn has_code(error: &RegistryError, code: Code) -> bool {
+    error.code == code as u32
+}
+
+struct Command {
+    registry: Registry,
+    is_json: bool,
+}
+
+impl Command {
+    async fn list(&self, subject: Option<&str>) -> anyhow::Result<()> {
+        let mut entries = Vec::new();
+        if let Some(subject) = subject {
+            find(&self.registry, subject, "latest").await?;
+            for number in self
+                .registry
+                .get::<Vec<i32>>(&format!("/subjects/{}/versions", encode_segment(subject)))
+                .await?
+            {
+                entries.push(self.registry.version(subject, &number.to_string()).await?);
+            }
+        } else {
+            entries = self.registry.subjects("").await?;
+        }
+        if self.is_json {
+            return Ok(print_json(&entries.iter().map(summary).collect())?);
+        }
+        if entries.is_empty() {
+            eprintln!("note: there is no schema yet; `ottla schema register TOPIC-value FILE` adds one");
+            return Ok(());
+        }
+        let mut table = table(&["SUBJECT", "FORMAT", "VERSION", "ID"]);
+        for it in &entries {
+            table.add_row([&it.subject, it.schema_type.name(), &it.version.to_string(), &it.id.to_string()]);
+        }
+        align_right(&mut table, &[2, 3]);
+        Ok(print_table(&table)?)
+    }
+
+    async fn show(&self, subject: &str, version: &str, id: Option<i32>) -> anyhow::Result<()> {
+        let entry = match id {
+            Some(id) => self.registry.schema(SchemaId::Number(id), subject).await?,
+            None => find(&self.registry, subject, version).await?,
+        };
+        if self.is_json {
+            let mut json = summary(&entry);
+            (json["schema"], json["references"]) = (json!(entry.schema), json!(entry.references));
+            (json["metadata"], json["rule_set"]) = (entry.metadata, entry.rule_set);
+            return Ok(print_json(&json)?);
+        }
+        for it in &entry.references {
+            eprintln!("note: it needs --reference {}={}:{}", it.name, it.subject, it.version);
+        }
+        Ok(print(&entry.indented())?)
+    }
+
+    async fn register(&self, file: &SchemaFile) -> anyhow::Result<ExitCode> {
+        let (body, subject) = (self.body(file).await?, encode_segment(&file.subject));
+        let look_up = format!("/subjects/{subject}?normalize={}", file.normalize);
+        let known = self.registry.call::<Entry>("POST", &look_up, &body).await.ok();
+        let is_new = known.is_none();
+        let entry = match known {
+            Some(entry) => entry,
+            None => {
+                let path = format!("/subjects/{subject}/versions?normalize={}", file.normalize);
+                match self.registry.call::<Value>("POST", &path, &body).await {
+                    Err(error) if error.status() == 409 => {
+                        return self.report(file, &body).await.map(|_| ExitCode::FAILURE);
+                    }
+                    result => result?,
+                };
+                // Other registries return only the id.
+                self.registry.call("POST", &look_up, &body).await?
+            }
+        };
+        if self.is_json {
+            let mut json = summary(&entry);
+            json["is_new"] = is_new.into();
+            print_json(&json)?;
+        } else {
+            let verb = if is_new { "registered" } else { "already registered:" };
+            print(&format!(
+                "{verb} version {} of {}, with the id {}\n",
+                entry.version, entry.subject, entry.id
+            ))?;
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    async fn check(&self, file: &SchemaFile) -> anyhow::Result<ExitCode> {
+        self.report(file, &self.body(file).await?).await
+    }
+
+    /// Prints whether `body` is compatible, and returns the exit code for that.
+    async fn report(&self, file: &SchemaFile, body: &Value) -> anyhow::Result<ExitCode> {
+        let (subject, level) = (&file.subject, self.registry.level(&file.subject).await?);
+        let path = format!(
+            "/compatibility/subjects/{}/versions?verbose=true&normalize={}",
+            encode_segment(subject),
+            file.normalize
+        );
+        let result: Value = self.registry.call("POST", &path, body).await?;
+        let (is_compatible, messages) = (result["is_compatible"] == true, result["messages"].as_array());
+        let messages: Vec<_> = messages.into_iter().flatten().filter_map(Value::as_str).collect();
+        if self.is_json {
+            print_json(
+                &json!({ "subject": subject, "level": level, "is_compatible": is_compatible, "messages": messages }),
+            )?;
+        } else if !is_compatible {
+            eprintln!("error: {} is not compatible with {subject} ({level})", file.file.display());
+            messages.iter().for_each(|message| eprintln!("  {message}"));
+        } else if self.registry.version(subject, "latest").await.is_ok() {
+            print(&format!("{} is compatible with {subject} ({level})\n", file.file.display()))?;
+        } else {
+            print(&format!(
+                "{} is valid, and {subject} has no version to compare it with\n",
+                file.file.display()
+            ))?;
+        }
+        Ok(if is_compatible { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    async fn compatibility(&self, subject: &str, new: Option<&str>) -> anyhow::Result<()> {
+        if let Some(level) = new {
+            let body = json!({ "compatibility": level.to_uppercase().replace('-', "_") });
+            let path = format!("/config/{}", encode_segment(subject));
+            self.registry.call::<Value>("PUT", path.trim_end_matches('/'), &body).await?;
+        }
+        let level = self.registry.level(subject).await?;
+        let subject = Some(subject).filter(|it| !it.is_empty());
+        if let Some(subject) = subject
+            && self
+                .registry
+                .version(subject, "latest")
+                .await
+                .is_err_and(|it| has_code(&it, Code::SubjectNotFound))
+        {
+            eprintln!("note: `{subject}` has no versions yet");
+        }
+        Ok(if self.is_json {
+            print_json(&json!({ "subject": subject, "level": level }))
+        } else {
+            print(&format!("{level}\n"))
+        }?)
+    }
+
+    async fn delete(
+        &self,
+        subject: &str,
+        version: Option<i32>,
+        is_permanent: bool,
+        confirmation: Confirmation,
+    ) -> anyhow::Result<()> {
+        let base = format!("/subjects/{}", encode_segment(subject));
+        let path = version.map_or(base.clone(), |number| format!("{base}/versions/{number}"));
+        let numbers = match version {
+            Some(_) => {
+                vec![self.registry.get::<Entry>(&format!("{path}?deleted={is_permanent}")).await?.version]
+            }
+            None => self.registry.get(&format!("{base}/versions?deleted={is_permanent}")).await?,
+        };
+        let what = version
+            .map_or_else(|| counted(numbers.len() as u64, "version"), |number| format!("version {number}"));
+        let what = format!("{what} of {subject}{}", if is_permanent { " permanently" } else { "" });
+        let consequence = if is_permanent {
+            "Their records can no longer be decoded."
+        } else {
+            "Producers can no longer use them."
+        };
+        confirmation.confirm(&format!("Delete {what}? {consequence}"))?;
+        if !confirmation.mode.is_dry_run {
+            match self.registry.call::<Value>("DELETE", &path, &Value::Null).await {
+                Err(error) if !(is_permanent && error.status() == 404) => return Err(error.into()),
+                _ if is_permanent => drop(
+                    self.registry
+                        .call::<Value>("DELETE", &format!("{path}?permanent=true"), &Value::Null)
+                        .await?,
+                ),
+                _ => {}
+            }
+        }
+        if self.is_json {
+            print_json(&json!({ "subject": subject, "versions": numbers, "is_permanent": is_permanent }))?;
+        } else {
+            print(&format!("{} {what}\n", confirmation.mode.select("deleted", "would delete")))?;
+        }
+        confirmation.mode.finish();
+        Ok(())
+    }
+
+    /// Returns the body of a request with the schema in `file`.
+    async fn body(&self, SchemaFile { file, format, reference, .. }: &SchemaFile) -> anyhow::Result<Value> {
+        let mut text = String::new();
+        let read = if file.as_os_str() == "-" {
+            io::stdin().read_to_string(&mut text)
+        } else {
+            std::fs::File::open(file).and_then(|mut it| it.read_to_string(&mut text))
+        };
+        read.with_context(|| format!("cannot read {}", file.display()))?;
+        let is_avro = || serde_json::from_str::<Value>(&text).is_ok_and(|it| it["type"] == "record");
+        let schema_type = match (format, file.extension().and_then(|it| it.to_str())) {
+            (Some(SchemaFormat::Avro), _) | (None, Some("avsc" | "avro")) => SchemaType::Avro,
+            (Some(SchemaFormat::Protobuf), _) | (None, Some("proto")) => SchemaType::Protobuf,
+            (None, _) if is_avro() => SchemaType::Avro,
+            (Some(SchemaFormat::Json), _) | (None, Some("json")) => SchemaType::Json,
+            (None, _) => {
+                bail!("cannot tell the format of {}: add --type avro, protobuf or json", file.display())
+            }
+        };
+        let mut references = Vec::new();
+        for KeyValue { key, value } in reference {
+            let numbered = value.rsplit_once(':').filter(|(_, version)| version.parse::<i32>().is_ok());
+            let (subject, version) = numbered.unwrap_or((value, "latest"));
+            references.push(json!({ "name": key, "subject": subject, "version": find(&self.registry, subject, version).await?.version }));
+        }
+        Ok(json!({ "schemaType": schema_type, "schema": text, "references": references }))
+    }
+}
+
+fn summary(entry: &Entry) -> Value {
+    json!({ "subject": entry.subject, "version": entry.version, "id": entry.id, "type": entry.schema_type })
+}

@@ -1,0 +1,277 @@
+//! The schema registry, validation and the HTTP producer, through the command line and their listeners.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ottla_client::{Consumer, OffsetReset, Producer, Record, StartOffset};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::admin::{Cluster, column, node};
+use crate::harness::{Server, TIMEOUT, eventually};
+use crate::http_client::{Http, Response};
+use crate::secure_mode::{admin, secure_node};
+
+const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"int"}]}"#;
+const REGISTER: &str = "schema register orders-value - --type avro";
+
+fn with_listeners(node: Server) -> Server {
+    let node = node.set("ottla.registry.listener", "127.0.0.1:0").set("ottla.rest.listener", "127.0.0.1:0");
+    node.set("ottla.monitor.interval.ms", "200")
+}
+
+/// Returns a client of the listener `registry` or `rest`.
+fn listener(node: &Server, name: &str) -> Http {
+    let output = node.output();
+    let url = output.lines().rev().find_map(|line| line.strip_prefix(name)?.strip_prefix(" http")).unwrap();
+    Http::new(url.split_once("://").unwrap().1)
+}
+
+async fn post(http: &Http, path: &str, format: &str, body: &Value) -> Response {
+    let http = http.with("Content-Type", &format!("application/vnd.kafka.{format}.v2+json"));
+    http.try_send("POST", path, &body.to_string()).await.unwrap()
+}
+
+fn evolved(field: &str) -> String {
+    ORDER.replace("]}", &format!(",{field}]}}"))
+}
+
+async fn wait_for_finding(node: &Server, kind: &str) {
+    let find = async || node.http().get("/api/v1/diagnosis").await.body.contains(kind).then_some(());
+    eventually(&format!("there is a finding {kind}"), find).await;
+}
+
+#[tokio::test]
+async fn commands_register_check_encode_and_decode() {
+    let mut cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.shell.fails("produce orders --schema", "`ottla schema register orders-value FILE` creates it");
+    assert_eq!(cluster.json("topic list"), json!([]), "reading creates no topic");
+    assert_eq!(
+        cluster.shell.run(REGISTER, ORDER).unwrap(),
+        "registered version 1 of orders-value, with the id 1\n"
+    );
+    let refused =
+        cluster.shell.run("schema check orders-value -", &evolved(r#"{"name":"note","type":"string"}"#));
+    assert!(refused.unwrap_err().contains("field /note: the writer lacks it"));
+    cluster.shell.run("produce orders --schema", "{\"id\": 7}\n").unwrap();
+    cluster
+        .shell
+        .run(REGISTER, &evolved(r#"{"name":"note","type":["null","string"],"default":null}"#))
+        .unwrap();
+    cluster.shell.run("produce orders --schema", "{\"id\": 8, \"note\": \"hi\"}\n").unwrap();
+    assert!(
+        cluster
+            .shell
+            .run("produce orders --schema=orders-value:1", "{\"id\": \"x\"}\n")
+            .unwrap_err()
+            .contains("field /id")
+    );
+
+    cluster.nodes[0].stop(Signal::KILL).await;
+    cluster.nodes[0].start().await;
+    let decoded = "{\"id\":7}\n{\"id\":8,\"note\":\"hi\"}\n";
+    assert_eq!(cluster.run("consume orders"), decoded);
+    assert_eq!(
+        cluster.run(&format!(
+            "consume orders --registry http://{}",
+            listener(&cluster.nodes[0], "registry").address
+        )),
+        decoded
+    );
+    assert_eq!(cluster.run("consume orders --raw --count 1"), "\0\0\0\0\x01\x0e\n");
+    cluster.shell.fails("consume orders --registry http://127.0.0.1:1", "--raw prints the bytes");
+    cluster.shell.run("produce copy --input json", &cluster.run("consume orders --json")).unwrap();
+    assert_eq!(cluster.run("consume copy"), decoded);
+    let found = cluster.nodes[0].http().json("/api/v1/topics/orders/records?text=%22id%22:8").await;
+    assert_eq!(
+        column(&found["records"], "value_decoded"),
+        json!([{ "format": "Avro", "schema_id": "2", "text": decoded.lines().last() }])
+    );
+    assert!(cluster.nodes[0].http().get("/schemas/view?subject=orders-value").await.body.contains("<ins>"));
+
+    cluster.run("consume orders --group readers --count 1");
+    cluster.prints("consume __consumer_offsets", r#"{"record":"OffsetCommitValue","offset":1,"#);
+    assert_eq!(column(&cluster.json("schema list orders-value"), "id"), json!([1, 2]));
+    cluster
+        .prints("schema delete orders-value --permanent", "deleted 2 versions of orders-value permanently");
+    assert!(cluster.shell.run(REGISTER, ORDER).unwrap().ends_with("id 3\n"));
+}
+
+#[tokio::test]
+async fn leader_accepts_a_schema_that_another_node_has_just_registered() {
+    let cluster = Cluster::start([(); 2].map(|()| with_listeners(node()))).await;
+    cluster.create("orders", "--replica-assignment 2 -c ottla.value.schema.validation=payload").await;
+    cluster.create("ids", "--replica-assignment 2 -c confluent.value.schema.validation=true").await;
+    let (registry, client) = (listener(&cluster.nodes[0], "registry"), cluster.nodes[1].client().await);
+    let producer = Producer::builder(&client).linger(Default::default()).start();
+    let produce = async |topic: &str, value: &[u8]| {
+        let delivery = producer.send(Record::new(topic).value(value.to_vec())).await.unwrap();
+        delivery.await.map(drop).map_err(|error| error.to_string())
+    };
+    for id in 1..=20 {
+        let (topic, schema) =
+            (["orders", "ids"][id % 2], ORDER.replace("\"fields", &format!("\"doc\":\"{id}\",\"fields")));
+        let response = registry
+            .send("POST", &format!("/subjects/{topic}-value/versions"), json!({ "schema": schema }))
+            .await;
+        assert_eq!(response.json()["id"], id);
+        assert_eq!(produce(topic, &[0, 0, 0, 0, id as u8, 14]).await, Ok(()));
+    }
+    for (topic, value, expected) in [
+        ("ids", &b"text"[..], "the value of record 0 in the batch has no schema id"),
+        ("ids", b"\0\0\0\0\x02\x0e", "has the schema id 2, which is not a version of ids-value"),
+        ("orders", b"\0\0\0\0\x02\x80", "does not match the schema 2: field /id: the payload ends too early"),
+    ] {
+        let error = produce(topic, value).await.unwrap_err();
+        assert!(error.contains(expected) && error.contains("INVALID_RECORD"), "{error}");
+    }
+    assert_eq!(produce("ids", b"\0\0\0\0\x01\x80").await, Ok(()));
+    producer.send(Record::new("orders").key("tombstone")).await.unwrap().await.unwrap();
+    assert!(cluster.nodes[1].http().get("/metrics").await.body.contains("ottla_schema_rejections_total 3"));
+    cluster.shell.fails(
+        "topic alter orders --set ottla.delay.source=later",
+        "cannot be set on the target of a delay topic",
+    );
+}
+
+#[tokio::test]
+async fn registry_only_reads_while_another_runs_and_never_reuses_lost_ids() {
+    let cluster = Cluster::start([with_listeners(node())]).await;
+    let (node, changed) = (&cluster.nodes[0], ORDER.replace("int", "long"));
+    cluster.shell.run(REGISTER, ORDER).unwrap();
+    let mut member = Consumer::builder(&node.client().await).offset_reset(OffsetReset::Earliest).build();
+    member.subscribe(ottla_client::GroupOptions::new("schema-registry"), vec!["_schemas".to_owned()]).await;
+    while member.poll(TIMEOUT).await.unwrap().is_empty() {}
+    assert!(
+        cluster.shell.run(REGISTER, &changed).unwrap_err().contains("the group schema-registry has members")
+    );
+    assert!(cluster.shell.run(REGISTER, ORDER).unwrap().starts_with("already registered"));
+    member.close().await;
+
+    cluster
+        .shell
+        .fails("topic alter _schemas --set cleanup.policy=delete", "must keep cleanup.policy=compact");
+    cluster.shell.fails("topic alter _schemas --partitions 2", "must have one partition");
+    cluster.shell.fails("topic delete _schemas", "the only copy of the schemas");
+    cluster.run("topic delete _schemas --yes");
+    wait_for_finding(node, "registry_lost_schemas").await;
+    cluster.run("topic create _schemas");
+    assert!(cluster.shell.run(REGISTER, &changed).unwrap_err().contains("cleanup.policy=compact"));
+    cluster.run("topic alter _schemas --set cleanup.policy=compact");
+    assert!(cluster.shell.run(REGISTER, &changed).unwrap().ends_with("id 2\n"));
+    cluster.shell.run("produce _schemas --key junk", "junk\n").unwrap();
+    wait_for_finding(node, "registry_skipped_records").await;
+}
+
+#[tokio::test]
+async fn http_producer_never_returns_200_for_a_failed_record() {
+    let cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.create("logs", "--partitions 2 -c max.message.bytes=1000").await;
+    cluster.create("orders", "-c ottla.value.schema.validation=payload").await;
+    let rest = listener(&cluster.nodes[0], "rest");
+    let sent = rest.with("Content-Type", "application/vnd.kafka.json.v2+json; charset=utf-8");
+    let body = r#"{"records": [{"key": "k", "value": {"b": 1.50, "a": " x"}, "headers": [{"key": "h", "value": "dg=="}]}]}"#;
+    let response = sent.try_send("POST", "/topics/logs/partitions/1/", body).await.unwrap();
+    assert_eq!(
+        response.json()["offsets"],
+        json!([{ "partition": 1, "offset": 0, "error_code": null, "error": null }])
+    );
+    assert_eq!(cluster.run("consume logs --print headers,key"), "h=v\t\"k\"\t{\"b\":1.50,\"a\":\" x\"}\n");
+
+    let large = json!({ "records": [{ "value": "x".repeat(2_000), "partition": 0 }, { "value": 1, "partition": 1 }] });
+    let response = post(&rest, "/topics/logs", "json", &large).await;
+    assert_eq!((response.status, column(&response.json()["offsets"], "offset")), (422, json!([null, 1])));
+    let one = json!({ "records": [{ "value": "!" }] });
+    for (path, format, code) in [
+        ("/topics/missing", "json", 40401),
+        ("/topics/logs/partitions/2", "json", 40402),
+        ("/topics/logs", "xml", 415),
+        ("/topics/logs", "binary", 422),
+    ] {
+        assert_eq!(post(&rest, path, format, &one).await.json()["error_code"], code, "{path} {format}");
+    }
+    assert_eq!(post(&rest, "/topics/orders", "json", &one).await.status, 422);
+    assert_eq!(
+        post(&rest.with("Origin", "http://evil.test"), "/topics/logs", "json", &one).await.status,
+        403
+    );
+
+    let malformed = json!({ "value_schema": "\"int\"", "records": [{ "value": "x" }] });
+    assert_eq!(post(&rest, "/topics/orders", "avro", &malformed).await.status, 422);
+    let avro = json!({ "value_schema": ORDER, "records": [{ "value": { "id": 1 } }] });
+    assert_eq!(post(&rest, "/topics/orders", "avro", &avro).await.json()["value_schema_id"], 1);
+    let cluster_id = rest.json("/v3/clusters").await["data"][0]["cluster_id"].as_str().unwrap().to_owned();
+    let body = r#"{"value":{"schema_id":1,"data":{"id":2}},"timestamp":"2026-01-01T00:00:00Z"} {"value":{"type":"AVRO","data":{"id":3}}}"#;
+    let path = format!("/v3/clusters/{cluster_id}/topics/orders/records");
+    let response = rest.with("Content-Type", "application/json").try_send("POST", &path, body).await.unwrap();
+    assert_eq!(
+        (response.status, response.body.matches("\"error_code\":200").count()),
+        (200, 2),
+        "{}",
+        response.body
+    );
+    let read = rest
+        .with("Accept", "application/vnd.kafka.avro.v2+json")
+        .json("/topics/orders/partitions/0/records?offset=1")
+        .await;
+    assert_eq!(column(&read, "value"), json!([{ "id": 2 }, { "id": 3 }]));
+    assert_eq!(
+        rest.json("/topics/orders/partitions/0/offsets").await,
+        json!({ "beginning_offset": 0, "end_offset": 3 })
+    );
+    let mut consumer = Consumer::builder(&cluster.nodes[0].client().await).build();
+    consumer.assign_topic("orders", StartOffset::At(ottla_client::Offset(1))).await.unwrap();
+    assert_eq!(consumer.poll(TIMEOUT).await.unwrap()[0].timestamp.0, 1_767_225_600_000);
+}
+
+#[tokio::test]
+async fn secure_node_requires_a_login_and_applies_the_acls_of_topics() {
+    let mut node = with_listeners(secure_node().0);
+    node.start().await;
+    let admin = admin(&node);
+    admin.run("user create eve", "s3cret\n").unwrap();
+    for line in ["topic create orders", "topic create own", "acl add eve --topic own --operation write"] {
+        admin.run(line, "").unwrap();
+    }
+    admin.run(REGISTER, ORDER).unwrap();
+    let eve = admin.with("OTTLA_SASL_USER", "eve").with("OTTLA_SASL_PASSWORD", "s3cret");
+    eve.prints("schema register own-value - --type avro", "\"int\"", "id 2").await;
+    eve.fails("schema show --id 1", "User:eve needs");
+    assert!(!eve.run("schema list", "").unwrap().contains("orders"));
+
+    let ca = [
+        ("ssl.truststore.type", "PEM".to_owned()),
+        ("ssl.truststore.location", node.path("data/ottla-ca.pem").display().to_string()),
+    ];
+    let ca = std::collections::BTreeMap::from(ca.map(|(key, value)| (key.to_owned(), value)));
+    let tls = ottla_client::ClientTls::from_configs(&ca).unwrap().config();
+    let [registry, rest] = ["registry", "rest"].map(|name| listener(&node, name).with("Host", "localhost"));
+    assert_eq!(registry.get("/subjects").await.status, 400, "plain text");
+    let [registry, rest] = [registry, rest].map(|http| http.with_tls(tls.clone()));
+    assert_eq!([registry.get("/subjects").await.status, rest.get("/topics").await.status], [401; 2]);
+    let [registry, rest] = [registry, rest]
+        .map(|http| http.with("Authorization", &format!("Basic {}", STANDARD.encode("eve:s3cret"))));
+    assert_eq!(
+        [registry.json("/subjects").await, rest.json("/topics").await],
+        [json!(["own-value"]), json!(["own"])]
+    );
+    let body = json!({ "records": [{ "value": 1 }] });
+    assert_eq!(
+        [
+            post(&rest, "/topics/own", "avro", &body).await.status,
+            post(&rest, "/topics/orders", "json", &body).await.status
+        ],
+        [200, 403]
+    );
+    assert_eq!(rest.get("/topics/own/partitions/0/records?offset=0").await.status, 403);
+}
+
+#[tokio::test]
+async fn node_passes_reads_to_an_external_registry() {
+    let other = Cluster::start([with_listeners(node())]).await;
+    other.shell.run(REGISTER, ORDER).unwrap();
+    let url = format!("http://{}", listener(&other.nodes[0], "registry").address);
+    let cluster = Cluster::start([node().set("ottla.registry.external.url", &url)]).await;
+    cluster.shell.run("produce orders --schema", "{\"id\":5}\n").unwrap();
+    assert!(cluster.nodes[0].http().get("/topics/orders/rows").await.body.contains("{&quot;id&quot;:5}"));
+    assert!(cluster.shell.run(REGISTER, "\"int\"").unwrap_err().contains("uses an external registry"));
+}
