@@ -44,7 +44,10 @@ def shell(work_dir):
 
 @pytest.mark.compat
 @pytest.mark.ottla_only
-@pytest.mark.parametrize("page", ["README.md", "docs/guide/queues.md", "docs/guide/backups.md"])
+@pytest.mark.parametrize(
+    "page",
+    ["README.md", *(f"docs/guide/{name}.md" for name in ("queues", "backups", "schemas", "http-producer"))],
+)
 def test_page(checks, shell, page):
     runner = Runner(checks, {"localhost": shell})
     runner.run(page)
