@@ -83,6 +83,12 @@ const SUITES: &[Suite] = &[
         "delays, order, backoff, expiry and conditions",
         &["pytest compat/ottla_compat/queues -m compat"],
     ),
+    Suite::new(
+        "schemas",
+        15,
+        "the schema registry, with the serializers of three clients",
+        &["pytest compat/ottla_compat/schemas -m compat"],
+    ),
     Suite::new("share", 15, "share groups", &["pytest compat/ottla_compat/share -m compat"]),
     Suite::new(
         "text-matrix",
@@ -131,7 +137,7 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "guide",
         15,
-        "the commands of the README and of the guide to queues",
+        "the commands of the README and of the guides to queues and schemas",
         &["pytest compat/ottla_compat/guide -m compat"],
     ),
     Suite::new(

@@ -1,0 +1,1 @@
+"""The schema registry with unchanged serializers, Java's Avro, and faults."""

@@ -1,0 +1,18 @@
+"""A node with a schema registry, which the tests of this package share."""
+
+import tempfile
+
+import pytest
+
+from ottla_compat.console.node import Node
+from ottla_compat.lib import broker
+
+
+@pytest.fixture(scope="package")
+def node():
+    """Its attribute `registry` is the registry's URL."""
+    address = f"127.0.0.1:{broker.free_port()}"
+    configs = {"ottla.registry.listener": address, "group.initial.rebalance.delay.ms": "0"}
+    with tempfile.TemporaryDirectory(prefix="ottla-schemas-") as path, Node(path, configs) as started:
+        started.registry = f"http://{address}"
+        yield started

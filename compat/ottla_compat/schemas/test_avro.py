@@ -1,0 +1,134 @@
+"""The registry's verdicts on generated pairs of Avro schemas, against Java's `SchemaCompatibility`.
+
+A reader is made from the same sequence of choices as its writer, with a few of them changed.
+"""
+
+import json
+import os
+import random
+import subprocess
+
+import pytest
+
+from ottla_compat.lib import clients, paths
+from ottla_compat.schemas.registry import Registry
+
+pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+WRITERS, READERS_OF_EACH = 400, 25
+PRIMITIVES = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"]
+DEFAULTS = dict(zip(PRIMITIVES, [None, True, 1, 1, 1.5, 1.5, "", ""], strict=True)) | {"array": [], "map": {}}
+LOGICAL = [
+    {"type": "int", "logicalType": "date"},
+    {"type": "long", "logicalType": "timestamp-millis"},
+    {"type": "string", "logicalType": "uuid"},
+    {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2},
+    {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 3},
+]
+
+
+class Generator:
+    """Each choice depends on the seed and its place in the schema, unless `changes` replaces it."""
+
+    def __init__(self, seed, changes=None):
+        self.seed, self.changes, self.names = seed, changes, []
+
+    def pick(self, place, choices):
+        is_changed = self.changes and self.changes.random() < 0.05
+        return (self.changes if is_changed else random.Random(f"{self.seed} {place}")).choice(choices)
+
+    def schema(self, place="T", depth=0, is_branch=False):
+        kinds = ["primitive"] * 3 + ["logical", "enum", "fixed", "reference"]
+        kinds += ["record", "record", "array", "map"] + ["union"] * 3 * (not is_branch) if depth < 3 else []
+        kind = "record" if depth == 0 and self.seed % 5 else self.pick(place, kinds)
+        if kind == "logical":
+            return self.pick(place + "l", LOGICAL)
+        if kind == "reference" and self.names:
+            return self.pick(place + "r", self.names)
+        if kind in ("primitive", "reference"):
+            return self.pick(place + "p", PRIMITIVES)
+        if kind in ("array", "map"):
+            return {
+                "type": kind,
+                "items" if kind == "array" else "values": self.schema(place + "i", depth + 1),
+            }
+        if kind == "union":
+            return self.union(place, depth)
+        return self.named(kind, place, depth)
+
+    def union(self, place, depth):
+        branches = {}
+        for index in self.pick(place + "u", ["0", "01", "10", "012", "12"]):
+            known = list(self.names)
+            branch = self.schema(f"{place}b{index}", depth + 1, is_branch=True)
+            label = branch if isinstance(branch, str) else branch.get("name", branch["type"])
+            if branches.setdefault(label, branch) is not branch:
+                self.names = known
+        return list(branches.values())
+
+    def named(self, kind, place, depth):
+        name = self.pick(place + "s", ["a.", "b."]) + place + self.pick(place + "n", ["", "", "X"])
+        schema = {"type": kind, "name": name}
+        self.names.append(name)
+        aliases = self.pick(place + "a", [[], [], [place], [f"a.{place}X", f"b.{place}"]])
+        schema |= {"aliases": aliases} if aliases else {}
+        if kind == "fixed":
+            return schema | {"size": self.pick(place + "z", [1, 2])}
+        if kind == "enum":
+            symbols = list(self.pick(place + "y", ["A", "AB", "BA", "ABC", "BC"]))
+            return schema | {"symbols": symbols} | self.pick(place + "d", [{}, {"default": symbols[0]}])
+        fields = []
+        for letter in self.pick(place + "f", ["x", "xy", "yx", "xyz", "yz"]):
+            field = {"name": letter + self.pick(f"{place}{letter}m", ["", "", "2"])}
+            field["type"] = self.schema(f"{place}_{letter}", depth + 1)
+            first = field["type"][0] if isinstance(field["type"], list) else field["type"]
+            label = first if isinstance(first, str) else first["type"]
+            if label in DEFAULTS and self.pick(f"{place}{letter}v", [True, False]):
+                field["default"] = DEFAULTS[label]
+            aliases = self.pick(f"{place}{letter}o", [[], [], [], [letter + "2"], ["x"]])
+            fields.append(field | ({"aliases": aliases} if aliases and field["name"] not in aliases else {}))
+        return schema | {"fields": fields}
+
+
+def java_verdicts(pairs):
+    pom, source = (os.path.join(HERE, name) for name in ("pom.xml", "AvroVerdicts.java"))
+
+    def build(directory):
+        goal = ["dependency:copy-dependencies", f"-DoutputDirectory={directory}"]
+        clients.run(paths.need("mvn"), "--quiet", "--batch-mode", "--file", pom, *goal)
+        clients.run(paths.need("javac"), "-cp", f"{directory}/*", "-d", directory, source)
+
+    directory = clients.once("avro", [pom, source], build)
+    command = [paths.java(), "-cp", f"{directory}:{directory}/*", "AvroVerdicts"]
+    text = "".join(f"{reader}\t{writer}\n" for _, reader, writer in pairs)
+    done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=120)
+    assert done.returncode == 0, done.stderr
+    return [line.split("\t") for line in done.stdout.splitlines()]
+
+
+def test_verdicts_and_texts_equal_those_of_java(node, options):
+    changes, pairs = random.Random(options.seed), []
+    for seed in range(options.seed * WRITERS, (options.seed + 1) * WRITERS):
+        writer = json.dumps(Generator(seed).schema())
+        pairs += [
+            (seed, json.dumps(Generator(seed, changes).schema()), writer) for _ in range(READERS_OF_EACH)
+        ]
+    verdicts, registry, differences = java_verdicts(pairs), Registry(node.registry), []
+    for index, ((seed, reader, writer), (verdict, text)) in enumerate(zip(pairs, verdicts, strict=True)):
+        if index % READERS_OF_EACH == 0:
+            assert registry.call("POST", f"/subjects/w{seed}/versions", {"schema": writer})[0] == 200, writer
+            registry.call("POST", f"/subjects/r{seed}/versions", {"schema": reader})
+            assert (
+                registry.call("GET", f"/subjects/r{seed}/versions/1")[1]["schema"] == text
+                or "aliases" in text
+            )
+        _, result = registry.call(
+            "POST", f"/compatibility/subjects/w{seed}/versions/1?verbose=true", {"schema": reader}
+        )
+        if result.get("is_compatible") != (verdict == "COMPATIBLE"):
+            differences.append((verdict, result, reader, writer))
+    compatible = sum(verdict == "COMPATIBLE" for verdict, _ in verdicts)
+    print(f"{len(pairs)} pairs, {compatible} compatible, {len(differences)} differences")
+    assert sorted(differences, key=lambda it: len(it[2] + it[3]))[:3] == []
+    assert 2_000 < compatible < 8_000
