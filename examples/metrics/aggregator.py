@@ -6,14 +6,17 @@ import time
 from dataclasses import dataclass
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.schema_registry.avro import AvroDeserializer
+from confluent_kafka.serialization import MessageField, SerializationContext
 
+import schemas
 from agent import raise_on_error
 
 log = logging.getLogger(__name__)
 
 WINDOW_MS = 2000
 # An alert fires while the mean of a window is above the threshold, so that a short spike does not raise it.
-THRESHOLDS = {"host.cpu.percent": 90, "service.memory.mib": 200}
+THRESHOLDS = {"host_cpu_percent": 90, "service_memory_mib": 200}
 
 
 @dataclass
@@ -35,8 +38,9 @@ class Window:
 class Aggregator:
     """Consumer of the readings topic that produces to the windows and alerts topics."""
 
-    def __init__(self, config, topics):
+    def __init__(self, config, registry, topics):
         self.topics = topics
+        self.deserialize = AvroDeserializer(registry, schemas.VERSION_1)
         self.consumer = Consumer({**config, "group.id": topics.readings, "enable.auto.commit": False})
         self.producer = Producer({**config, "enable.idempotence": True, "on_delivery": raise_on_error})
         self.open_windows = {}
@@ -54,7 +58,8 @@ class Aggregator:
             if message.error():
                 raise KafkaException(message.error())
             _, time_ms = message.timestamp()
-            for metric, value in json.loads(message.value()).items():
+            context = SerializationContext(message.topic(), MessageField.VALUE)
+            for metric, value in self.deserialize(message.value(), context).items():
                 self.add((message.key().decode(), metric), time_ms, value)
             self.consumed += 1
         self.producer.flush()

@@ -13,16 +13,19 @@ import uuid
 from collections import defaultdict, namedtuple
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import urlsplit
 
-from confluent_kafka import Consumer, KafkaException
+from confluent_kafka import Consumer, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.schema_registry import SchemaRegistryClient
 
 import agent
 import plot
+import schemas
 from aggregator import THRESHOLDS, WINDOW_MS, Aggregator, from_beginning
 
 TIMEOUT_SECONDS = 90
-PROVOKED = "service.memory.mib"
+PROVOKED = "service_memory_mib"
 
 Topics = namedtuple("Topics", ["readings", "windows", "alerts"])
 
@@ -75,8 +78,9 @@ def create_topics(config):
         raise DemoError(f"no broker at {address}; start one, or pass --bootstrap-server HOST:PORT") from None
     suffix = uuid.uuid4().hex[:8]
     topics = Topics(*(f"metrics-{name}-{suffix}" for name in Topics._fields))
+    readings_config = {"retention.ms": str(24 * 3600 * 1000), "ottla.value.schema.validation": "payload"}
     new_topics = [
-        NewTopic(topics.readings, 3, config={"retention.ms": str(24 * 3600 * 1000)}),
+        NewTopic(topics.readings, 3, config=readings_config),
         NewTopic(topics.windows, 3, config={"cleanup.policy": "compact,delete"}),
         NewTopic(topics.alerts, 1),
     ]
@@ -86,11 +90,30 @@ def create_topics(config):
     return topics
 
 
-def monitor(config, topics, dashboard, service):
+def connect_registry(url):
+    parts = urlsplit(url)
+    try:
+        socket.create_connection((parts.hostname, parts.port or parts.scheme), timeout=10).close()
+    except OSError:
+        raise DemoError(f"no schema registry at {url}; pass --registry URL") from None
+    return SchemaRegistryClient({"url": url})
+
+
+def produce_without_schema(config, topic):
+    """Shows that the broker protects the aggregator from a producer that ignores the schema."""
+    errors, producer = [], Producer(config)
+    producer.produce(topic, value='{"cpu": "high"}', on_delivery=lambda error, _: errors.append(error))
+    producer.flush()
+    if not errors[0]:
+        raise DemoError("the broker accepted a reading without a schema")
+    print(f"The broker refused a reading without a schema, with {errors[0].name()}")
+
+
+def monitor(config, registry, topics, dashboard, service):
     """Runs the agent and the aggregator through one incident. Returns the readings that the agent took."""
     readings, tasks = [], []
     stop_agent, stop_aggregator = threading.Event(), threading.Event()
-    aggregator = Aggregator(config, topics)
+    aggregator = Aggregator(config, registry, topics)
 
     def wait_for(description, condition):
         deadline = time.monotonic() + TIMEOUT_SECONDS
@@ -115,7 +138,8 @@ def monitor(config, topics, dashboard, service):
     with ThreadPoolExecutor() as threads:
         try:
             print(f"Sampling this host and a service on it every {agent.INTERVAL_SECONDS} s")
-            tasks.append(threads.submit(agent.run, config, topics.readings, service.pid, stop_agent, record))
+            arguments = [config, registry, topics.readings, service.pid, stop_agent, record]
+            tasks.append(threads.submit(agent.run, *arguments))
             # A backlog arrives all at once, so only event time can assign it to the correct windows.
             wait_for("a backlog", lambda: len(readings) >= 30)
             print(f"Starting the aggregator late, with a backlog of {len(readings)} readings")
@@ -184,15 +208,19 @@ def print_table(windows, alerts):
         print(f"{metric:20}{len(means):9}{min(means):14.1f}{max(means):14.1f}{fired:14}")
 
 
-def run(bootstrap_server):
+def run(bootstrap_server, registry_url):
     config = {"bootstrap.servers": bootstrap_server, "logger": logging.getLogger("kafka")}
     topics = create_topics(config)
+    registry = connect_registry(registry_url)
+    if not schemas.register(registry, topics.readings):
+        raise DemoError("the registry did not refuse a breaking change as incompatible")
+    produce_without_schema(config, topics.readings)
     dashboard = Dashboard(config, topics)
     command = [sys.executable, Path(__file__).with_name("service.py")]
     # In its own session the service does not receive Ctrl-C; it exits when its stdin is closed.
     with subprocess.Popen(command, stdin=subprocess.PIPE, text=True, start_new_session=True) as service:
         try:
-            readings = monitor(config, topics, dashboard, service)
+            readings = monitor(config, registry, topics, dashboard, service)
         finally:
             dashboard.consumer.close()
 
@@ -214,10 +242,13 @@ def main():
     parser.add_argument(
         "--bootstrap-server", default="localhost:9092", metavar="HOST:PORT", help="default: %(default)s"
     )
+    parser.add_argument(
+        "--registry", default="http://localhost:8081", metavar="URL", help="default: %(default)s"
+    )
     arguments = parser.parse_args()
     logging.basicConfig(filename="clients.log", level=logging.INFO, format="%(asctime)s %(name)s %(message)s")
     try:
-        run(arguments.bootstrap_server)
+        run(arguments.bootstrap_server, arguments.registry)
     except (DemoError, KafkaException) as error:
         sys.exit(f"Error: {error}")
     except KeyboardInterrupt:

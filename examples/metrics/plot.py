@@ -7,9 +7,9 @@ from matplotlib.patches import Patch
 from aggregator import THRESHOLDS, WINDOW_MS
 
 PANELS = {
-    "host.cpu.percent": "Host CPU (% of all cores)",
-    "host.memory.mib": "Host memory in use (MiB)",
-    "service.memory.mib": "Resident memory of the service (MiB)",
+    "host_cpu_percent": "Host CPU (% of all cores)",
+    "host_memory_mib": "Host memory in use (MiB)",
+    "service_memory_mib": "Resident memory of the service (MiB)",
 }
 MEAN = {"color": "#1d5fa8", "linewidth": 2}
 RANGE = {"color": "#1d5fa8", "alpha": 0.18, "linewidth": 0}

@@ -33,10 +33,12 @@ struct Example {
     description: &'static str,
     /// Additional arguments of `ottla serve`.
     broker_arguments: &'static [&'static str],
+    /// Whether it takes `--registry`, the URL of the schema registry.
+    uses_schemas: bool,
 }
 
 const fn example(name: &'static str, language: Language, description: &'static str) -> Example {
-    Example { name, language, description, broker_arguments: &[] }
+    Example { name, language, description, broker_arguments: &[], uses_schemas: false }
 }
 
 const EXAMPLES: &[Example] = &[
@@ -55,8 +57,18 @@ const EXAMPLES: &[Example] = &[
         "Kafka Streams: a windowed join, exactly once across a kill",
     ),
     example("log-aggregation", Language::Java, "Kafka Connect collects log files; a consumer counts errors"),
-    example("metrics", Language::Python, "this host's CPU and memory in windows, with an alert and a plot"),
-    example("activity-tracking", Language::Java, "clicks from a web page, as sessions and a funnel"),
+    Example {
+        uses_schemas: true,
+        ..example(
+            "metrics",
+            Language::Python,
+            "this host's CPU and memory in windows, with an alert and a plot",
+        )
+    },
+    Example {
+        uses_schemas: true,
+        ..example("activity-tracking", Language::Java, "clicks from a web page, as sessions and a funnel")
+    },
     example("event-sourcing", Language::Rust, "accounts as events, with transactions, snapshots and replay"),
     example("hadoop", Language::Java, "a topic into HDFS exactly once, and back through MapReduce"),
     example("spark", Language::Java, "Structured Streaming to Parquet and back to a topic, across a kill"),
@@ -121,6 +133,9 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         Some(address) => (address.clone(), None),
         None => {
             let (address, broker) = Broker::start(example, options.binary.as_deref(), &output_dir)?;
+            if example.uses_schemas {
+                command.args(["--registry", &broker.registry]);
+            }
             (address, Some(broker))
         }
     };
@@ -216,6 +231,8 @@ fn java_version(output: &str) -> Option<u32> {
 /// A temporary broker. It is killed, and its data removed, when this is dropped.
 struct Broker {
     process: Child,
+    /// The URL of its schema registry.
+    registry: String,
     _data_dir: tempfile::TempDir,
 }
 
@@ -227,15 +244,19 @@ impl Broker {
         let process = Command::new(&binary)
             .args(["serve", "--listen", "127.0.0.1:0", "--data-dir"])
             .arg(data_dir.path())
+            .args(["--set", "ottla.registry.listener=127.0.0.1:0"])
             .args(example.broker_arguments)
             .stdout(Stdio::piped())
             .stderr(fs::File::create(&log)?)
             .spawn()
             .with_context(|| format!("cannot start {}", binary.display()))?;
-        let mut broker = Self { process, _data_dir: data_dir };
+        let mut broker = Self { process, registry: String::new(), _data_dir: data_dir };
         let stdout = broker.process.stdout.as_mut().context("the broker has no stdout")?;
-        let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
-        match lines.find_map(|line| ready_address(&line).map(str::to_owned)) {
+        let mut lines = BufReader::new(stdout).lines().map_while(Result::ok).inspect(|line| {
+            broker.registry.extend(line.strip_prefix("registry "));
+        });
+        let address = lines.find_map(|line| ready_address(&line).map(str::to_owned));
+        match address {
             Some(address) => Ok((address, broker)),
             None => bail!("the broker did not start:\n{}", fs::read_to_string(log)?.trim_end()),
         }

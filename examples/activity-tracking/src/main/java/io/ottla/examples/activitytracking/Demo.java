@@ -3,6 +3,7 @@ package io.ottla.examples.activitytracking;
 import io.ottla.examples.activitytracking.Funnel.Totals;
 import io.ottla.examples.activitytracking.Sessionizer.Session;
 import java.io.IOException;
+import java.net.ConnectException;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -29,13 +30,15 @@ import org.apache.kafka.clients.admin.DescribeClusterOptions;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.config.TopicConfig;
+import org.apache.kafka.common.serialization.Serde;
 import org.apache.kafka.streams.KafkaStreams;
 
 /** The demo driver: starts the shop, posts the clicks of simulated visitors, and verifies the funnel. */
 public final class Demo {
     private static final String USAGE = """
-            Usage: java -jar activity-tracking.jar [--bootstrap-server HOST:PORT] [--serve]
+            Usage: java -jar activity-tracking.jar [--bootstrap-server HOST:PORT] [--registry URL] [--serve]
               --bootstrap-server HOST:PORT  the cluster to use (default: localhost:9092)
+              --registry URL                its schema registry (default: http://localhost:8081)
               --serve                       keep the shop running after the simulated visitors""";
     private static final int VISITORS = 150;
     private static final Duration TIMEOUT = Duration.ofMinutes(3);
@@ -72,10 +75,13 @@ public final class Demo {
 
     public static void main(String[] args) throws InterruptedException {
         String bootstrapServer = "localhost:9092";
+        String registry = "http://localhost:8081";
         boolean serve = false;
         for (int i = 0; i < args.length; i++) {
             if (args[i].equals("--bootstrap-server") && i + 1 < args.length) {
                 bootstrapServer = args[++i];
+            } else if (args[i].equals("--registry") && i + 1 < args.length) {
+                registry = args[++i];
             } else if (args[i].equals("--serve")) {
                 serve = true;
             } else if (args[i].equals("--help")) {
@@ -89,7 +95,7 @@ public final class Demo {
         System.setProperty("org.slf4j.simpleLogger.logFile", "clients.log");
         System.setProperty("org.slf4j.simpleLogger.showDateTime", "true");
         try {
-            run(bootstrapServer, serve);
+            run(bootstrapServer, URI.create(registry), serve);
         } catch (DemoException | ExecutionException | IOException | KafkaException e) {
             Throwable cause = e instanceof ExecutionException ? e.getCause() : e;
             System.err.println("Error: " + (cause instanceof DemoException ? cause.getMessage() : cause));
@@ -97,15 +103,21 @@ public final class Demo {
         }
     }
 
-    private static void run(String bootstrapServer, boolean serve)
+    private static void run(String bootstrapServer, URI registry, boolean serve)
             throws DemoException, ExecutionException, IOException, InterruptedException {
         String suffix = UUID.randomUUID().toString().substring(0, 8);
         String clicks = "clicks-" + suffix;
         String sessions = "sessions-" + suffix;
         createTopics(bootstrapServer, clicks, sessions);
-        try (var sessionizer = Sessionizer.create(bootstrapServer, "sessionizer-" + suffix, clicks, sessions);
+        Serde<Click> clickSerde;
+        try {
+            clickSerde = ClickSchema.register(registry, clicks);
+        } catch (ConnectException e) {
+            throw new DemoException("no schema registry at " + registry + "; pass --registry URL");
+        }
+        try (var sessionizer = Sessionizer.create(bootstrapServer, clicks, clickSerde, sessions);
                 var funnel = new Funnel(bootstrapServer, sessions);
-                var server = new ShopServer(bootstrapServer, clicks, funnel)) {
+                var server = new ShopServer(bootstrapServer, clicks, clickSerde, funnel)) {
             sessionizer.start();
             System.out.println("Started Kafka Streams, and the shop at " + server.uri());
             Demo demo = new Demo(server.uri(), sessionizer, funnel);
@@ -129,7 +141,8 @@ public final class Demo {
                     "no broker at " + bootstrapServer + "; start one, or pass --bootstrap-server HOST:PORT");
         }
         List<NewTopic> topics = List.of(
-                new NewTopic(clicks, Optional.of(3), Optional.empty()),
+                new NewTopic(clicks, Optional.of(3), Optional.empty())
+                        .configs(Map.of("ottla.value.schema.validation", "payload")),
                 new NewTopic(sessions, Optional.of(3), Optional.empty())
                         .configs(Map.of(TopicConfig.CLEANUP_POLICY_CONFIG, "compact,delete")));
         try (Admin admin = Admin.create(config)) {

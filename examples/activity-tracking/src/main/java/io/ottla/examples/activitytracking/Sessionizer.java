@@ -3,6 +3,7 @@ package io.ottla.examples.activitytracking;
 import java.time.Duration;
 import java.util.Properties;
 import org.apache.kafka.clients.producer.ProducerConfig;
+import org.apache.kafka.common.serialization.Serde;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
@@ -30,10 +31,12 @@ final class Sessionizer {
     private Sessionizer() {}
 
     /** Returns the application, not yet started. */
-    static KafkaStreams create(String bootstrapServer, String id, String clicksTopic, String sessionsTopic) {
+    static KafkaStreams create(
+            String bootstrapServer, String clicksTopic, Serde<Click> clickSerde, String sessionsTopic) {
+        String id = "sessionizer-" + clicksTopic;
         var sessionSerde = Json.serde(Session.class);
         StreamsBuilder builder = new StreamsBuilder();
-        builder.stream(clicksTopic, Consumed.with(Serdes.String(), Json.serde(Click.class)))
+        builder.stream(clicksTopic, Consumed.with(Serdes.String(), clickSerde))
                 .groupByKey()
                 .windowedBy(SessionWindows.ofInactivityGapAndGrace(GAP, GRACE))
                 .aggregate(

@@ -15,6 +15,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.Producer;
 import org.apache.kafka.clients.producer.ProducerConfig;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.serialization.Serde;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /** The web server: serves the shop and the funnel, and produces each posted click to a topic. */
@@ -30,14 +31,15 @@ final class ShopServer implements AutoCloseable {
     private final HttpServer server;
 
     /** Starts the server on a free port of the loopback interface. */
-    ShopServer(String bootstrapServer, String clicksTopic, Funnel funnel) throws IOException {
+    ShopServer(String bootstrapServer, String clicksTopic, Serde<Click> clickSerde, Funnel funnel)
+            throws IOException {
         this.clicksTopic = clicksTopic;
         this.funnel = funnel;
         try (InputStream in = ShopServer.class.getResourceAsStream("/shop.html")) {
             page = in.readAllBytes();
         }
         Map<String, Object> config = Map.of(ProducerConfig.BOOTSTRAP_SERVERS_CONFIG, bootstrapServer);
-        producer = new KafkaProducer<>(config, new StringSerializer(), Json.serde(Click.class).serializer());
+        producer = new KafkaProducer<>(config, new StringSerializer(), clickSerde.serializer());
         server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
         server.createContext("/", this::handle);
         server.setExecutor(threads);
