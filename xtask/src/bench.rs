@@ -17,6 +17,7 @@ mod partitions;
 mod queues;
 mod report;
 mod run;
+mod schemas;
 mod segments;
 mod shards;
 mod start;
@@ -63,6 +64,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "segments", title: "Many segments", run: segments::run },
     Suite { name: "partitions", title: "Many partitions", run: partitions::run },
     Suite { name: "tiered", title: "Tiered storage", run: tiered::run },
+    Suite { name: "schemas", title: "Schemas and producing over HTTP", run: schemas::run },
 ];
 
 const REPETITIONS: u32 = 3;

@@ -68,7 +68,8 @@ fn varint(out: &mut Vec<u8>, value: i64) {
     out.push(rest as u8);
 }
 
-/// Builds an uncompressed record batch of `count` records whose values are `size` random letters.
+/// Builds an uncompressed record batch of `count` records whose values have `size` bytes: the header for the
+/// schema id 1, and random letters.
 pub fn batch(count: usize, size: usize) -> Vec<u8> {
     let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
     let mut letters = || {
@@ -84,7 +85,7 @@ pub fn batch(count: usize, size: usize) -> Vec<u8> {
         varint(&mut record, index as i64);
         varint(&mut record, -1);
         varint(&mut record, size as i64);
-        record.extend((0..size).map(|_| letters()));
+        record.extend([0, 0, 0, 0, 1].into_iter().chain(std::iter::repeat_with(&mut letters)).take(size));
         varint(&mut record, 0);
         varint(&mut records, record.len() as i64);
         records.extend_from_slice(&record);
