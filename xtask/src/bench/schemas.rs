@@ -52,8 +52,12 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     call(&registry, &post("/subjects/validated-value/versions", REGISTRY_TYPE, &first))?;
     let seconds = bench.scaled_seconds(ROUND_SECONDS);
     row(report, "CPU time added by validating ids, %", Goal::AtMost(10.0), &mut || {
-        let plain = cpu_per_gb(bench, &broker, "plain", "none")?;
-        Ok((cpu_per_gb(bench, &broker, "validated", "id")? / plain - 1.0) * 100.0)
+        let measure = |topic, level| cpu_per_gb(bench, &broker, topic, level);
+        // The first write after a pause pays for fresh pages, and the symmetric order cancels a drift.
+        measure("plain", "none")?;
+        let first = measure("plain", "none")?;
+        let validated = measure("validated", "id")? + measure("validated", "id")?;
+        Ok((validated / (first + measure("plain", "none")?) - 1.0) * 100.0)
     });
 
     bench.load(&format!("create --broker {} --topic events --partitions 1", broker.address))?;
@@ -99,7 +103,7 @@ fn idle_mb(broker: &Broker) -> anyhow::Result<f64> {
 fn cpu_per_gb(bench: &Bench<'_>, broker: &Broker, topic: &str, level: &str) -> anyhow::Result<f64> {
     let target = format!("--broker {} --topic {topic} --partitions 1", broker.address);
     bench.load(&format!("create {target} --config ottla.value.schema.validation={level}"))?;
-    let requests = bench.scaled(60_000);
+    let requests = bench.scaled(40_000);
     machine::quiesce(requests * 16_384);
     let shape = "--connections 4 --depth 4 --records 16 --size 1024 --acks 1";
     let figures =
