@@ -41,10 +41,10 @@ pub fn decimal<T: Copy + Into<f64> + std::fmt::Debug + std::fmt::UpperExp>(numbe
     if text.contains('.') { text } else { text.replace('E', ".0E") }
 }
 
-/// Returns the bucket of `key` in a `HashMap` with 25 to 48 entries, which is the position in its output.
-pub fn bucket(key: &str) -> u32 {
+/// Returns the bucket of `key` in a `HashMap` with `count` entries, which is the position in its output.
+pub fn bucket(key: &str, count: usize) -> usize {
     let hash = key.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-    (hash ^ hash >> 16) % 64
+    (hash ^ hash >> 16) as usize % (count * 4).div_ceil(3).next_power_of_two().max(16)
 }
 
 #[cfg(test)]

@@ -173,8 +173,9 @@ async fn describe(admin: &Admin, topics: &[Arc<Topic>], options: &Options) -> an
         };
         let Some(first) = topic.partitions.first() else { continue };
         let is_filtered = filters(first).iter().any(|(is_selected, _)| *is_selected);
+        let count = configs.len();
         configs.retain(|config| config.source != ConfigSource::Default);
-        configs.sort_by_key(|config| java::bucket(&config.name));
+        configs.sort_by_key(|config| java::bucket(&config.name, count));
         if !is_filtered && (!options.topics_with_overrides || !configs.is_empty()) {
             let configs =
                 configs.iter().map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or("null")));
