@@ -4,6 +4,7 @@
 //! Source: Kafka `KafkaApis.handleListOffsetRequest`, `ReplicaManager.fetchOffset`,
 //! `Partition.fetchOffsetForTimestamp`.
 
+use ottla_metadata::topic_name::SCHEMAS;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,6 +197,10 @@ fn find(
     partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;
     // -2 is the debugging consumer, which may read from any replica.
     if !partition.is_leader() && request.replica_id != DEBUGGING_REPLICA_ID {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    // A registry concludes from this end that a schema does not exist, and a successor may have more.
+    if requested.timestamp == LATEST && !cx.has_lease(now) && **partition.topic() == *SCHEMAS {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     // Opening the log initializes the high watermark.

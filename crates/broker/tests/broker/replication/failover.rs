@@ -70,8 +70,12 @@ fn replaced_leader_acknowledges_nothing() {
 
 /// Sends a consumer's ListOffsets, and returns the error code and the offset.
 pub fn list_offsets(cluster: &mut Cluster, from: i32, timestamp: i64) -> (i16, i64) {
+    list_offsets_of(cluster, from, TOPIC, timestamp)
+}
+
+pub fn list_offsets_of(cluster: &mut Cluster, from: i32, topic: &str, timestamp: i64) -> (i16, i64) {
     let partition = ListOffsetsPartition { timestamp, current_leader_epoch: -1, ..Default::default() };
-    let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions: vec![partition] }];
+    let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![partition] }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
     let ticket = cluster.send(from, 10, &request);
     let response = cluster.take::<ListOffsetsRequest>(ticket).expect("a response at once");

@@ -27,6 +27,20 @@ fn leader_without_lease_and_followers_rejects_records() {
 }
 
 #[test]
+fn leader_without_lease_returns_no_end_of_the_schemas() {
+    on_three_brokers(&[], |cluster| {
+        cluster.controller().create_ok(assigned("_schemas", &[&[1, 2, 3]]));
+        cluster.publish();
+        cluster.advance(millis(1_000));
+        let error = |cluster: &mut Cluster, topic| failover::list_offsets_of(cluster, 1, topic, -1).0;
+        assert_eq!(error(cluster, "_schemas"), 0);
+        cluster.expire_session(1);
+        cluster.advance(millis(1_600));
+        assert_eq!([error(cluster, "_schemas"), error(cluster, TOPIC)], [NOT_LEADER, 0]);
+    });
+}
+
+#[test]
 fn only_idempotent_librdkafka_producers_get_a_hint_after_a_fence() {
     for (software, version, is_idempotent, expected) in [
         ("librdkafka", "2.10.0", true, NOT_LEADER),
