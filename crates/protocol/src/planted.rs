@@ -83,6 +83,10 @@ pub enum Bug {
     UnblockKeyEarly,
     /// A new leader assumes that no key was written before its election.
     ForgetKeyWrites,
+    /// The reset batch of a promoted mirror topic keeps the idempotent producers of the source cluster.
+    KeepSourceProducers,
+    /// A mirror continues after a failure of its source without checking that the logs still agree.
+    TrustSourceLog,
 }
 
 impl Bug {
@@ -132,6 +136,9 @@ impl Bug {
         Self::ExpireBeyondLogStart,
         Self::DeleteReenabledSegments,
     ];
+
+    /// The bugs that need a second cluster.
+    pub const MIRRORED: [Self; 2] = [Self::KeepSourceProducers, Self::TrustSourceLog];
 
     /// The bugs that need an operator who makes mistakes.
     pub const OPERATED: [Self; 2] = [Self::AdoptSuccessorEpoch, Self::SweepUnknownSegments];

@@ -24,6 +24,7 @@ mod inspect;
 mod journal;
 mod log_start;
 mod lookup;
+mod mirror;
 mod nonblocking;
 mod open;
 mod patch;

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::record::batch::NO_SEQUENCE;
-use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
+use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult, may_reset_producers};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
@@ -144,7 +144,9 @@ impl ProducerEntry {
 
     /// Adds a batch to its producer's entry in `scanned`, without validation.
     pub(crate) fn push_scanned(scanned: &mut BTreeMap<ProducerId, Self>, header: &BatchHeader) {
-        if header.has_producer_id() && !header.attributes.is_control() {
+        if may_reset_producers(header) {
+            scanned.clear();
+        } else if header.has_producer_id() && !header.attributes.is_control() {
             let entry = scanned.entry(header.producer_id).or_insert(Self::new(header.producer_epoch));
             entry.set_epoch(header.producer_epoch);
             entry.push(BatchMetadata::of(header));
@@ -391,6 +393,19 @@ impl ProducerStates {
     pub(crate) fn expire(&mut self, now: Timestamp, expiration_ms: i64) {
         self.producers.retain(|_, entry| !entry.is_expired(now, expiration_ms));
         self.inherited.producers.retain(|id, _| self.producers.contains_key(id));
+    }
+
+    /// Applies a reset batch. Its writer has ended all transactions, unless it is a faulty source.
+    pub(crate) fn reset(&mut self) {
+        if !has_bug(Bug::KeepSourceProducers) {
+            self.producers.retain(|_, entry| entry.transaction_first_offset.is_some());
+            self.inherited = InheritedBatches::default();
+        }
+    }
+
+    /// Returns the producers of the open transactions, with their epochs, oldest first.
+    pub(crate) fn open_transactions(&self) -> impl ExactSizeIterator<Item = (ProducerId, ProducerEpoch)> {
+        self.ongoing.values().map(|id| (*id, self.epoch_of(*id).unwrap_or(ProducerEpoch::NONE)))
     }
 
     pub(crate) fn clear(&mut self) {

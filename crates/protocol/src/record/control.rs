@@ -6,6 +6,7 @@
 //! `ControlRecordType`, `EndTransactionMarker`, `ControlRecordUtils`; KIP-98, KIP-595, KIP-630, KIP-853.
 
 use super::builder::{BatchBuilder, BatchOptions};
+use super::{BatchHeader, records};
 use crate::time::Timestamp;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
@@ -26,6 +27,9 @@ pub enum ControlRecordType {
     KraftVersion,
     /// The quorum's voters (`VotersRecord`).
     KraftVoters,
+    /// The producers of all earlier batches belonged to another cluster, and the log forgets them. Only Ottla
+    /// has this type (docs/decisions/0064). Its value is a version.
+    ProducerReset,
 }
 
 /// Error for a control record that cannot be decoded.
@@ -52,7 +56,7 @@ const MARKER_VERSION: i16 = 0;
 
 impl ControlRecordType {
     /// Every type, in the order of their codes.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Abort,
         Self::Commit,
         Self::LeaderChange,
@@ -60,6 +64,7 @@ impl ControlRecordType {
         Self::SnapshotFooter,
         Self::KraftVersion,
         Self::KraftVoters,
+        Self::ProducerReset,
     ];
 
     /// Returns the type code used in the key.
@@ -73,6 +78,7 @@ impl ControlRecordType {
             Self::SnapshotFooter => 4,
             Self::KraftVersion => 5,
             Self::KraftVoters => 6,
+            Self::ProducerReset => 20_000,
         }
     }
 
@@ -189,6 +195,27 @@ pub fn quorum_batch(
     control_batch(options, timestamp, records)
 }
 
+/// Builds the batch of a [`ControlRecordType::ProducerReset`], at offset 0.
+#[must_use]
+pub fn producer_reset_batch(timestamp: Timestamp) -> Vec<u8> {
+    control_batch(BatchOptions::default(), timestamp, &[(ControlRecordType::ProducerReset, &[0, 0])])
+}
+
+/// Returns `true` if a batch may be a [`producer_reset_batch`], by its header.
+#[inline]
+#[must_use]
+pub fn may_reset_producers(header: &BatchHeader) -> bool {
+    header.attributes.is_control() && !header.has_producer_id()
+}
+
+/// Returns `true` for a [`producer_reset_batch`]. `bytes` is the records section after `header`.
+#[inline]
+#[must_use]
+pub fn resets_producers(header: &BatchHeader, bytes: &[u8]) -> bool {
+    let kind = || ControlRecordType::from_key(records(bytes, header.record_count).next()?.ok()?.key).ok()?;
+    may_reset_producers(header) && kind() == Some(ControlRecordType::ProducerReset)
+}
+
 fn control_batch(
     options: BatchOptions,
     timestamp: Timestamp,
@@ -209,8 +236,8 @@ mod tests {
 
     #[test]
     fn keys_round_trip() {
-        for (kind, code) in ControlRecordType::ALL.into_iter().zip(0u8..) {
-            assert_eq!(kind.key(), [0, 0, 0, code]);
+        for (kind, code) in ControlRecordType::ALL.into_iter().zip((0..7).chain([20_000u32])) {
+            assert_eq!(kind.key(), code.to_be_bytes());
             assert_eq!(ControlRecordType::from_key(Some(&kind.key())), Ok(Some(kind)));
         }
         assert_eq!(ControlRecordType::from_key(Some(&[0, 0, 0, 7])), Ok(None), "unknown type");

@@ -307,6 +307,27 @@ impl BatchHeader {
         header
     }
 
+    /// Returns a batch without records or a producer, which takes up `offset`.
+    #[must_use]
+    pub fn placeholder(offset: Offset, timestamp: Timestamp) -> Self {
+        let header = Self {
+            base_offset: offset,
+            size_bytes: 0,
+            leader_epoch: LeaderEpoch::UNKNOWN,
+            magic: MAGIC_V2,
+            crc: 0,
+            attributes: Attributes::of(Compression::None),
+            last_offset_delta: 0,
+            base_timestamp: Timestamp::NONE,
+            max_timestamp: timestamp,
+            producer_id: ProducerId::NONE,
+            producer_epoch: ProducerEpoch::NONE,
+            base_sequence: super::batch::NO_SEQUENCE,
+            record_count: 0,
+        };
+        header.emptied()
+    }
+
     /// Returns the offset of the last record that the batch had when it was written.
     #[must_use]
     #[inline]

@@ -209,6 +209,7 @@ fn control_item(key: Option<&[u8]>, value: Option<&[u8]>) -> ControlItem {
         Ok(Some(ControlRecordType::SnapshotFooter)) => "SNAPSHOT_FOOTER",
         Ok(Some(ControlRecordType::KraftVersion)) => "KRAFT_VERSION",
         Ok(Some(ControlRecordType::KraftVoters)) => "KRAFT_VOTERS",
+        Ok(Some(ControlRecordType::ProducerReset)) => "PRODUCER_RESET",
         _ => "UNKNOWN",
     };
     ControlItem { kind, coordinator_epoch: None }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ottla_protocol::record::BatchError;
 use ottla_protocol::record::BatchView;
+use ottla_protocol::record::control::resets_producers;
 use ottla_protocol::record::header::{BASE_OFFSET_OFFSET, LEADER_EPOCH_OFFSET, RECORD_BATCH_OVERHEAD};
 use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
 use ottla_protocol::time::{Now, Timestamp};
@@ -203,6 +204,11 @@ impl Log {
             rest = &rest[size..];
             match stop {
                 Stop::Full => {}
+                Stop::Reset => {
+                    self.producers.reset();
+                    // Kafka skips the batch, but starts from the snapshot that the roll writes.
+                    self.roll(context.now.wall)?;
+                }
                 Stop::End => break,
                 Stop::Fault(error) => fault = Some(error),
             }
@@ -246,6 +252,10 @@ impl Log {
             group.size += size as u64;
             group.first_timestamp.get_or_insert(header.max_timestamp());
             appended.max_timestamp = appended.max_timestamp.max(header.max_timestamp());
+            if matches!(&header, AnyHeader::Current(it) if resets_producers(it, &rest[RECORD_BATCH_OVERHEAD..size]))
+            {
+                break Stop::Reset;
+            }
         };
         self.write_follower_group(&bytes[..group.size as usize])?;
         appended.size += group.size;
@@ -434,6 +444,8 @@ fn base_offset_of(header: &AnyHeader, next_offset: Offset) -> Offset {
 enum Stop {
     /// The next batch needs a new segment.
     Full,
+    /// The last batch resets the producer state.
+    Reset,
     /// No complete batch is left, or the next one has a higher epoch.
     End,
     /// The next batch is invalid.

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::record::control::{may_reset_producers, resets_producers};
+use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
@@ -10,7 +12,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use super::Log;
 use super::nonblocking::DeferredWork;
 use super::recover::epoch_of;
-use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, read_marker};
+use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, read_batch, read_marker};
 use crate::error::StorageError;
 use crate::index::transaction::AbortedTransactionEntry;
 use crate::io::{DiskFile, OpenMode, read_file};
@@ -248,6 +250,15 @@ impl Log {
     ) -> Result<Option<AbortedTransactionEntry>, StorageError> {
         let AnyHeader::Current(header) = header else { return Ok(None) };
         if !header.has_producer_id() {
+            if may_reset_producers(header)
+                && self.producers.len() > 0
+                && resets_producers(
+                    header,
+                    &read_batch(file, position, header.size_bytes)?[RECORD_BATCH_OVERHEAD..],
+                )
+            {
+                self.producers.reset();
+            }
             return Ok(None);
         }
         let marker = read_marker(file, position, header)?;

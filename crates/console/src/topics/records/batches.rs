@@ -105,6 +105,7 @@ impl Batch<'_> {
             marker: self.is_control().then(|| match control_type() {
                 Some(ControlRecordType::Commit) => "commit",
                 Some(ControlRecordType::Abort) => "abort",
+                Some(ControlRecordType::ProducerReset) => "promotion",
                 _ => "control",
             }),
         };

@@ -1,0 +1,94 @@
+//! The parts of a log that the leader of a mirror topic needs (docs/decisions/0064). It appends the source's
+//! batches, and those built here, with [`Log::append_as_follower`].
+
+use std::sync::Arc;
+
+use ottla_protocol::record::control::{
+    EndTransactionMarker, TransactionResult, may_reset_producers, producer_reset_batch, resets_producers,
+};
+use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
+use ottla_protocol::record::{BatchHeader, BatchMut};
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch};
+
+use super::Log;
+use crate::batch_scanner::{Access, ReadFault, read_batch};
+use crate::error::StorageError;
+
+/// Maximum size in bytes of a reset batch.
+const RESET_SIZE_MAX: usize = 256;
+
+impl Log {
+    /// Returns the header of the last batch, and `true` if that batch resets the producers. Returns `None` if
+    /// no local segment has it.
+    pub fn last_batch(&mut self) -> Result<Option<(BatchHeader, bool)>, StorageError> {
+        let offset = self.log_end_offset.plus(-1);
+        if offset < self.local_log_start_offset() {
+            return Ok(None);
+        }
+        let index = self.segment_of(offset);
+        let found = self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage)?;
+        let Some(location) = found else { return Ok(None) };
+        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let file = self.segments[index].file(&*disk, &dir)?;
+        let bytes = read_batch(&file, location.position, RESET_SIZE_MAX.min(location.size as usize))?;
+        Ok(BatchHeader::parse(&bytes).ok().map(|header| {
+            (
+                header,
+                may_reset_producers(&header) && resets_producers(&header, &bytes[RECORD_BATCH_OVERHEAD..]),
+            )
+        }))
+    }
+
+    /// Returns the number of open transactions.
+    #[must_use]
+    pub fn open_transaction_count(&self) -> usize {
+        self.producers.open_transactions().len()
+    }
+
+    /// Builds the markers that abort the open transactions, at the offsets from the log end offset up to at
+    /// most `end`.
+    fn abort_markers(&self, end: Offset, leader_epoch: LeaderEpoch, now: Timestamp) -> Vec<u8> {
+        let marker = EndTransactionMarker { result: TransactionResult::Abort, coordinator_epoch: 0 };
+        let open = self.producers.open_transactions().zip(self.log_end_offset.0..end.0);
+        let batches = open.map(|((id, epoch), offset)| {
+            placed(marker.batch(id, epoch.max(ProducerEpoch(0)), now), Offset(offset), leader_epoch)
+        });
+        batches.collect::<Vec<_>>().concat()
+    }
+
+    /// Builds the batches that precede `first` after a gap in the source's offsets. With `is_lost`, the gap
+    /// may have had the markers of the open transactions, which are therefore aborted.
+    #[must_use]
+    pub fn gap_batches(&self, first: &BatchHeader, is_lost: bool, now: Timestamp) -> Vec<u8> {
+        let (end, epoch) = (self.log_end_offset, first.leader_epoch);
+        if is_lost && self.open_transaction_count() > 0 {
+            return self.abort_markers(first.base_offset, epoch, now);
+        }
+        // Followers start an epoch at its first batch. All replicas must agree on that offset, or they
+        // disagree about which remote segments belong to their log.
+        let starts_epoch = self.epochs.latest().is_none_or(|it| it.epoch != epoch || it.start_offset == end);
+        match starts_epoch && first.base_offset > end {
+            true => placed(BatchHeader::placeholder(end, first.max_timestamp).to_bytes().into(), end, epoch),
+            false => Vec::new(),
+        }
+    }
+
+    /// Builds the batches that end a mirror: abort markers for the open transactions, and the reset batch.
+    #[must_use]
+    pub fn closing_batches(&self, leader_epoch: LeaderEpoch, now: Timestamp) -> Vec<u8> {
+        let offset = self.log_end_offset.plus(self.open_transaction_count() as i64);
+        [
+            self.abort_markers(offset, leader_epoch, now),
+            placed(producer_reset_batch(now), offset, leader_epoch),
+        ]
+        .concat()
+    }
+}
+
+fn placed(mut bytes: Vec<u8>, offset: Offset, leader_epoch: LeaderEpoch) -> Vec<u8> {
+    let mut batch = BatchMut::first_of(&mut bytes).expect("the batch was just built");
+    batch.set_base_offset(offset);
+    batch.set_leader_epoch(leader_epoch);
+    bytes
+}
