@@ -58,6 +58,8 @@ pub struct ConnectionOptions {
     pub in_flight_max: usize,
     /// Maximum response size in bytes (256 MiB).
     pub response_size_max: usize,
+    /// Whether responses are decoded without the limits for untrusted input (`true`).
+    pub is_broker_trusted: bool,
     /// The TLS settings (`None`: plaintext). TLS runs over TCP or over `transport`.
     pub tls: Option<ClientTls>,
     /// A custom transport (`None`: plain TCP).
@@ -92,6 +94,7 @@ impl Default for ConnectionOptions {
             request_timeout: Duration::from_secs(30),
             in_flight_max: 64,
             response_size_max: 256 << 20,
+            is_broker_trusted: true,
             tls: None,
             transport: None,
             sasl: None,
@@ -254,7 +257,9 @@ impl Connection {
         timeout: Duration,
     ) -> Result<InFlight<R>, RequestError> {
         let write = |writer: &mut Writer| request.encode(writer, version);
-        self.enqueue_body(R::API_KEY, version, write, timeout).await.map(InFlight::new)
+        self.enqueue_body(R::API_KEY, version, write, timeout)
+            .await
+            .map(|it| InFlight::new(it, self.options.is_broker_trusted))
     }
 
     /// Like [`enqueue`](Self::enqueue), but untyped: `write` encodes the body after the header.

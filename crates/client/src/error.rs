@@ -131,6 +131,14 @@ pub enum CloseReason {
     /// The broker sent an invalid frame, or a response that matches no request.
     #[error("the broker sent {0}")]
     BadResponse(String),
+    /// A response exceeds [`response_size_max`](crate::ConnectionOptions::response_size_max).
+    #[error("the broker sent a frame of {size} bytes (at most {size_max} are expected)")]
+    TooLarge {
+        /// The size in its length prefix, in bytes.
+        size: usize,
+        /// The limit.
+        size_max: usize,
+    },
     /// The SASL session could not be renewed.
     #[error("re-authentication failed: {0}")]
     Reauthentication(Box<AuthenticationError>),

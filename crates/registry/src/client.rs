@@ -90,6 +90,8 @@ impl Registry {
         let mut url = url::Url::parse(url)
             .ok()
             .filter(|it| matches!(it.scheme(), "http" | "https"))
+            // Such a URL has an unescaped password, which errors would show as a part of the address.
+            .filter(|it| it.fragment().or(it.query()).is_none() && !it.path().contains('@'))
             .ok_or_else(invalid)?;
         let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
         let login = (login != ":")

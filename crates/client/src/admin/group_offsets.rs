@@ -12,9 +12,10 @@ use ottla_protocol::messages::offset_delete_request::{
 use ottla_protocol::types::{Offset, TopicPartition};
 
 use super::by_leader::by_topic;
-use super::{Admin, EachResult};
+use super::{Admin, CommittedOffset, EachResult};
 use crate::BoxFuture;
 use crate::error::{ApiError, Error};
+use ottla_protocol::types::LeaderEpoch;
 
 /// The generation id of a commit that does not come from a group member.
 const NO_GENERATION: i32 = -1;
@@ -27,14 +28,27 @@ impl Admin {
         group: &'a str,
         offsets: &'a [(TopicPartition, Offset)],
     ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
+        let committed =
+            |offset| CommittedOffset { offset, leader_epoch: LeaderEpoch::UNKNOWN, metadata: None };
+        let offsets: Vec<_> =
+            offsets.iter().map(|(partition, offset)| (partition.clone(), committed(*offset))).collect();
+        Box::pin(async move { self.commit_group_offsets(group, &offsets).await })
+    }
+
+    /// Like [`Self::alter_group_offsets`], with a leader epoch and metadata for each offset.
+    pub fn commit_group_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: &'a [(TopicPartition, CommittedOffset)],
+    ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
         Box::pin(async move {
-            let partition = |(partition_index, offset): (i32, &Offset)| OffsetCommitRequestPartition {
+            let partition = |(partition_index, it): (i32, &CommittedOffset)| OffsetCommitRequestPartition {
                 partition_index,
-                committed_offset: offset.0,
-                committed_metadata: Some(String::new()),
-                ..Default::default()
+                committed_offset: it.offset.0,
+                committed_leader_epoch: it.leader_epoch.0,
+                committed_metadata: Some(it.metadata.clone().unwrap_or_default()),
             };
-            let topic = |(name, partitions): (&str, Vec<(i32, &Offset)>)| OffsetCommitRequestTopic {
+            let topic = |(name, partitions): (&str, Vec<(i32, &CommittedOffset)>)| OffsetCommitRequestTopic {
                 name: name.to_owned(),
                 partitions: partitions.into_iter().map(partition).collect(),
                 ..Default::default()

@@ -90,10 +90,8 @@ impl FrameDecoder {
             _ if self.buffer.starts_with(TLS_ALERT) => {
                 Err(CloseReason::BadResponse("a TLS alert, so the port requires TLS".to_owned()))
             }
-            _ => Err(CloseReason::BadResponse(format!(
-                "a frame of {length} bytes (at least 4 and at most {} are expected)",
-                self.size_max
-            ))),
+            Ok(size) if size > self.size_max => Err(CloseReason::TooLarge { size, size_max: self.size_max }),
+            _ => Err(CloseReason::BadResponse(format!("a frame of {length} bytes"))),
         }
     }
 
@@ -138,9 +136,13 @@ pub(super) fn response_body(mut frame: Bytes, api: ApiKey, version: i16) -> Resu
 }
 
 /// Skips the response header and decodes the body. Trailing bytes are ignored, as in Kafka's clients. The
-/// broker is trusted, so the decoder's memory budget does not apply.
-pub(super) fn decode_response<R: Request>(frame: &Bytes, version: i16) -> Result<R::Response, DecodeError> {
-    let mut reader = Reader::shared(frame).trusted();
+/// decoder's memory budget does not apply to a trusted broker.
+pub(super) fn decode_response<R: Request>(
+    frame: &Bytes,
+    version: i16,
+    is_trusted: bool,
+) -> Result<R::Response, DecodeError> {
+    let mut reader = if is_trusted { Reader::shared(frame).trusted() } else { Reader::shared(frame) };
     decode_response_head(&mut reader, R::API_KEY, version)?;
     R::Response::decode(&mut reader, version)
 }

@@ -18,20 +18,21 @@ use crate::error::{CloseReason, RequestError};
 #[must_use = "the response may hold an error"]
 pub struct InFlight<R> {
     frame: InFlightFrame,
+    is_trusted: bool,
     marker: PhantomData<fn() -> R>,
 }
 
 impl<R: Request> InFlight<R> {
-    pub(super) fn new(frame: InFlightFrame) -> Self {
-        Self { frame, marker: PhantomData }
+    pub(super) fn new(frame: InFlightFrame, is_trusted: bool) -> Self {
+        Self { frame, is_trusted, marker: PhantomData }
     }
 
     /// Waits for the response.
     pub async fn response(self) -> Result<R::Response, RequestError> {
-        let version = self.frame.version;
+        let (version, is_trusted) = (self.frame.version, self.is_trusted);
         let frame = self.frame().await?;
         let decode = |error| RequestError::Decode { api: R::API_KEY.name(), version, error };
-        frame::decode_response::<R>(&frame, version).map_err(decode)
+        frame::decode_response::<R>(&frame, version, is_trusted).map_err(decode)
     }
 
     /// Waits for the response and returns the raw frame, starting at the correlation id.

@@ -114,7 +114,10 @@ async fn invalid_response_frame_closes_connection() {
         });
         let connection = connect(broker).await.unwrap();
         let error = connection.send(&numbered_request(1)).await.unwrap_err();
-        assert!(matches!(error, RequestError::Closed(CloseReason::BadResponse(_))), "{frame:?}: {error}");
+        assert!(
+            matches!(error, RequestError::Closed(CloseReason::BadResponse(_) | CloseReason::TooLarge { .. })),
+            "{frame:?}: {error}"
+        );
     }
 }
 

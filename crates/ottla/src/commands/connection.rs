@@ -196,8 +196,8 @@ pub fn explain_failure(error: &Error, no_broker_hint: &str) -> anyhow::Error {
 
 /// Returns `true` if the first bytes of a response, which the client reads as its length, were `HTTP`.
 fn is_http_response(error: &RequestError) -> bool {
-    let length = i32::from_be_bytes(*b"HTTP").to_string();
-    matches!(error, RequestError::Closed(CloseReason::BadResponse(text)) if text.contains(&length))
+    let length = i32::from_be_bytes(*b"HTTP") as usize;
+    matches!(error, RequestError::Closed(CloseReason::TooLarge { size, .. }) if *size == length)
 }
 
 /// Returns the credentials that the `--sasl` options select, which replace those of the file.
